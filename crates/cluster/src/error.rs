@@ -126,13 +126,13 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
-    /// Returns a closure for `map_err` that wraps an I/O error in [`ClusterError::File`]. `act` names the failed operation, such as "open".
+    /// Returns a closure for `map_err` that wraps an I/O error in [`ClusterError::File`]. `operation` names the failed operation, such as "open".
     pub(crate) fn file(
-        act: &'static str,
+        operation: &'static str,
         path: impl Into<PathBuf>,
     ) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
-        move |source| Self::File { act, path, source }
+        move |source| Self::File { act: operation, path, source }
     }
 }
 

@@ -47,16 +47,16 @@ struct Inner {
     attributes: HashMap<ObjectId, Bytes>,
     fault: Fault,
     /// Number of object writes that were abandoned before they finished.
-    aborted: u64,
+    aborted_writes: u64,
     /// Number of reads and writes that [`Fault::Held`] has blocked.
-    held: u64,
+    blocked_operations: u64,
 }
 
 impl Inner {
     /// Subtracts `len` bytes from the free space that [`Fault::Full`] simulates, or fails if too little is left.
     fn take_space(&mut self, len: u64) -> Result<(), StoreError> {
-        if let Fault::Full(room) = &mut self.fault {
-            *room = room.checked_sub(len).ok_or(StoreError::Full { len: Some(len) })?;
+        if let Fault::Full(free_bytes) = &mut self.fault {
+            *free_bytes = free_bytes.checked_sub(len).ok_or(StoreError::Full { len: Some(len) })?;
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl Inner {
 #[derive(Clone, Default)]
 pub struct MemoryStore {
     inner: Arc<Mutex<Inner>>,
-    changed: Arc<Notify>,
+    fault_changed: Arc<Notify>,
 }
 
 impl fmt::Debug for MemoryStore {
@@ -84,7 +84,7 @@ impl MemoryStore {
     /// Injects `fault`, replacing the previous fault.
     pub fn fail(&self, fault: Fault) {
         self.inner.lock().fault = fault;
-        self.changed.notify_waiters();
+        self.fault_changed.notify_waiters();
     }
 
     /// Number of stored objects.
@@ -114,12 +114,12 @@ impl MemoryStore {
 
     /// Number of object writes that were abandoned before they finished.
     pub fn aborted(&self) -> u64 {
-        self.inner.lock().aborted
+        self.inner.lock().aborted_writes
     }
 
     /// Returns the number of reads and writes that [`Fault::Held`] has blocked so far.
     pub fn held(&self) -> u64 {
-        self.inner.lock().held
+        self.inner.lock().blocked_operations
     }
 
     /// Stores a complete object synchronously, bypassing injected faults. Returns `info` with the length and digest filled in.
@@ -132,15 +132,15 @@ impl MemoryStore {
 
     async fn pause(&self) {
         loop {
-            let changed = self.changed.notified();
+            let fault_changed = self.fault_changed.notified();
             let fault = {
                 let mut inner = self.inner.lock();
-                inner.held += u64::from(inner.fault == Fault::Held);
+                inner.blocked_operations += u64::from(inner.fault == Fault::Held);
                 inner.fault
             };
             match fault {
-                Fault::Slow(time) => return tokio::time::sleep(time).await,
-                Fault::Held => changed.await,
+                Fault::Slow(delay) => return tokio::time::sleep(delay).await,
+                Fault::Held => fault_changed.await,
                 _ => return,
             }
         }
@@ -153,10 +153,10 @@ impl ObjectStore for MemoryStore {
         id: ObjectId,
     ) -> BoxFuture<'_, Result<Option<Box<dyn ObjectReader>>, StoreError>> {
         Box::pin(async move {
-            let found = self.get(id);
+            let object = self.get(id);
             let attributes = self.attributes(id);
             let reader =
-                found.map(|(info, body)| Reader { store: self.clone(), info, attributes, body });
+                object.map(|(info, body)| Reader { store: self.clone(), info, attributes, body });
             Ok(reader.map(|reader| Box::new(reader) as Box<dyn ObjectReader>))
         })
     }
@@ -167,8 +167,8 @@ impl ObjectStore for MemoryStore {
         info: &'a ObjectInfo,
     ) -> BoxFuture<'a, Result<Box<dyn ObjectSink>, StoreError>> {
         Box::pin(async move {
-            if let (Some(len), Fault::Full(room)) = (info.len, self.inner.lock().fault)
-                && len > room
+            if let (Some(len), Fault::Full(free_bytes)) = (info.len, self.inner.lock().fault)
+                && len > free_bytes
             {
                 return Err(StoreError::Full { len: info.len });
             }
@@ -178,7 +178,7 @@ impl ObjectStore for MemoryStore {
                 info: info.clone(),
                 attributes: Bytes::new(),
                 body: BytesMut::new(),
-                whole: false,
+                is_finished: false,
             };
             Ok(Box::new(sink) as Box<dyn ObjectSink>)
         })
@@ -212,11 +212,11 @@ impl ObjectReader for Reader {
         self.attributes.clone()
     }
 
-    fn read(&self, offset: u64, max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+    fn read(&self, offset: u64, max_len: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
             self.store.pause().await;
             let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.body.len());
-            let end = start.saturating_add(max).min(self.body.len());
+            let end = start.saturating_add(max_len).min(self.body.len());
             let chunk = self.body.slice(start..end);
             if self.store.inner.lock().fault == Fault::Corrupt {
                 return Ok(chunk.iter().map(|byte| byte ^ 0x40).collect());
@@ -233,13 +233,13 @@ struct Sink {
     info: ObjectInfo,
     attributes: Bytes,
     body: BytesMut,
-    whole: bool,
+    is_finished: bool,
 }
 
 impl Drop for Sink {
     fn drop(&mut self) {
-        if !self.whole {
-            self.store.inner.lock().aborted += 1;
+        if !self.is_finished {
+            self.store.inner.lock().aborted_writes += 1;
         }
     }
 }
@@ -264,18 +264,20 @@ impl ObjectSink for Sink {
         digest: Option<[u8; 32]>,
     ) -> BoxFuture<'static, Result<[u8; 32], StoreError>> {
         Box::pin(async move {
-            let found: [u8; 32] = Sha256::digest(&self.body).into();
-            let announced = digest.or(self.info.digest);
-            let lies = self.info.len.is_some_and(|len| len != self.body.len() as u64);
-            if lies || announced.is_some_and(|announced| announced != found) {
+            let actual_digest: [u8; 32] = Sha256::digest(&self.body).into();
+            let expected_digest = digest.or(self.info.digest);
+            let has_wrong_len = self.info.len.is_some_and(|len| len != self.body.len() as u64);
+            if has_wrong_len
+                || expected_digest.is_some_and(|expected_digest| expected_digest != actual_digest)
+            {
                 return Err(StoreError::Digest);
             }
-            self.whole = true;
+            self.is_finished = true;
             let info = std::mem::take(&mut self.info);
             let body = std::mem::take(&mut self.body);
             self.store.set_attributes(self.id, std::mem::take(&mut self.attributes));
             self.store.insert(self.id, info, body.freeze());
-            Ok(found)
+            Ok(actual_digest)
         })
     }
 }

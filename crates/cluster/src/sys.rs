@@ -27,24 +27,26 @@ pub(crate) fn zero_past_cache(path: &Path, len: u64) -> io::Result<bool> {
     struct Block([u8; STEP]);
     static BLOCK: Block = Block([0; STEP]);
 
-    let refused = |error: &io::Error| {
-        let not_known = [Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS];
-        error.raw_os_error().is_some_and(|code| not_known.map(Errno::raw_os_error).contains(&code))
+    let is_unsupported = |error: &io::Error| {
+        let unsupported_codes = [Errno::INVAL, Errno::OPNOTSUPP, Errno::NOSYS];
+        error
+            .raw_os_error()
+            .is_some_and(|code| unsupported_codes.map(Errno::raw_os_error).contains(&code))
     };
-    let direct = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
-    let file = match File::options().write(true).custom_flags(direct).open(path) {
+    let direct_flag = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
+    let file = match File::options().write(true).custom_flags(direct_flag).open(path) {
         Ok(file) => file,
-        Err(error) if refused(&error) => return Ok(false),
+        Err(error) if is_unsupported(&error) => return Ok(false),
         Err(error) => return Err(error),
     };
-    let mut at = 0;
-    while at < len {
-        let step = usize::try_from(len - at).unwrap_or(STEP).min(STEP);
-        match file.write_at(&BLOCK.0[..step], at) {
+    let mut offset = 0;
+    while offset < len {
+        let chunk_len = usize::try_from(len - offset).unwrap_or(STEP).min(STEP);
+        match file.write_at(&BLOCK.0[..chunk_len], offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => at += written as u64,
+            Ok(written) => offset += written as u64,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if refused(&error) => return Ok(false),
+            Err(error) if is_unsupported(&error) => return Ok(false),
             Err(error) => return Err(error),
         }
     }

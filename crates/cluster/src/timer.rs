@@ -14,8 +14,8 @@ static START: OnceLock<(Instant, Duration)> = OnceLock::new();
 /// Converts `now` to Unix time, ignoring any wall clock jumps since the first call.
 pub(crate) fn steady_time(now: Instant) -> Duration {
     let read_clocks = || (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-    let (start, time) = START.get_or_init(read_clocks);
-    time.saturating_add(now.saturating_duration_since(*start))
+    let (start, start_unix_time) = START.get_or_init(read_clocks);
+    start_unix_time.saturating_add(now.saturating_duration_since(*start))
 }
 
 /// Sleeps until the Unix time is the next multiple of `period`, so that periodic tasks wake up together.
@@ -38,8 +38,8 @@ pub(crate) fn period_number(period: Duration) -> u128 {
 
 /// The time until the next multiple of `period`.
 pub(crate) fn rest_of_period(elapsed: Duration, period: Duration) -> Duration {
-    let passed = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
-    period.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or(0)))
+    let nanos_into_period = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    period.saturating_sub(Duration::from_nanos(u64::try_from(nanos_into_period).unwrap_or(0)))
 }
 
 #[cfg(test)]

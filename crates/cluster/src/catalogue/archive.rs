@@ -34,12 +34,12 @@ impl<T> Archivable for T where
 {
 }
 
-/// Serializes `value` with rkyv and appends the bytes to `into`. No error is returned, because the catalogue's types can fail to serialize
+/// Serializes `value` with rkyv and appends the bytes to `buffer`. No error is returned, because the catalogue's types can fail to serialize
 /// only if memory runs out. Such a failure leaves an invalid archive, which is rejected when read.
-pub(super) fn append<T: Archivable>(value: &T, into: &mut Vec<u8>) {
+pub(super) fn append<T: Archivable>(value: &T, buffer: &mut Vec<u8>) {
     let mut write = |arena: &mut Arena| {
-        let done = to_bytes_in_with_alloc::<_, _, Failure>(value, &mut *into, arena.acquire());
-        debug_assert!(done.is_ok(), "plain types are always archived");
+        let result = to_bytes_in_with_alloc::<_, _, Failure>(value, &mut *buffer, arena.acquire());
+        debug_assert!(result.is_ok(), "plain types are always archived");
     };
     ARENA.with(|arena| match arena.try_borrow_mut() {
         Ok(mut arena) => write(&mut arena),

@@ -12,7 +12,7 @@ use crate::ids::{ObjectId, RaftId};
 #[derive(Debug, Default)]
 pub(super) struct ChangedRows {
     /// Whether the table of object entries must be emptied before these changes are written, because everything was purged.
-    pub(super) cleared: bool,
+    pub(super) entries_cleared: bool,
     pub(super) entries: BTreeMap<Arc<str>, Option<Arc<ObjectEntry>>>,
     pub(super) members: BTreeMap<RaftId, Option<Arc<Member>>>,
     pub(super) tickets: BTreeMap<[u8; 32], Option<Ticket>>,
@@ -39,7 +39,7 @@ impl ChangedRows {
     }
 
     pub(super) fn clear_entries(&mut self) {
-        self.cleared = true;
+        self.entries_cleared = true;
         self.entries.clear();
     }
 
@@ -76,14 +76,14 @@ pub(super) enum RemainingWork {
 pub(super) struct CommandEffects<'a> {
     pub(super) changes: &'a mut ChangedRows,
     pub(super) events: Vec<Event>,
-    pub(super) forget: Vec<ObjectId>,
+    pub(super) objects_to_delete: Vec<ObjectId>,
     /// The command's unfinished work, which [`CatalogueState::continue_command`](super::state::CatalogueState::continue_command) runs in
     /// batches. `None` if no work remains.
-    pub(super) rest: Option<RemainingWork>,
+    pub(super) remaining_work: Option<RemainingWork>,
     /// Number of entries that a prefix or tag purge has removed so far.
-    pub(super) purged: u64,
+    pub(super) purged_count: u64,
     /// The entries that a purge of everything has removed. They are freed after the state is unlocked, so that readers do not wait.
-    pub(super) retired: Option<EntryIndex>,
+    pub(super) retired_entries: Option<EntryIndex>,
 }
 
 impl<'a> CommandEffects<'a> {
@@ -91,10 +91,10 @@ impl<'a> CommandEffects<'a> {
         Self {
             changes,
             events: Vec::new(),
-            forget: Vec::new(),
-            rest: None,
-            purged: 0,
-            retired: None,
+            objects_to_delete: Vec::new(),
+            remaining_work: None,
+            purged_count: 0,
+            retired_entries: None,
         }
     }
 }

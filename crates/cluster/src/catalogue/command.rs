@@ -44,8 +44,8 @@ pub(super) enum UnreadableCommand {
 }
 
 impl From<UnreadableCommand> for ClusterError {
-    fn from(why: UnreadableCommand) -> Self {
-        let reason = match why {
+    fn from(error: UnreadableCommand) -> Self {
+        let reason = match error {
             UnreadableCommand::Malformed(reason) => reason.into(),
             UnreadableCommand::Foreign(reason) => reason,
         };

@@ -74,12 +74,13 @@ impl DatabaseLocation {
         let Self::Folder(folder) = self else {
             return Ok(());
         };
-        let from = folder.join(STAGING_FILE);
-        let to = folder.join(FILE);
-        File::open(&from)
+        let staging_path = folder.join(STAGING_FILE);
+        let active_path = folder.join(FILE);
+        File::open(&staging_path)
             .and_then(|file| file.sync_all())
-            .map_err(ClusterError::file("flush", &from))?;
-        fs::rename(&from, &to).map_err(ClusterError::file("rename", &from))?;
+            .map_err(ClusterError::file("flush", &staging_path))?;
+        fs::rename(&staging_path, &active_path)
+            .map_err(ClusterError::file("rename", &staging_path))?;
         sync_folder(folder)
     }
 
@@ -87,9 +88,9 @@ impl DatabaseLocation {
         match self {
             Self::Folder(folder) => {
                 let path = folder.join(FILE);
-                let new = !path.exists();
+                let is_new = !path.exists();
                 let db = self.open_or_create(&path)?;
-                if new {
+                if is_new {
                     sync_folder(folder)?;
                 }
                 Ok(db)
@@ -134,14 +135,14 @@ fn sync_folder(folder: &Path) -> Result<(), ClusterError> {
         .map_err(ClusterError::file("flush", folder))
 }
 
-/// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `act` names the failed operation, such as `"written"`.
+/// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `operation` names the failed operation, such as `"written"`.
 pub(super) fn map_redb_error<E: Into<redb::Error>>(
-    act: &'static str,
+    operation: &'static str,
 ) -> impl Fn(E) -> ClusterError {
     move |error| {
         let error: redb::Error = error.into();
         let advice = if let redb::Error::Io(source) = &error { advice_for(source) } else { "" };
-        ClusterError::Catalogue { act, reason: format!("{error}{advice}") }
+        ClusterError::Catalogue { act: operation, reason: format!("{error}{advice}") }
     }
 }
 
@@ -156,8 +157,8 @@ impl GuardedDatabase {
 
     /// The database, unless it is being closed.
     pub(super) fn get(&self) -> Result<&Database, ClusterError> {
-        let gone = || ClusterError::Stopped { reason: "has closed its catalogue".into() };
-        self.0.as_ref().ok_or_else(gone)
+        let closed_error = || ClusterError::Stopped { reason: "has closed its catalogue".into() };
+        self.0.as_ref().ok_or_else(closed_error)
     }
 }
 
@@ -173,34 +174,34 @@ impl Drop for GuardedDatabase {
 #[derive(Debug)]
 pub(super) struct CatalogueDisk {
     db: Arc<GuardedDatabase>,
-    place: DatabaseLocation,
-    row: RowEncoder,
+    location: DatabaseLocation,
+    row_encoder: RowEncoder,
     /// Changes that are applied in memory but not written yet.
-    pending: ChangedRows,
+    pending_changes: ChangedRows,
     /// The error message of a failed write. Once set, further writes are refused, because the disk may be missing earlier changes.
-    failure: Option<String>,
+    write_error: Option<String>,
 }
 
 impl CatalogueDisk {
     /// Opens or makes the database, and reads the state.
-    pub(super) fn open(place: DatabaseLocation) -> Result<(Self, CatalogueState), ClusterError> {
-        if let DatabaseLocation::Folder(folder) = &place {
+    pub(super) fn open(location: DatabaseLocation) -> Result<(Self, CatalogueState), ClusterError> {
+        if let DatabaseLocation::Folder(folder) = &location {
             fs::create_dir_all(folder).map_err(ClusterError::file("create", folder))?;
         }
-        place.remove_staging()?;
-        let db = catch_redb_panic(|| place.open_database())
-            .unwrap_or_else(|reason| Err(place.damaged_error(reason.into())))?;
-        let state = load(&db, &place)?;
-        let new = state.is_none();
+        location.remove_staging()?;
+        let db = catch_redb_panic(|| location.open_database())
+            .unwrap_or_else(|reason| Err(location.damaged_error(reason.into())))?;
+        let state = load(&db, &location)?;
+        let is_new = state.is_none();
         let mut disk = Self {
             db: Arc::new(db),
-            place,
-            row: RowEncoder::default(),
-            pending: ChangedRows::default(),
-            failure: None,
+            location,
+            row_encoder: RowEncoder::default(),
+            pending_changes: ChangedRows::default(),
+            write_error: None,
         };
         let state = state.unwrap_or_default();
-        if new {
+        if is_new {
             disk.initialise(&state.meta)?;
         }
         Ok((disk, state))
@@ -210,13 +211,13 @@ impl CatalogueDisk {
     pub(super) fn swap(&mut self, db: GuardedDatabase) {
         self.db = Arc::new(db);
         // Drop the unwritten changes, because they apply to the state that the snapshot has replaced.
-        self.pending = ChangedRows::default();
-        self.failure = None;
+        self.pending_changes = ChangedRows::default();
+        self.write_error = None;
     }
 
     /// Changes that are applied in memory but not written yet.
     pub(super) fn pending(&mut self) -> &mut ChangedRows {
-        &mut self.pending
+        &mut self.pending_changes
     }
 
     pub(super) fn database(&self) -> Arc<GuardedDatabase> {
@@ -224,23 +225,23 @@ impl CatalogueDisk {
     }
 
     pub(super) fn place(&self) -> &DatabaseLocation {
-        &self.place
+        &self.location
     }
 
     /// Fails if writing has failed before.
     pub(super) fn check_healthy(&self) -> Result<(), ClusterError> {
-        match &self.failure {
+        match &self.write_error {
             None => Ok(()),
-            Some(first) => Err(ClusterError::Catalogue {
+            Some(first_error) => Err(ClusterError::Catalogue {
                 act: "written since an earlier failure; check the disk and start the node again",
-                reason: first.clone(),
+                reason: first_error.clone(),
             }),
         }
     }
 
     /// Records a disk error, so that later writes are refused.
     pub(super) fn fail(&mut self, error: &ClusterError) {
-        self.failure = Some(error.to_string());
+        self.write_error = Some(error.to_string());
     }
 
     /// Writes the changed rows and the applied index in one transaction.
@@ -266,45 +267,45 @@ impl CatalogueDisk {
         changes: &ChangedRows,
         durability: Durability,
     ) -> Result<(), ClusterError> {
-        let row = &mut self.row;
+        let encoder = &mut self.row_encoder;
         let txn = begin_write(&self.db, durability)?;
-        if changes.cleared {
+        if changes.entries_cleared {
             txn.delete_table(Table::Entries.definition()).map_err(map_redb_error("cleared"))?;
         }
-        if changes.cleared || !changes.entries.is_empty() {
+        if changes.entries_cleared || !changes.entries.is_empty() {
             let mut table = open_table(&txn, Table::Entries)?;
             for (key, entry) in &changes.entries {
-                put(&mut table, key.as_bytes(), entry.as_ref().map(|entry| row.entry(entry)))?;
+                put(&mut table, key.as_bytes(), entry.as_ref().map(|entry| encoder.entry(entry)))?;
             }
         }
         if !changes.members.is_empty() {
             let mut table = open_table(&txn, Table::Members)?;
             for (id, member) in &changes.members {
-                let value = member.as_ref().map(|member| row.member(member));
+                let value = member.as_ref().map(|member| encoder.member(member));
                 put(&mut table, &node_key(*id), value)?;
             }
         }
         if !changes.tickets.is_empty() {
             let mut table = open_table(&txn, Table::Tickets)?;
             for (hash, ticket) in &changes.tickets {
-                put(&mut table, hash, ticket.as_ref().map(|ticket| row.ticket(ticket)))?;
+                put(&mut table, hash, ticket.as_ref().map(|ticket| encoder.ticket(ticket)))?;
             }
         }
         if !changes.windows.is_empty() {
             let mut table = open_table(&txn, Table::Windows)?;
             for (node, window) in &changes.windows {
-                let value = window.map(|window| row.window(*node, window));
+                let value = window.map(|window| encoder.window(*node, window));
                 put(&mut table, &node_key(*node), value)?;
             }
         }
         if !changes.answers.is_empty() {
             let mut table = open_table(&txn, Table::Answers)?;
             for (request, outcome) in &changes.answers {
-                let value = outcome.map(|outcome| row.answer(*request, outcome));
+                let value = outcome.map(|outcome| encoder.answer(*request, outcome));
                 put(&mut table, &request_key(*request), value)?;
             }
         }
-        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(row.meta(meta, counts)))?;
+        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(encoder.meta(meta, counts)))?;
         txn.commit().map_err(map_redb_error("committed"))
     }
 
@@ -314,8 +315,12 @@ impl CatalogueDisk {
         for table in Table::ALL {
             open_table(&txn, table)?;
         }
-        put(&mut open_table(&txn, Table::Meta)?, FORMAT_KEY, Some(self.row.format()))?;
-        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(self.row.meta(meta, [0; 5])))?;
+        put(&mut open_table(&txn, Table::Meta)?, FORMAT_KEY, Some(self.row_encoder.format()))?;
+        put(
+            &mut open_table(&txn, Table::Meta)?,
+            STATE_KEY,
+            Some(self.row_encoder.meta(meta, [0; 5])),
+        )?;
         txn.commit().map_err(map_redb_error("committed"))
     }
 }
@@ -345,13 +350,13 @@ pub(super) fn open_table(
 
 /// Writes or removes a row.
 pub(super) fn put(
-    rows: &mut WritableTable<'_>,
+    table: &mut WritableTable<'_>,
     key: &[u8],
     value: Option<&[u8]>,
 ) -> Result<(), ClusterError> {
     match value {
-        Some(value) => rows.insert(key, value).map(drop),
-        None => rows.remove(key).map(drop),
+        Some(value) => table.insert(key, value).map(drop),
+        None => table.remove(key).map(drop),
     }
     .map_err(map_redb_error("written"))
 }
@@ -368,15 +373,15 @@ pub(super) fn catch_redb_panic<T>(work: impl FnOnce() -> T) -> Result<T, &'stati
 /// Loads the catalogue's state from the database. Returns `None` if nothing was ever written.
 pub(super) fn load(
     db: &GuardedDatabase,
-    place: &DatabaseLocation,
+    location: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
-    catch_redb_panic(|| read(db, place))
-        .unwrap_or_else(|reason| Err(place.damaged_error(reason.into())))
+    catch_redb_panic(|| read(db, location))
+        .unwrap_or_else(|reason| Err(location.damaged_error(reason.into())))
 }
 
 fn read(
     db: &GuardedDatabase,
-    place: &DatabaseLocation,
+    location: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
     let txn = db.get()?.begin_read().map_err(map_redb_error("read"))?;
     if txn.list_tables().map_err(map_redb_error("read"))?.next().is_none() {
@@ -386,23 +391,23 @@ fn read(
     for table in Table::ALL {
         let rows = match txn.open_table(table.definition()) {
             Ok(rows) => rows,
-            Err(TableError::Storage(error)) => return Err(map_read_error(place)(error)),
-            Err(other) => return Err(place.damaged_error(other.to_string())),
+            Err(TableError::Storage(error)) => return Err(map_read_error(location)(error)),
+            Err(other) => return Err(location.damaged_error(other.to_string())),
         };
-        for row in rows.iter().map_err(map_read_error(place))? {
-            let (key, value) = row.map_err(map_read_error(place))?;
+        for row in rows.iter().map_err(map_read_error(location))? {
+            let (key, value) = row.map_err(map_read_error(location))?;
             loader
                 .load_row(table, key.value(), value.value())
-                .map_err(|why| place.damaged_error(why))?;
+                .map_err(|reason| location.damaged_error(reason))?;
         }
     }
-    loader.finish().map(Some).map_err(|why| place.damaged_error(why))
+    loader.finish().map(Some).map_err(|reason| location.damaged_error(reason))
 }
 
-fn map_read_error(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
-    let place = place.clone();
+fn map_read_error(location: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
+    let location = location.clone();
     move |error| match error {
-        StorageError::Corrupted(reason) => place.damaged_error(reason),
+        StorageError::Corrupted(reason) => location.damaged_error(reason),
         other => map_redb_error("read")(other),
     }
 }

@@ -108,20 +108,20 @@ impl<'a> From<&'a ObjectEntry> for EntryRecord<'a> {
 }
 
 impl ArchivedEntryRecord<'_> {
-    /// Converts the record into an [`ObjectEntry`]. `share` interns the content type, content encoding and tags.
+    /// Converts the record into an [`ObjectEntry`]. `intern` interns the content type, content encoding and tags.
     pub(super) fn to_entry(
         &self,
         key: Arc<str>,
-        mut share: impl FnMut(&str) -> Arc<str>,
+        mut intern: impl FnMut(&str) -> Arc<str>,
     ) -> ObjectEntry {
         ObjectEntry {
             key,
             object: ArchivedObjectId::get(&self.object),
             len: self.len.to_native(),
             digest: self.digest,
-            content_type: share(&self.content_type),
-            content_encoding: share(&self.content_encoding),
-            tags: self.tags.iter().map(|tag| share(tag)).collect(),
+            content_type: intern(&self.content_type),
+            content_encoding: intern(&self.content_encoding),
+            tags: self.tags.iter().map(|tag| intern(tag)).collect(),
             expires_ms: self.expires_ms.to_native(),
             last_modified_ms: self.last_modified_ms.to_native(),
             holders: self.holders.iter().map(|holder| holder.to_native()).collect(),

@@ -54,8 +54,8 @@ pub(super) fn check(command: &ArchivedCommand) -> Result<(), ClusterError> {
         }
         ArchivedOp::Expire(expire) => check_count("expired objects", expire.objects.len(), IDS),
         ArchivedOp::Join(join) => check_member(&join.name, &join.addresses, &join.mesh, &join.http),
-        ArchivedOp::MemberChanged(changed) => {
-            check_member(&changed.name, &changed.addresses, &changed.mesh, &changed.http)
+        ArchivedOp::MemberChanged(change) => {
+            check_member(&change.name, &change.addresses, &change.mesh, &change.http)
         }
     }
 }
@@ -84,12 +84,12 @@ fn check_purge(purge: &ArchivedPurge) -> Result<(), ClusterError> {
 fn check_member(
     name: &ArchivedString,
     addresses: &ArchivedVec<ArchivedString>,
-    mesh: &ArchivedVec<ArchivedString>,
-    http: &ArchivedString,
+    mesh_addresses: &ArchivedVec<ArchivedString>,
+    http_address: &ArchivedString,
 ) -> Result<(), ClusterError> {
     check_text_len("a member's name", name, TEXT)?;
-    check_text_len("a member's HTTP address", http, TEXT)?;
-    for list in [addresses, mesh] {
+    check_text_len("a member's HTTP address", http_address, TEXT)?;
+    for list in [addresses, mesh_addresses] {
         check_count("addresses", list.len(), ADDRESSES)?;
         list.iter().try_for_each(|address| check_non_empty_text("an address", address, TEXT))?;
     }
@@ -101,29 +101,29 @@ fn check_key(key: &ArchivedString) -> Result<(), ClusterError> {
 }
 
 fn check_non_empty_text(
-    what: &str,
+    label: &str,
     value: &ArchivedString,
     limit: usize,
 ) -> Result<(), ClusterError> {
     if value.is_empty() {
-        return Err(limit_error(format!("{what} is empty")));
+        return Err(limit_error(format!("{label} is empty")));
     }
-    check_text_len(what, value, limit)
+    check_text_len(label, value, limit)
 }
 
-fn check_text_len(what: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterError> {
+fn check_text_len(label: &str, value: &ArchivedString, limit: usize) -> Result<(), ClusterError> {
     if value.len() > limit {
         return Err(limit_error(format!(
-            "{what} has {} bytes, at most {limit} are allowed",
+            "{label} has {} bytes, at most {limit} are allowed",
             value.len()
         )));
     }
     Ok(())
 }
 
-fn check_count(what: &str, found: usize, limit: usize) -> Result<(), ClusterError> {
-    if found > limit {
-        return Err(limit_error(format!("it names {found} {what}, at most {limit} are allowed")));
+fn check_count(label: &str, count: usize, limit: usize) -> Result<(), ClusterError> {
+    if count > limit {
+        return Err(limit_error(format!("it names {count} {label}, at most {limit} are allowed")));
     }
     Ok(())
 }

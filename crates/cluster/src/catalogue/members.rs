@@ -20,14 +20,14 @@ fn to_strings(archived: &rkyv::vec::ArchivedVec<rkyv::string::ArchivedString>) -
 
 impl CatalogueState {
     /// Builds the initial state of a new cluster, and the database rows to write for it.
-    pub(super) fn bootstrap(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
+    pub(super) fn bootstrap(config: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
         let Bootstrap { cluster, conf_state, key, storage, name, addresses, mesh, http } =
-            first.clone();
+            config.clone();
         // Encoding a command checks its size limits, so encode a throwaway `MemberChanged` to validate the name and addresses.
-        let changed = MemberChanged { id: 1, name, addresses, mesh, http };
+        let member_change = MemberChanged { id: 1, name, addresses, mesh, http };
         let request = RequestId::default();
-        Command { request, op: Op::MemberChanged(changed.clone()) }.encode()?;
-        let MemberChanged { id, name, addresses, mesh, http } = changed;
+        Command { request, op: Op::MemberChanged(member_change.clone()) }.encode()?;
+        let MemberChanged { id, name, addresses, mesh, http } = member_change;
         let member = Arc::new(Member {
             id,
             key,
@@ -43,7 +43,7 @@ impl CatalogueState {
         let mut state = Self::default();
         state.meta.cluster = Some(cluster);
         state.meta.applied = Mark { index: 1, term: 1 };
-        state.meta.next_id = 2;
+        state.meta.next_member_id = 2;
         state.set_conf_state(&conf_state)?;
         let mut changes = ChangedRows::default();
         state.set_member(&member, &mut CommandEffects::new(&mut changes));
@@ -52,21 +52,21 @@ impl CatalogueState {
 
     pub(super) fn issue_ticket(
         &mut self,
-        issued: &ArchivedTicketIssued,
+        op: &ArchivedTicketIssued,
         effects: &mut CommandEffects<'_>,
     ) -> Outcome {
-        let now_ms = issued.now_ms.to_native();
-        let stale: Vec<[u8; 32]> = self
+        let now_ms = op.now_ms.to_native();
+        let expired_hashes: Vec<[u8; 32]> = self
             .tickets
             .values()
             .filter(|ticket| ticket.expires_ms <= now_ms)
             .map(|ticket| ticket.hash)
             .collect();
-        for hash in stale {
+        for hash in expired_hashes {
             self.tickets.remove(&hash);
             effects.changes.set_ticket(hash, None);
         }
-        if self.tickets.contains_key(&issued.hash) {
+        if self.tickets.contains_key(&op.hash) {
             return Outcome::Refused(Refusal::TicketUsed);
         }
         if self.tickets.len() >= limits::TICKETS {
@@ -74,10 +74,10 @@ impl CatalogueState {
         }
         self.set_ticket(
             Ticket {
-                hash: issued.hash,
-                expires_ms: issued.expires_ms.to_native(),
-                role: Role::from(&issued.role),
-                left: issued.uses,
+                hash: op.hash,
+                expires_ms: op.expires_ms.to_native(),
+                role: Role::from(&op.role),
+                left: op.uses,
                 used_by: None,
             },
             effects,
@@ -98,13 +98,13 @@ impl CatalogueState {
     ) -> Outcome {
         let key = NodeKey(ArchivedNodeKey::get(&join.key));
         let storage = StorageId(ArchivedStorageId::get(&join.storage));
-        let known = match self.find_member(key, storage) {
-            Ok(known) => known,
+        let existing_member = match self.find_member(key, storage) {
+            Ok(existing_member) => existing_member,
             Err(refusal) => return Outcome::Refused(refusal),
         };
         // A member that presents its original ticket is retrying after a lost response. Report success again, even if the ticket has since
         // expired.
-        if let Some(member) = &known
+        if let Some(member) = &existing_member
             && member.ticket == join.ticket
         {
             return Outcome::Joined { id: member.id };
@@ -119,7 +119,7 @@ impl CatalogueState {
             }
             Some(ticket) => *ticket,
         };
-        let id = match known {
+        let id = match existing_member {
             // An existing member is joining again with a different ticket. The member keeps its ID and role, but consumes one use of the
             // ticket.
             Some(member) => member.id,
@@ -128,8 +128,8 @@ impl CatalogueState {
                 Err(refusal) => return Outcome::Refused(refusal),
             },
         };
-        let left = ticket.left.saturating_sub(1);
-        self.set_ticket(Ticket { used_by: Some(id), left, ..ticket }, effects);
+        let remaining_uses = ticket.left.saturating_sub(1);
+        self.set_ticket(Ticket { used_by: Some(id), left: remaining_uses, ..ticket }, effects);
         Outcome::Joined { id }
     }
 
@@ -157,11 +157,11 @@ impl CatalogueState {
         ticket: Ticket,
         effects: &mut CommandEffects<'_>,
     ) -> Result<RaftId, Refusal> {
-        let id = self.meta.next_id;
+        let id = self.meta.next_member_id;
         if self.members.len() >= limits::MEMBERS || id == RaftId::MAX {
             return Err(Refusal::TooManyMembers);
         }
-        self.meta.next_id = id + 1;
+        self.meta.next_member_id = id + 1;
         let member = Arc::new(Member {
             id,
             key: NodeKey(ArchivedNodeKey::get(&join.key)),
@@ -186,22 +186,22 @@ impl CatalogueState {
 
     pub(super) fn change_member(
         &mut self,
-        changed: &ArchivedMemberChanged,
+        op: &ArchivedMemberChanged,
         effects: &mut CommandEffects<'_>,
     ) -> Outcome {
-        let Some(member) = self.members.get(&changed.id.to_native()) else {
+        let Some(member) = self.members.get(&op.id.to_native()) else {
             return Outcome::Refused(Refusal::UnknownMember);
         };
-        let after = Arc::new(Member {
-            name: changed.name.as_str().into(),
-            addresses: to_strings(&changed.addresses),
-            mesh: to_strings(&changed.mesh),
-            http: changed.http.as_str().into(),
+        let new_member = Arc::new(Member {
+            name: op.name.as_str().into(),
+            addresses: to_strings(&op.addresses),
+            mesh: to_strings(&op.mesh),
+            http: op.http.as_str().into(),
             ..Member::clone(member)
         });
-        if after != *member {
-            self.set_member(&after, effects);
-            effects.events.push(Event::Changed(after));
+        if new_member != *member {
+            self.set_member(&new_member, effects);
+            effects.events.push(Event::Changed(new_member));
         }
         Outcome::Done
     }
@@ -222,7 +222,7 @@ impl CatalogueState {
             effects.events.push(Event::Left(member));
         }
         self.requests.drop_node(id, effects.changes);
-        effects.rest = Some(RemainingWork::Holder(id, None));
+        effects.remaining_work = Some(RemainingWork::Holder(id, None));
         Outcome::Done
     }
 }
@@ -230,15 +230,15 @@ impl CatalogueState {
 impl Member {
     /// A sample member with no default field values, so that its serialized form exercises the whole layout.
     pub(super) fn example() -> Self {
-        let text = |what: &str| format!("{what} that is longer than what is kept in place");
+        let long_text = |label: &str| format!("{label} that is longer than what is kept in place");
         Self {
             id: 1,
             key: NodeKey([2; 32]),
             storage: StorageId([3; 16]),
-            name: text("a name"),
-            addresses: vec![text("an address")],
-            mesh: vec![text("a mesh address"), "m".into()],
-            http: text("an HTTP address"),
+            name: long_text("a name"),
+            addresses: vec![long_text("an address")],
+            mesh: vec![long_text("a mesh address"), "m".into()],
+            http: long_text("an HTTP address"),
             role: Role::Learner,
             ticket: [4; 32],
             joined: 5,

@@ -119,12 +119,12 @@ struct Inner {
     state: RwLock<CatalogueState>,
     /// The database. Writers must lock it before they lock `state`. Readers never lock it.
     disk: Mutex<CatalogueDisk>,
-    place: DatabaseLocation,
-    applied: watch::Sender<u64>,
-    durable: AtomicU64,
-    unsynced: AtomicU64,
+    location: DatabaseLocation,
+    applied_index: watch::Sender<u64>,
+    durable_index: AtomicU64,
+    unsynced_bytes: AtomicU64,
     /// Whether a snapshot is being received.
-    receiving: Arc<AtomicBool>,
+    is_receiving: Arc<AtomicBool>,
 }
 
 /// A handle to the cluster's replicated record of objects and members. Clones share the same state.
@@ -151,17 +151,17 @@ impl Catalogue {
         Self::open_in(DatabaseLocation::Memory)
     }
 
-    fn open_in(place: DatabaseLocation) -> Result<Self, ClusterError> {
-        let (disk, state) = CatalogueDisk::open(place.clone())?;
+    fn open_in(location: DatabaseLocation) -> Result<Self, ClusterError> {
+        let (disk, state) = CatalogueDisk::open(location.clone())?;
         let index = state.meta.applied.index;
         let shared = Inner {
             state: RwLock::new(state),
             disk: Mutex::new(disk),
-            place,
-            applied: watch::Sender::new(index),
-            durable: AtomicU64::new(index),
-            unsynced: AtomicU64::new(0),
-            receiving: Arc::default(),
+            location,
+            applied_index: watch::Sender::new(index),
+            durable_index: AtomicU64::new(index),
+            unsynced_bytes: AtomicU64::new(0),
+            is_receiving: Arc::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -170,23 +170,23 @@ impl Catalogue {
     ///
     /// # Errors
     /// [`ClusterError::Config`], if there is a cluster already; [`ClusterError::Invalid`], if a text is too long.
-    pub fn bootstrap(&self, first: &Bootstrap) -> Result<RaftId, ClusterError> {
+    pub fn bootstrap(&self, config: &Bootstrap) -> Result<RaftId, ClusterError> {
         let mut disk = self.shared.disk.lock();
-        let before = self.shared.state.read().meta.clone();
-        if before != CatalogueMeta::default() {
+        let current_meta = self.shared.state.read().meta.clone();
+        if current_meta != CatalogueMeta::default() {
             return Err(ClusterError::Config {
                 what: format!(
                     "{} belongs to a cluster already; start without --cluster, or take an empty data folder",
-                    self.shared.place.path().display()
+                    self.shared.location.path().display()
                 ),
             });
         }
-        let (state, changes) = CatalogueState::bootstrap(first)?;
+        let (state, changes) = CatalogueState::bootstrap(config)?;
         disk.write(&state.meta, state.counts(), &changes, Durability::Immediate)?;
         let index = state.meta.applied.index;
         *self.shared.state.write() = state;
-        self.shared.durable.store(index, Ordering::Release);
-        self.shared.applied.send_replace(index);
+        self.shared.durable_index.store(index, Ordering::Release);
+        self.shared.applied_index.send_replace(index);
         Ok(1)
     }
 
@@ -199,37 +199,37 @@ impl Catalogue {
     /// [`ClusterError::Catalogue`]. The node must stop: later entries cannot be applied either.
     pub fn apply(&self, batch: &[Input<'_>]) -> (Vec<Applied>, Result<(), ClusterError>) {
         let mut disk = self.shared.disk.lock();
-        let mut applied = Vec::with_capacity(batch.len());
-        let mut stopped = disk.check_healthy();
-        let mut bytes = 0;
+        let mut applied_commands = Vec::with_capacity(batch.len());
+        let mut result = disk.check_healthy();
+        let mut command_bytes = 0;
         for input in batch {
-            if stopped.is_err() {
+            if result.is_err() {
                 break;
             }
             match self.apply_in_memory(input, disk.pending()) {
-                Ok(done) => applied.extend(done),
-                Err(error) => stopped = Err(error),
+                Ok(applied_command) => applied_commands.extend(applied_command),
+                Err(error) => result = Err(error),
             }
             if let What::Command(command) = input.what {
-                bytes += command.len() as u64;
+                command_bytes += command.len() as u64;
             }
         }
-        self.shared.unsynced.fetch_add(bytes, Ordering::Relaxed);
+        self.shared.unsynced_bytes.fetch_add(command_bytes, Ordering::Relaxed);
         let index = self.shared.state.read().meta.applied.index;
-        self.shared.applied.send_replace(index);
-        (applied, stopped)
+        self.shared.applied_index.send_replace(index);
+        (applied_commands, result)
     }
 
-    /// Writes the pending changes to the database in one transaction, if at least `rows` rows have changed. The write is not durable until
+    /// Writes the pending changes to the database in one transaction, if at least `min_rows` rows have changed. The write is not durable until
     /// [`Self::sync`].
     ///
     /// Does blocking I/O, so it must not run on a runtime thread.
     ///
     /// # Errors
     /// [`ClusterError::Catalogue`]. The node must stop.
-    pub fn write(&self, rows: usize) -> Result<(), ClusterError> {
+    pub fn write(&self, min_rows: usize) -> Result<(), ClusterError> {
         let mut disk = self.shared.disk.lock();
-        if disk.pending().rows() < rows {
+        if disk.pending().rows() < min_rows {
             return Ok(());
         }
         self.write_pending(&mut disk, Durability::None).map(drop)
@@ -256,19 +256,19 @@ impl Catalogue {
         input: &Input<'_>,
         changes: &mut ChangedRows,
     ) -> Result<Option<Applied>, ClusterError> {
-        let Input { index, term, what } = *input;
+        let Input { index, term, what: payload } = *input;
         let mut state = self.shared.state.write();
-        let before = state.meta.applied.index;
-        if index <= before {
+        let last_applied = state.meta.applied.index;
+        if index <= last_applied {
             return Ok(None);
         }
-        if index != before + 1 {
+        if index != last_applied + 1 {
             return Err(ClusterError::Invalid {
                 what: "a committed entry",
-                reason: format!("its index is {index}, the last one applied is {before}"),
+                reason: format!("its index is {index}, the last one applied is {last_applied}"),
             });
         }
-        let done = match what {
+        let applied_command = match payload {
             What::Empty => None,
             What::Conf(conf_state) => {
                 state.set_conf_state(conf_state)?;
@@ -276,34 +276,42 @@ impl Catalogue {
             }
             What::Command(bytes) => {
                 let mut effects = CommandEffects::new(changes);
-                let (request, duplicate, outcome) = match Command::open(bytes) {
+                let (request, is_duplicate, outcome) = match Command::open(bytes) {
                     Ok(command) => {
-                        let executed = state.start_command(index, command, &mut effects);
-                        while effects.rest.is_some() {
+                        let execution = state.start_command(index, command, &mut effects);
+                        while effects.remaining_work.is_some() {
                             RwLockWriteGuard::bump(&mut state);
                             state.continue_command(&mut effects);
                         }
-                        let outcome = state.finish_command(&executed, &mut effects);
-                        (Some(executed.request), executed.duplicate, outcome)
+                        let outcome = state.finish_command(&execution, &mut effects);
+                        (Some(execution.request), execution.is_duplicate, outcome)
                     }
                     Err(UnreadableCommand::Malformed(_)) => {
                         (None, false, Outcome::Refused(Refusal::Malformed))
                     }
-                    Err(foreign) => return Err(foreign.into()),
+                    Err(error) => return Err(error.into()),
                 };
-                let CommandEffects { events, forget, retired, .. } = effects;
-                let done = Applied { index, request, duplicate, outcome, events, forget };
-                Some((done, retired))
+                let CommandEffects { events, objects_to_delete, retired_entries, .. } = effects;
+                let applied_command = Applied {
+                    index,
+                    request,
+                    duplicate: is_duplicate,
+                    outcome,
+                    events,
+                    forget: objects_to_delete,
+                };
+                Some((applied_command, retired_entries))
             }
         };
         state.meta.applied = Mark { index, term };
         drop(state);
-        // After a full purge, `retired` holds the old index. Collect its object IDs and free it outside the lock, so that readers are not
+        // After a full purge, `retired_entries` holds the old index. Collect its object IDs and free it outside the lock, so that readers are not
         // blocked.
-        Ok(done.map(|(mut done, retired)| {
-            done.forget
-                .extend(retired.iter().flat_map(EntryIndex::values).map(|entry| entry.object));
-            done
+        Ok(applied_command.map(|(mut applied_command, retired_entries)| {
+            applied_command.forget.extend(
+                retired_entries.iter().flat_map(EntryIndex::values).map(|entry| entry.object),
+            );
+            applied_command
         }))
     }
 
@@ -314,19 +322,19 @@ impl Catalogue {
     pub fn sync(&self) -> Result<u64, ClusterError> {
         let mut disk = self.shared.disk.lock();
         let index = self.write_pending(&mut disk, Durability::Immediate)?;
-        self.shared.unsynced.store(0, Ordering::Relaxed);
-        self.shared.durable.store(index, Ordering::Release);
+        self.shared.unsynced_bytes.store(0, Ordering::Relaxed);
+        self.shared.durable_index.store(index, Ordering::Release);
         Ok(index)
     }
 
     /// The log index up to which the state survives a crash.
     pub fn durable(&self) -> u64 {
-        self.shared.durable.load(Ordering::Acquire)
+        self.shared.durable_index.load(Ordering::Acquire)
     }
 
     /// Bytes of the commands that were applied after the last [`Self::sync`].
     pub fn unsynced_bytes(&self) -> u64 {
-        self.shared.unsynced.load(Ordering::Relaxed)
+        self.shared.unsynced_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the log position and Raft configuration that a snapshot taken now would have.
@@ -349,13 +357,17 @@ impl Catalogue {
     /// # Errors
     /// [`ClusterError::Busy`], if one is being received; [`ClusterError::File`] and [`ClusterError::Catalogue`].
     pub fn receive(&self) -> Result<SnapshotReader, ClusterError> {
-        if self.shared.receiving.swap(true, Ordering::AcqRel) {
+        if self.shared.is_receiving.swap(true, Ordering::AcqRel) {
             return Err(ClusterError::Busy { what: "the place for a snapshot that is received" });
         }
-        let Inner { place, receiving, .. } = &*self.shared;
-        let place = place.clone();
-        let receiving = Arc::clone(receiving);
-        SnapshotReader::new(SnapshotSlot { place, receiving, _open: self.shared.clone() })
+        let Inner { location, is_receiving, .. } = &*self.shared;
+        let location = location.clone();
+        let is_receiving = Arc::clone(is_receiving);
+        SnapshotReader::new(SnapshotSlot {
+            location,
+            is_receiving,
+            _catalogue: self.shared.clone(),
+        })
     }
 
     /// Replaces the catalogue's state with a received snapshot. The replacement is atomic, even across a crash.
@@ -367,37 +379,37 @@ impl Catalogue {
     pub fn install(&self, snapshot: Verified) -> Result<Installed, ClusterError> {
         let mark = snapshot.manifest().mark.clone();
         let Verified { cluster, db, slot, .. } = snapshot;
-        let refused = |reason: String| Err(ClusterError::Invalid { what: "a snapshot", reason });
+        let reject = |reason: String| Err(ClusterError::Invalid { what: "a snapshot", reason });
         let mut disk = self.shared.disk.lock();
-        let before = self.shared.state.read().meta.clone();
-        if before.cluster.is_some() && before.cluster != cluster {
-            return refused("it is of another cluster".into());
+        let current_meta = self.shared.state.read().meta.clone();
+        if current_meta.cluster.is_some() && current_meta.cluster != cluster {
+            return reject("it is of another cluster".into());
         }
-        if mark.index <= before.applied.index {
-            return refused(format!(
+        if mark.index <= current_meta.applied.index {
+            return reject(format!(
                 "it is of index {}, but {} has been applied here",
-                mark.index, before.applied.index
+                mark.index, current_meta.applied.index
             ));
         }
         let Some(state) = disk::load(&db, disk.place())? else {
-            return refused("it is empty".into());
+            return reject("it is empty".into());
         };
         // If this rename fails, either the old or the new database file may be in place. Mark the database as failed, so that the node must
         // restart.
         disk.place().promote_staging().inspect_err(|error| disk.fail(error))?;
         disk.swap(db);
-        let forget = {
-            let old = self.shared.state.read();
-            let gone = |id: &ObjectId| state.index.by_object(*id).is_none();
-            old.index.values().map(|entry| entry.object).filter(gone).collect()
+        let objects_to_delete = {
+            let old_state = self.shared.state.read();
+            let is_gone = |id: &ObjectId| state.index.by_object(*id).is_none();
+            old_state.index.values().map(|entry| entry.object).filter(is_gone).collect()
         };
-        let old = std::mem::replace(&mut *self.shared.state.write(), state);
-        self.shared.unsynced.store(0, Ordering::Relaxed);
-        self.shared.durable.store(mark.index, Ordering::Release);
-        self.shared.applied.send_replace(mark.index);
+        let old_state = std::mem::replace(&mut *self.shared.state.write(), state);
+        self.shared.unsynced_bytes.store(0, Ordering::Relaxed);
+        self.shared.durable_index.store(mark.index, Ordering::Release);
+        self.shared.applied_index.send_replace(mark.index);
         drop(disk);
         drop(slot);
-        drop(old);
-        Ok(Installed { mark, forget })
+        drop(old_state);
+        Ok(Installed { mark, forget: objects_to_delete })
     }
 }

@@ -323,21 +323,21 @@ pub struct Forget {
 /// the encoded bytes.
 pub(super) fn examples() -> [Op; 10] {
     let object = |serial| ObjectId { node: 4, serial };
-    let text = |what: &str| format!("{what} that is longer than what is kept in place");
-    let addresses = vec![text("an address")];
-    let mesh = vec![text("a mesh address"), "m".into()];
-    let name = text("a name");
-    let http = text("an HTTP address");
+    let long_text = |label: &str| format!("{label} that is longer than what is kept in place");
+    let addresses = vec![long_text("an address")];
+    let mesh = vec![long_text("a mesh address"), "m".into()];
+    let name = long_text("a name");
+    let http = long_text("an HTTP address");
     [
         Op::Noop,
         Op::Put(Put {
-            key: text("a key"),
+            key: long_text("a key"),
             object: object(5),
             len: 6,
             digest: [7; 32],
-            content_type: text("a content type"),
+            content_type: long_text("a content type"),
             content_encoding: "gzip".into(),
-            tags: vec!["t".into(), text("a tag")],
+            tags: vec!["t".into(), long_text("a tag")],
             expires_ms: 8,
             last_modified_ms: 9,
             now_ms: 10,
@@ -345,8 +345,12 @@ pub(super) fn examples() -> [Op; 10] {
             holders: vec![12, 13],
             copies: 14,
         }),
-        Op::Remove(Remove { key: text("a key"), condition: Condition::Version(14), now_ms: 15 }),
-        Op::Purge(Purge { scope: PurgeScope::Tag, value: text("a tag") }),
+        Op::Remove(Remove {
+            key: long_text("a key"),
+            condition: Condition::Version(14),
+            now_ms: 15,
+        }),
+        Op::Purge(Purge { scope: PurgeScope::Tag, value: long_text("a tag") }),
         Op::Holders(Holders {
             node: 16,
             gained: vec![object(17)],

@@ -21,7 +21,7 @@ impl Catalogue {
 
     /// Returns a watch channel that holds the index of the last applied log entry. Use it to wait until a given entry is applied.
     pub fn applied_watch(&self) -> watch::Receiver<u64> {
-        self.shared.applied.subscribe()
+        self.shared.applied_index.subscribe()
     }
 
     /// The most recently applied Raft configuration, encoded. Empty if no configuration was applied yet.
@@ -100,9 +100,9 @@ impl Catalogue {
         self.shared.state.read().index.memory()
     }
 
-    /// Returns the oldest entries, stopping when their total memory reaches `memory` bytes or their number reaches `limit`.
-    pub(crate) fn oldest(&self, memory: u64, limit: usize) -> Vec<Arc<ObjectEntry>> {
-        self.shared.state.read().index.oldest(memory).take(limit).cloned().collect()
+    /// Returns the oldest entries, stopping when their total memory reaches `memory_bytes` bytes or their number reaches `limit`.
+    pub(crate) fn oldest(&self, memory_bytes: u64, limit: usize) -> Vec<Arc<ObjectEntry>> {
+        self.shared.state.read().index.oldest(memory_bytes).take(limit).cloned().collect()
     }
 
     /// Returns all members, ordered by ID.
@@ -133,7 +133,7 @@ impl Catalogue {
     /// Hashes the whole state with BLAKE3. The hash is equal on all nodes that have applied the same log entries.
     #[cfg(test)]
     pub(super) fn state_digest(&self) -> [u8; 32] {
-        let _still = self.shared.disk.lock();
+        let _disk_guard = self.shared.disk.lock();
         let mut hasher = blake3::Hasher::new();
         self.shared.state.read().each_row(|table, key, value| {
             hasher.update(&[table as u8]);

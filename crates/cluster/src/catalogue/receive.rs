@@ -22,20 +22,20 @@ const COMMIT_BYTES: usize = 8 << 20;
 /// A guard that allows only one snapshot to be received at a time. On drop, it deletes the snapshot file unless the snapshot was installed.
 #[derive(Debug)]
 pub(super) struct SnapshotSlot {
-    pub(super) place: disk::DatabaseLocation,
-    pub(super) receiving: Arc<AtomicBool>,
+    pub(super) location: disk::DatabaseLocation,
+    pub(super) is_receiving: Arc<AtomicBool>,
     /// Keeps the catalogue open, so that it stays locked against other processes. Without the lock, another process could start receiving a
     /// snapshot in the same folder, and dropping this guard would delete that process's file.
-    pub(super) _open: Arc<dyn Any + Send + Sync>,
+    pub(super) _catalogue: Arc<dyn Any + Send + Sync>,
 }
 
 impl Drop for SnapshotSlot {
     fn drop(&mut self) {
         // A warning is enough, because the next startup removes any leftover snapshot file.
-        if let Err(error) = self.place.remove_staging() {
+        if let Err(error) = self.location.remove_staging() {
             tracing::warn!(%error, "an unused snapshot could not be removed");
         }
-        self.receiving.store(false, Ordering::Release);
+        self.is_receiving.store(false, Ordering::Release);
     }
 }
 
@@ -45,20 +45,22 @@ pub struct SnapshotReader {
     txn: Option<WriteTransaction>,
     db: GuardedDatabase,
     slot: SnapshotSlot,
-    pending: Vec<u8>,
+    buffer: Vec<u8>,
     hasher: blake3::Hasher,
-    taken: u64,
-    uncommitted: usize,
-    begun: bool,
-    ended: bool,
-    table: Table,
-    found: Option<(CatalogueMark, Option<ClusterId>)>,
+    consumed_bytes: u64,
+    uncommitted_bytes: usize,
+    has_header: bool,
+    has_trailer: bool,
+    current_table: Table,
+    metadata: Option<(CatalogueMark, Option<ClusterId>)>,
     blake3: [u8; SUM_BYTES],
 }
 
 impl std::fmt::Debug for SnapshotReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SnapshotReader").field("taken", &self.taken).finish_non_exhaustive()
+        f.debug_struct("SnapshotReader")
+            .field("taken", &self.consumed_bytes)
+            .finish_non_exhaustive()
     }
 }
 
@@ -71,7 +73,7 @@ struct RowPosition {
 
 impl SnapshotReader {
     pub(super) fn new(slot: SnapshotSlot) -> Result<Self, ClusterError> {
-        let db = slot.place.create_staging()?;
+        let db = slot.location.create_staging()?;
         let txn = begin_write(&db, Durability::None)?;
         for table in Table::ALL {
             open_table(&txn, table)?;
@@ -80,14 +82,14 @@ impl SnapshotReader {
             txn: Some(txn),
             db,
             slot,
-            pending: Vec::new(),
+            buffer: Vec::new(),
             hasher: blake3::Hasher::new(),
-            taken: 0,
-            uncommitted: 0,
-            begun: false,
-            ended: false,
-            table: Table::Meta,
-            found: None,
+            consumed_bytes: 0,
+            uncommitted_bytes: 0,
+            has_header: false,
+            has_trailer: false,
+            current_table: Table::Meta,
+            metadata: None,
             blake3: [0; SUM_BYTES],
         })
     }
@@ -98,70 +100,73 @@ impl SnapshotReader {
     /// [`ClusterError::Invalid`] if the data is corrupt or has another format version, and [`ClusterError::Catalogue`] if it cannot be
     /// written. Drop the reader after an error.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), ClusterError> {
-        let mut bytes = std::mem::take(&mut self.pending);
+        let mut bytes = std::mem::take(&mut self.buffer);
         bytes.extend_from_slice(chunk);
-        let mut at = 0;
+        let mut offset = 0;
         let mut rows = Vec::new();
-        while let Some(taken) =
-            self.parse_next(bytes.get(at..).unwrap_or_default(), at, &mut rows)?
+        while let Some(parsed_len) =
+            self.parse_next(bytes.get(offset..).unwrap_or_default(), offset, &mut rows)?
         {
-            at += taken;
+            offset += parsed_len;
         }
         self.store(&bytes, &rows)?;
-        self.taken += at as u64;
-        bytes.drain(..at);
-        self.pending = bytes;
-        if self.ended && !self.pending.is_empty() {
+        self.consumed_bytes += offset as u64;
+        bytes.drain(..offset);
+        self.buffer = bytes;
+        if self.has_trailer && !self.buffer.is_empty() {
             return Err(invalid("bytes follow its end"));
         }
-        if self.uncommitted >= COMMIT_BYTES {
+        if self.uncommitted_bytes >= COMMIT_BYTES {
             self.commit(Durability::None)?;
         }
         Ok(())
     }
 
     /// Parses the header, row or end marker at the start of `bytes` and returns its length. Returns `None` if more bytes are needed or the
-    /// snapshot has ended. A row's position is added to `rows`; `at` is the offset of `bytes` in the receive buffer.
+    /// snapshot has ended. A row's position is added to `rows`; `offset` is the offset of `bytes` in the receive buffer.
     fn parse_next(
         &mut self,
         bytes: &[u8],
-        at: usize,
+        offset: usize,
         rows: &mut Vec<RowPosition>,
     ) -> Result<Option<usize>, ClusterError> {
-        if self.ended {
+        if self.has_trailer {
             return Ok(None);
         }
-        let whole =
-            if self.begun { self.parse_row(bytes, at, rows)? } else { self.parse_header(bytes)? };
-        let Some(len) = whole else {
+        let parsed_len = if self.has_header {
+            self.parse_row(bytes, offset, rows)?
+        } else {
+            self.parse_header(bytes)?
+        };
+        let Some(len) = parsed_len else {
             return Ok(None);
         };
-        if !self.ended {
+        if !self.has_trailer {
             self.hasher.update(bytes.get(..len).unwrap_or_default());
         }
         Ok(Some(len))
     }
 
     fn parse_header(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
-        let Some((head, _)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
+        let Some((header, _)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
         };
-        if head[..8] != MAGIC {
+        if header[..8] != MAGIC {
             return Err(invalid("it does not begin like a snapshot"));
         }
-        let version = u16::from_le_bytes([head[8], head[9]]);
+        let version = u16::from_le_bytes([header[8], header[9]]);
         if version != VERSION {
             return Err(invalid(format!("its version is {version}, this build reads {VERSION}")));
         }
-        rows::check_format(&head[10..]).map_err(invalid)?;
-        self.begun = true;
+        rows::check_format(&header[10..]).map_err(invalid)?;
+        self.has_header = true;
         Ok(Some(HEADER_BYTES))
     }
 
     fn parse_row(
         &mut self,
         bytes: &[u8],
-        at: usize,
+        offset: usize,
         rows: &mut Vec<RowPosition>,
     ) -> Result<Option<usize>, ClusterError> {
         if bytes.first() == Some(&END_MARKER) {
@@ -178,16 +183,16 @@ impl SnapshotReader {
             return Err(invalid("a row is over the length limit"));
         }
         let table = Table::from_number(table)
-            .filter(|table| *table >= self.table)
+            .filter(|table| *table >= self.current_table)
             .ok_or_else(|| invalid("a row belongs to an unknown table, or is out of order"))?;
         let (Some(key), Some(value)) =
             (rest.get(..key_len), rest.get(key_len..key_len + value_len))
         else {
             return Ok(None);
         };
-        self.table = table;
+        self.current_table = table;
         self.check_row(table, key, value)?;
-        let key = at + ROW_HEADER_BYTES..at + ROW_HEADER_BYTES + key_len;
+        let key = offset + ROW_HEADER_BYTES..offset + ROW_HEADER_BYTES + key_len;
         let value = key.end..key.end + value_len;
         rows.push(RowPosition { table, key, value });
         Ok(Some(ROW_HEADER_BYTES + key_len + value_len))
@@ -200,7 +205,7 @@ impl SnapshotReader {
             let (meta, _) =
                 rows::read_meta(archive).ok_or_else(|| invalid("its metadata is damaged"))?;
             let cluster = meta.cluster;
-            self.found = Some((mark_of(meta), cluster));
+            self.metadata = Some((mark_of(meta), cluster));
         }
         if (table, key) == (Table::Meta, FORMAT_KEY) {
             rows::check_format(archive).map_err(invalid)?;
@@ -216,13 +221,13 @@ impl SnapshotReader {
         let Some(txn) = &self.txn else {
             return Ok(());
         };
-        for of_one in rows.chunk_by(|a, b| a.table == b.table) {
-            let Some(first) = of_one.first() else {
+        for table_rows in rows.chunk_by(|a, b| a.table == b.table) {
+            let Some(first_row) = table_rows.first() else {
                 continue;
             };
-            let mut table = open_table(txn, first.table)?;
-            for RowPosition { key, value, .. } in of_one {
-                self.uncommitted += key.len() + value.len();
+            let mut table = open_table(txn, first_row.table)?;
+            for RowPosition { key, value, .. } in table_rows {
+                self.uncommitted_bytes += key.len() + value.len();
                 let key = bytes.get(key.clone()).unwrap_or_default();
                 put(&mut table, key, bytes.get(value.clone()))?;
             }
@@ -231,21 +236,21 @@ impl SnapshotReader {
     }
 
     fn parse_trailer(&mut self, bytes: &[u8]) -> Result<Option<usize>, ClusterError> {
-        let Some(found) = bytes.get(1..=SUM_BYTES) else {
+        let Some(expected_checksum) = bytes.get(1..=SUM_BYTES) else {
             return Ok(None);
         };
         self.hasher.update(&[END_MARKER]);
-        let sum = self.hasher.finalize();
-        if sum.as_bytes() != found {
+        let checksum = self.hasher.finalize();
+        if checksum.as_bytes() != expected_checksum {
             return Err(invalid("its sum is wrong: it was damaged on its way"));
         }
-        self.blake3 = *sum.as_bytes();
-        self.ended = true;
+        self.blake3 = *checksum.as_bytes();
+        self.has_trailer = true;
         Ok(Some(1 + SUM_BYTES))
     }
 
     fn commit(&mut self, durability: Durability) -> Result<(), ClusterError> {
-        self.uncommitted = 0;
+        self.uncommitted_bytes = 0;
         let Some(txn) = self.txn.take() else {
             return Ok(());
         };
@@ -260,14 +265,17 @@ impl SnapshotReader {
     /// # Errors
     /// [`ClusterError::Invalid`] if the snapshot is incomplete, and [`ClusterError::Catalogue`] if it cannot be written.
     pub fn finish(mut self) -> Result<Verified, ClusterError> {
-        let Some((mark, cluster)) = self.found.take().filter(|_| self.ended) else {
-            return Err(invalid(format!("it ends after {} bytes, in the middle", self.taken)));
+        let Some((mark, cluster)) = self.metadata.take().filter(|_| self.has_trailer) else {
+            return Err(invalid(format!(
+                "it ends after {} bytes, in the middle",
+                self.consumed_bytes
+            )));
         };
         if self.txn.is_none() {
             self.txn = Some(begin_write(&self.db, Durability::Immediate)?);
         }
         self.commit(Durability::Immediate)?;
-        let manifest = Manifest { mark, len: self.taken, blake3: self.blake3 };
+        let manifest = Manifest { mark, len: self.consumed_bytes, blake3: self.blake3 };
         Ok(Verified { manifest, cluster, db: self.db, slot: self.slot })
     }
 }

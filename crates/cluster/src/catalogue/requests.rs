@@ -41,8 +41,12 @@ impl AnsweredRequests {
         };
         let AnswerWindow { boot, floor } = answers.window;
         if request.boot != boot {
-            let newer = request.boot > boot;
-            return if newer { RequestState::New } else { RequestState::Refused(Refusal::OldBoot) };
+            let is_newer_boot = request.boot > boot;
+            return if is_newer_boot {
+                RequestState::New
+            } else {
+                RequestState::Refused(Refusal::OldBoot)
+            };
         }
         match answers.by_serial.get(&request.serial) {
             Some(outcome) => RequestState::Answered(*outcome),
@@ -59,8 +63,9 @@ impl AnsweredRequests {
         changes: &mut ChangedRows,
     ) {
         let RequestId { node, boot, serial } = request;
-        let stale = self.nodes.get(&node).is_some_and(|answers| answers.window.boot != boot);
-        if stale {
+        let has_restarted =
+            self.nodes.get(&node).is_some_and(|answers| answers.window.boot != boot);
+        if has_restarted {
             self.drop_node(node, changes);
         }
         let answers = self.nodes.entry(node).or_insert_with(|| {
@@ -71,10 +76,10 @@ impl AnsweredRequests {
         answers.by_serial.insert(serial, outcome);
         changes.set_answer((node, serial), Some(outcome));
         while answers.by_serial.len() > limits::WINDOW
-            && let Some((oldest, _)) = answers.by_serial.pop_first()
+            && let Some((oldest_serial, _)) = answers.by_serial.pop_first()
         {
-            answers.window.floor = oldest.saturating_add(1);
-            changes.set_answer((node, oldest), None);
+            answers.window.floor = oldest_serial.saturating_add(1);
+            changes.set_answer((node, oldest_serial), None);
             changes.set_window(node, Some(answers.window));
         }
     }

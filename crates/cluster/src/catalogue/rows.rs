@@ -120,10 +120,10 @@ pub(super) fn format_id() -> [u8; 10] {
 }
 
 fn row_checksum(key: &[u8], archive: &[u8]) -> [u8; SUM_BYTES] {
-    let mut sum = Crc32c::default();
-    sum.update(key);
-    sum.update(archive);
-    sum.sum().to_le_bytes()
+    let mut hasher = Crc32c::default();
+    hasher.update(key);
+    hasher.update(archive);
+    hasher.sum().to_le_bytes()
 }
 
 /// Builds a row's stored value by adding a checksum to `archive`.
@@ -135,25 +135,25 @@ pub(super) fn sealed(key: &[u8], archive: &[u8]) -> Vec<u8> {
 /// Encodes row values into a reusable buffer.
 #[derive(Debug, Default)]
 pub(super) struct RowEncoder {
-    value: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl RowEncoder {
     fn encode(&mut self, key: &[u8], record: &impl Archivable) -> &[u8] {
-        self.value.clear();
-        append(record, &mut self.value);
+        self.buffer.clear();
+        append(record, &mut self.buffer);
         self.seal(key)
     }
 
     fn seal(&mut self, key: &[u8]) -> &[u8] {
-        let sum = row_checksum(key, &self.value);
-        self.value.extend_from_slice(&sum);
-        &self.value
+        let checksum = row_checksum(key, &self.buffer);
+        self.buffer.extend_from_slice(&checksum);
+        &self.buffer
     }
 
     pub(super) fn format(&mut self) -> &[u8] {
-        self.value.clear();
-        self.value.extend_from_slice(&format_id());
+        self.buffer.clear();
+        self.buffer.extend_from_slice(&format_id());
         self.seal(FORMAT_KEY)
     }
 
@@ -162,7 +162,7 @@ impl RowEncoder {
             cluster: meta.cluster.map(|ClusterId(id)| id),
             index: meta.applied.index,
             term: meta.applied.term,
-            next_id: meta.next_id,
+            next_id: meta.next_member_id,
             counts,
             conf_state: meta.conf_state.to_vec(),
         };
@@ -210,34 +210,34 @@ impl CatalogueState {
             .map(|count| count as u64)
     }
 
-    /// Calls `give` with the table, key and value of each row, in database order.
+    /// Calls `visit` with the table, key and value of each row, in database order.
     #[cfg(test)]
-    pub(super) fn each_row(&self, mut give: impl FnMut(Table, &[u8], &[u8])) {
-        let mut row = RowEncoder::default();
-        give(Table::Meta, FORMAT_KEY, row.format());
-        give(Table::Meta, STATE_KEY, row.meta(&self.meta, self.counts()));
+    pub(super) fn each_row(&self, mut visit: impl FnMut(Table, &[u8], &[u8])) {
+        let mut encoder = RowEncoder::default();
+        visit(Table::Meta, FORMAT_KEY, encoder.format());
+        visit(Table::Meta, STATE_KEY, encoder.meta(&self.meta, self.counts()));
         for entry in self.index.values() {
-            give(Table::Entries, entry.key.as_bytes(), row.entry(entry));
+            visit(Table::Entries, entry.key.as_bytes(), encoder.entry(entry));
         }
         for member in self.members.values() {
-            give(Table::Members, &node_key(member.id), row.member(member));
+            visit(Table::Members, &node_key(member.id), encoder.member(member));
         }
         for ticket in self.tickets.values() {
-            give(Table::Tickets, &ticket.hash, row.ticket(ticket));
+            visit(Table::Tickets, &ticket.hash, encoder.ticket(ticket));
         }
         for (node, window) in self.requests.windows() {
-            give(Table::Windows, &node_key(node), row.window(node, window));
+            visit(Table::Windows, &node_key(node), encoder.window(node, window));
         }
         for (request, outcome) in self.requests.answers() {
-            give(Table::Answers, &request_key(request), row.answer(request, outcome));
+            visit(Table::Answers, &request_key(request), encoder.answer(request, outcome));
         }
     }
 }
 
 /// Verifies the checksum of a stored row and returns its archive. Returns `None` on a mismatch.
 pub(super) fn verify_row<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
-    let (archive, found) = value.split_last_chunk::<SUM_BYTES>()?;
-    (*found == row_checksum(key, archive)).then_some(archive)
+    let (archive, stored_checksum) = value.split_last_chunk::<SUM_BYTES>()?;
+    (*stored_checksum == row_checksum(key, archive)).then_some(archive)
 }
 
 /// A message that explains why the stored rows could not be loaded.
@@ -247,9 +247,9 @@ pub(super) type RowError = String;
 #[derive(Debug, Default)]
 pub(super) struct StateLoader {
     state: CatalogueState,
-    format: bool,
+    has_format_row: bool,
     /// The number of rows that each table should have, according to the metadata row. `None` until that row is loaded.
-    expected: Option<RowCounts>,
+    expected_counts: Option<RowCounts>,
 }
 
 impl StateLoader {
@@ -276,13 +276,13 @@ impl StateLoader {
     ) -> Option<Result<(), RowError>> {
         match table {
             Table::Meta if key == FORMAT_KEY => {
-                self.format = true;
+                self.has_format_row = true;
                 return Some(check_format(archive));
             }
             Table::Meta => {
                 let (meta, counts) = (key == STATE_KEY).then(|| read_meta(archive))??;
                 self.state.meta = meta;
-                self.expected = Some(counts);
+                self.expected_counts = Some(counts);
             }
             Table::Entries => {
                 let key = std::str::from_utf8(key).ok()?.into();
@@ -295,7 +295,7 @@ impl StateLoader {
             }
             Table::Members => {
                 let member: Member = deserialize_archive::<Member, ArchivedMember>(archive)?;
-                if key != node_key(member.id) || member.id >= self.state.meta.next_id {
+                if key != node_key(member.id) || member.id >= self.state.meta.next_member_id {
                     return None;
                 }
                 self.state.members.insert(member.id, member.into());
@@ -327,13 +327,13 @@ impl StateLoader {
 
     /// Returns the loaded state. Fails if the metadata is missing or the row counts differ from the recorded counts.
     pub(super) fn finish(self) -> Result<CatalogueState, RowError> {
-        let found = self.state.counts();
-        match self.expected {
+        let actual_counts = self.state.counts();
+        match self.expected_counts {
             None => Err("it does not say what has been applied".into()),
-            Some(_) if !self.format => Err("it does not say what its format is".into()),
-            Some(expected) if expected != found => {
-                Err(format!("its tables hold {found:?} rows, {expected:?} should be there"))
-            }
+            Some(_) if !self.has_format_row => Err("it does not say what its format is".into()),
+            Some(expected_counts) if expected_counts != actual_counts => Err(format!(
+                "its tables hold {actual_counts:?} rows, {expected_counts:?} should be there"
+            )),
             Some(_) => Ok(self.state),
         }
     }
@@ -348,13 +348,13 @@ where
     rkyv::api::low::deserialize::<T, rkyv::rancor::Failure>(view::<A>(archive)?).ok()
 }
 
-/// Checks that the format identifier `found` matches the row format of this build.
-pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
-    let ours = format_id();
-    if found == ours {
+/// Checks that the format identifier `stored_format` matches the row format of this build.
+pub(super) fn check_format(stored_format: &[u8]) -> Result<(), RowError> {
+    let expected_format = format_id();
+    if stored_format == expected_format {
         return Ok(());
     }
-    match found.strip_prefix(b"SWCT").and_then(|rest| rest.split_first_chunk::<2>()) {
+    match stored_format.strip_prefix(b"SWCT").and_then(|rest| rest.split_first_chunk::<2>()) {
         Some((version, _)) => Err(format!(
             "its format is version {}, this build reads version {VERSION} of another layout; use the release that \
              wrote it",
@@ -371,7 +371,7 @@ pub(super) fn read_meta(archive: &[u8]) -> Option<(CatalogueMeta, RowCounts)> {
         cluster: record.cluster.as_ref().map(|id| ClusterId(*id)),
         applied: Mark { index: record.index.to_native(), term: record.term.to_native() },
         conf_state: Bytes::copy_from_slice(&record.conf_state),
-        next_id: record.next_id.to_native(),
+        next_member_id: record.next_id.to_native(),
     };
     Some((meta, record.counts.map(u64_ule::to_native)))
 }

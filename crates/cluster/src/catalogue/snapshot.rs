@@ -66,9 +66,9 @@ pub struct SnapshotWriter {
     /// Keeps the database open while the snapshot is read, even if the catalogue switches to a new database.
     _db: Arc<GuardedDatabase>,
     mark: CatalogueMark,
-    ready: Vec<u8>,
+    buffer: Vec<u8>,
     hasher: blake3::Hasher,
-    sent: u64,
+    serialized_bytes: u64,
     manifest: Option<Manifest>,
 }
 
@@ -76,7 +76,7 @@ impl std::fmt::Debug for SnapshotWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SnapshotWriter")
             .field("mark", &self.mark)
-            .field("sent", &self.sent)
+            .field("sent", &self.serialized_bytes)
             .finish_non_exhaustive()
     }
 }
@@ -91,18 +91,18 @@ impl SnapshotWriter {
             .and_then(|row| rows::read_meta(rows::verify_row(STATE_KEY, row.value())?))
             .map(|(meta, _)| mark_of(meta))
             .ok_or_else(|| invalid("the catalogue does not say what has been applied"))?;
-        let mut ready = Vec::with_capacity(2 * CHUNK);
-        ready.extend_from_slice(&MAGIC);
-        ready.extend_from_slice(&VERSION.to_le_bytes());
-        ready.extend_from_slice(&rows::format_id());
+        let mut buffer = Vec::with_capacity(2 * CHUNK);
+        buffer.extend_from_slice(&MAGIC);
+        buffer.extend_from_slice(&VERSION.to_le_bytes());
+        buffer.extend_from_slice(&rows::format_id());
         let mut writer = Self {
             rows: None,
             txn,
             _db: db,
             mark,
-            ready,
+            buffer,
             hasher: blake3::Hasher::new(),
-            sent: 0,
+            serialized_bytes: 0,
             manifest: None,
         };
         writer.start_table(Table::Meta)?;
@@ -124,34 +124,35 @@ impl SnapshotWriter {
     /// # Errors
     /// [`ClusterError::Catalogue`], if the database cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, ClusterError> {
-        let torn = |reason: &str| ClusterError::Catalogue { act: "read", reason: reason.into() };
-        catch_redb_panic(|| self.fill()).map_err(torn)??;
-        if self.ready.is_empty() {
+        let read_error =
+            |reason: &str| ClusterError::Catalogue { act: "read", reason: reason.into() };
+        catch_redb_panic(|| self.fill()).map_err(read_error)??;
+        if self.buffer.is_empty() {
             return Ok(None);
         }
-        let rest = self.ready.split_off(self.ready.len().min(CHUNK));
-        let mut chunk = std::mem::replace(&mut self.ready, rest);
-        self.ready.reserve(2 * CHUNK);
+        let rest = self.buffer.split_off(self.buffer.len().min(CHUNK));
+        let mut chunk = std::mem::replace(&mut self.buffer, rest);
+        self.buffer.reserve(2 * CHUNK);
         chunk.shrink_to_fit();
         Ok(Some(chunk.into()))
     }
 
     fn fill(&mut self) -> Result<(), ClusterError> {
-        while self.ready.len() < CHUNK && self.manifest.is_none() {
+        while self.buffer.len() < CHUNK && self.manifest.is_none() {
             self.next_row()?;
         }
         Ok(())
     }
 
     fn start_table(&mut self, table: Table) -> Result<(), ClusterError> {
-        let open = self.txn.open_table(table.definition()).map_err(map_redb_error("read"))?;
-        self.rows = Some((table, open.range::<&[u8]>(..).map_err(map_redb_error("read"))?));
+        let db_table = self.txn.open_table(table.definition()).map_err(map_redb_error("read"))?;
+        self.rows = Some((table, db_table.range::<&[u8]>(..).map_err(map_redb_error("read"))?));
         Ok(())
     }
 
     /// Appends the next row to the output buffer, or the snapshot's trailer if no rows are left.
     fn next_row(&mut self) -> Result<(), ClusterError> {
-        let from = if self.sent == 0 { 0 } else { self.ready.len() };
+        let start = if self.serialized_bytes == 0 { 0 } else { self.buffer.len() };
         let Some((table, rows)) = &mut self.rows else {
             return Ok(());
         };
@@ -163,31 +164,31 @@ impl SnapshotWriter {
             let too_long = |_| invalid("a row is longer than a snapshot can hold");
             let key_len = u16::try_from(key.len()).map_err(too_long)?;
             let value_len = u32::try_from(value.len()).map_err(too_long)?;
-            self.ready.push(table as u8);
-            self.ready.extend_from_slice(&key_len.to_le_bytes());
-            self.ready.extend_from_slice(&value_len.to_le_bytes());
-            self.ready.extend_from_slice(key);
-            self.ready.extend_from_slice(value);
-            self.hash_and_count(from);
-        } else if let Some(next) = Table::from_number(table as u8 + 1) {
-            self.start_table(next)?;
+            self.buffer.push(table as u8);
+            self.buffer.extend_from_slice(&key_len.to_le_bytes());
+            self.buffer.extend_from_slice(&value_len.to_le_bytes());
+            self.buffer.extend_from_slice(key);
+            self.buffer.extend_from_slice(value);
+            self.hash_and_count(start);
+        } else if let Some(next_table) = Table::from_number(table as u8 + 1) {
+            self.start_table(next_table)?;
         } else {
             self.rows = None;
-            self.ready.push(END_MARKER);
-            self.hash_and_count(from);
+            self.buffer.push(END_MARKER);
+            self.hash_and_count(start);
             let blake3 = *self.hasher.finalize().as_bytes();
-            self.ready.extend_from_slice(&blake3);
-            let len = self.sent + SUM_BYTES as u64;
+            self.buffer.extend_from_slice(&blake3);
+            let len = self.serialized_bytes + SUM_BYTES as u64;
             self.manifest = Some(Manifest { mark: self.mark.clone(), len, blake3 });
         }
         Ok(())
     }
 
-    /// Adds the buffered bytes from offset `from` onward to the snapshot's checksum and length.
-    fn hash_and_count(&mut self, from: usize) {
-        let appended = self.ready.get(from..).unwrap_or_default();
-        self.hasher.update(appended);
-        self.sent += appended.len() as u64;
+    /// Adds the buffered bytes from offset `start` onward to the snapshot's checksum and length.
+    fn hash_and_count(&mut self, start: usize) {
+        let new_bytes = self.buffer.get(start..).unwrap_or_default();
+        self.hasher.update(new_bytes);
+        self.serialized_bytes += new_bytes.len() as u64;
     }
 }
 

@@ -40,12 +40,17 @@ pub(super) struct CatalogueMeta {
     /// Encoded Raft configuration.
     pub(super) conf_state: Bytes,
     /// The ID to assign to the next member that joins.
-    pub(super) next_id: RaftId,
+    pub(super) next_member_id: RaftId,
 }
 
 impl Default for CatalogueMeta {
     fn default() -> Self {
-        Self { cluster: None, applied: Mark::default(), conf_state: Bytes::new(), next_id: 1 }
+        Self {
+            cluster: None,
+            applied: Mark::default(),
+            conf_state: Bytes::new(),
+            next_member_id: 1,
+        }
     }
 }
 
@@ -54,9 +59,9 @@ impl Default for CatalogueMeta {
 pub(super) struct StartedCommand {
     pub(super) request: RequestId,
     /// Whether the request had already been applied, so that the command was skipped.
-    pub(super) duplicate: bool,
+    pub(super) is_duplicate: bool,
     /// Whether to record the command's outcome for duplicate detection.
-    record: bool,
+    should_record: bool,
     outcome: Outcome,
 }
 
@@ -87,7 +92,12 @@ impl CatalogueState {
         };
         let (known, outcome) = match known {
             RequestState::Answered(outcome) => {
-                return StartedCommand { request, duplicate: true, record: false, outcome };
+                return StartedCommand {
+                    request,
+                    is_duplicate: true,
+                    should_record: false,
+                    outcome,
+                };
             }
             RequestState::Refused(refusal) => (true, Outcome::Refused(refusal)),
             RequestState::New if limits::check(command).is_err() => {
@@ -101,18 +111,18 @@ impl CatalogueState {
             // The put failed, so its bytes can be deleted.
             self.forget_if_unreferenced(ArchivedObjectId::get(&put.object), effects);
         }
-        StartedCommand { request, duplicate: false, record: !known, outcome }
+        StartedCommand { request, is_duplicate: false, should_record: !known, outcome }
     }
 
     /// Finishes a fully executed command, and records its outcome to detect duplicates.
     pub(super) fn finish_command(
         &mut self,
-        executed: &StartedCommand,
+        execution: &StartedCommand,
         effects: &mut CommandEffects<'_>,
     ) -> Outcome {
-        let StartedCommand { request, record, mut outcome, .. } = *executed;
+        let StartedCommand { request, should_record, mut outcome, .. } = *execution;
         if let Outcome::Purged(count) = &mut outcome {
-            *count += effects.purged;
+            *count += effects.purged_count;
             for event in &mut effects.events {
                 if let Event::Purged { count: event_count, .. } = event {
                     *event_count = *count;
@@ -120,7 +130,7 @@ impl CatalogueState {
             }
         }
         // Do not record the outcome if the sender has just removed itself from the cluster, because outcomes are kept only for members.
-        if record && self.members.contains_key(&request.node) {
+        if should_record && self.members.contains_key(&request.node) {
             self.requests.record(request, outcome, effects.changes);
         }
         outcome
@@ -158,9 +168,9 @@ impl CatalogueState {
                 let objects = expire.objects.iter().map(ArchivedObjectId::get);
                 self.expire(expire.now_ms.to_native(), objects, effects)
             }
-            ArchivedOp::TicketIssued(issued) => self.issue_ticket(issued, effects),
+            ArchivedOp::TicketIssued(ticket) => self.issue_ticket(ticket, effects),
             ArchivedOp::Join(join) => self.join(index, join, effects),
-            ArchivedOp::MemberChanged(changed) => self.change_member(changed, effects),
+            ArchivedOp::MemberChanged(change) => self.change_member(change, effects),
             ArchivedOp::Forget(forget) => self.forget_member(forget.id.to_native(), effects),
         }
     }
@@ -172,17 +182,19 @@ impl CatalogueState {
         condition: &ArchivedCondition,
         now_ms: u64,
     ) -> (bool, bool) {
-        let live = self.index.get(key).filter(|entry| entry.live(now_ms));
-        let met = match condition {
+        let live_entry = self.index.get(key).filter(|entry| entry.live(now_ms));
+        let is_met = match condition {
             ArchivedCondition::Any => true,
-            ArchivedCondition::Absent => live.is_none(),
-            ArchivedCondition::Present => live.is_some(),
-            ArchivedCondition::Digest(digest) => live.is_some_and(|entry| entry.digest == *digest),
+            ArchivedCondition::Absent => live_entry.is_none(),
+            ArchivedCondition::Present => live_entry.is_some(),
+            ArchivedCondition::Digest(digest) => {
+                live_entry.is_some_and(|entry| entry.digest == *digest)
+            }
             ArchivedCondition::Version(index) => {
-                live.is_some_and(|entry| entry.index == index.to_native())
+                live_entry.is_some_and(|entry| entry.index == index.to_native())
             }
         };
-        (live.is_some(), met)
+        (live_entry.is_some(), is_met)
     }
 
     fn put(&mut self, index: u64, put: &ArchivedPut, effects: &mut CommandEffects<'_>) -> Outcome {
@@ -201,14 +213,14 @@ impl CatalogueState {
         if holders.is_empty() {
             return Outcome::Refused(Refusal::UnknownMember);
         }
-        let (replaced, met) =
+        let (replaced, is_met) =
             self.evaluate_condition(&put.key, &put.condition, put.now_ms.to_native());
-        if !met {
+        if !is_met {
             return Outcome::Failed;
         }
-        let before = self.index.remove(&put.key);
+        let old_entry = self.index.remove(&put.key);
         let entry = Arc::new(ObjectEntry {
-            key: before
+            key: old_entry
                 .as_ref()
                 .map_or_else(|| put.key.as_str().into(), |old| Arc::clone(&old.key)),
             object,
@@ -226,23 +238,23 @@ impl CatalogueState {
         });
         self.index.insert(Arc::clone(&entry));
         effects.changes.set_entry(&entry);
-        if let Some(before) = before.filter(|before| before.object != object) {
-            effects.forget.push(before.object);
+        if let Some(old_entry) = old_entry.filter(|old_entry| old_entry.object != object) {
+            effects.objects_to_delete.push(old_entry.object);
         }
         effects.events.push(Event::Stored(entry));
         Outcome::Put { replaced }
     }
 
     fn remove(&mut self, remove: &ArchivedRemove, effects: &mut CommandEffects<'_>) -> Outcome {
-        let (live, met) =
+        let (was_live, is_met) =
             self.evaluate_condition(&remove.key, &remove.condition, remove.now_ms.to_native());
-        if !met {
+        if !is_met {
             return Outcome::Failed;
         }
         if let Some(entry) = self.remove_entry(&remove.key, effects) {
             effects.events.push(Event::Removed(entry));
         }
-        Outcome::Removed(live)
+        Outcome::Removed(was_live)
     }
 
     /// Removes and returns the entry for `key`, and schedules its body for deletion.
@@ -253,7 +265,7 @@ impl CatalogueState {
     ) -> Option<Arc<ObjectEntry>> {
         let entry = self.index.remove(key)?;
         effects.changes.remove_entry(&entry.key);
-        effects.forget.push(entry.object);
+        effects.objects_to_delete.push(entry.object);
         Some(entry)
     }
 
@@ -264,18 +276,18 @@ impl CatalogueState {
             PurgeScope::Key => usize::from(self.remove_entry(value, effects).is_some()),
             // Tag and prefix purges start with a count of 0, because `continue_command` removes and counts their entries in batches.
             PurgeScope::Tag => {
-                effects.rest = Some(RemainingWork::Tag(value.into()));
+                effects.remaining_work = Some(RemainingWork::Tag(value.into()));
                 0
             }
             PurgeScope::Prefix if !value.is_empty() => {
-                effects.rest = Some(RemainingWork::Prefix(value.into()));
+                effects.remaining_work = Some(RemainingWork::Prefix(value.into()));
                 0
             }
             PurgeScope::Prefix | PurgeScope::All => {
-                let all = std::mem::take(&mut self.index);
-                let count = all.len();
+                let old_index = std::mem::take(&mut self.index);
+                let count = old_index.len();
                 effects.changes.clear_entries();
-                effects.retired = Some(all);
+                effects.retired_entries = Some(old_index);
                 count
             }
         } as u64;
@@ -285,39 +297,40 @@ impl CatalogueState {
 
     /// Runs the next batch of a long-running command. The caller can unlock the state between batches, so that readers are not starved.
     pub(super) fn continue_command(&mut self, effects: &mut CommandEffects<'_>) {
-        match effects.rest.take() {
+        match effects.remaining_work.take() {
             None => {}
             Some(RemainingWork::Prefix(prefix)) => {
-                let some = self.index.range(&prefix, None).take(ENTRIES_PER_BATCH);
-                let some: Vec<_> = some.map(|entry| Arc::clone(&entry.key)).collect();
-                effects.rest =
-                    (some.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Prefix(prefix));
-                effects.purged += some.len() as u64;
-                for key in some {
+                let batch = self.index.range(&prefix, None).take(ENTRIES_PER_BATCH);
+                let batch: Vec<_> = batch.map(|entry| Arc::clone(&entry.key)).collect();
+                effects.remaining_work =
+                    (batch.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Prefix(prefix));
+                effects.purged_count += batch.len() as u64;
+                for key in batch {
                     self.remove_entry(&key, effects);
                 }
             }
             Some(RemainingWork::Tag(tag)) => {
-                let some: Vec<_> =
+                let batch: Vec<_> =
                     self.index.keys_with_tag(&tag).take(ENTRIES_PER_BATCH).cloned().collect();
-                effects.rest = (some.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Tag(tag));
-                effects.purged += some.len() as u64;
-                for key in some {
+                effects.remaining_work =
+                    (batch.len() == ENTRIES_PER_BATCH).then_some(RemainingWork::Tag(tag));
+                effects.purged_count += batch.len() as u64;
+                for key in batch {
                     self.remove_entry(&key, effects);
                 }
             }
-            Some(RemainingWork::Holder(node, after)) => {
-                let some: Vec<_> = self
+            Some(RemainingWork::Holder(node, resume_after)) => {
+                let batch: Vec<_> = self
                     .index
-                    .range("", after.as_deref())
+                    .range("", resume_after.as_deref())
                     .take(ENTRIES_PER_BATCH)
                     .cloned()
                     .collect();
-                if some.len() == ENTRIES_PER_BATCH {
-                    let last = some.last().map(|entry| Arc::clone(&entry.key));
-                    effects.rest = Some(RemainingWork::Holder(node, last));
+                if batch.len() == ENTRIES_PER_BATCH {
+                    let last_key = batch.last().map(|entry| Arc::clone(&entry.key));
+                    effects.remaining_work = Some(RemainingWork::Holder(node, last_key));
                 }
-                for entry in some {
+                for entry in batch {
                     self.remove_holder(&entry, node, false, effects);
                 }
             }
@@ -335,18 +348,23 @@ impl CatalogueState {
         }
         for object in change.gained.iter().map(ArchivedObjectId::get) {
             let Some(entry) = self.index.by_object(object).cloned() else {
-                effects.forget.push(object);
+                effects.objects_to_delete.push(object);
                 continue;
             };
             // The number of holders stays within its limit, because it cannot exceed the number of members.
-            if let Err(place) = entry.holders.binary_search(&node) {
+            if let Err(position) = entry.holders.binary_search(&node) {
                 let mut holders = entry.holders.to_vec();
-                holders.insert(place, node);
-                // The member has room for this new copy, so an earlier eviction may no longer apply. Cap `evicted` at the number of copies
+                holders.insert(position, node);
+                // The member has room for this new copy, so an earlier eviction may no longer apply. Cap `evicted_copies` at the number of copies
                 // that are still absent.
-                let left = usize::from(entry.copies).saturating_sub(holders.len());
-                let evicted = entry.evicted.min(u8::try_from(left).unwrap_or(u8::MAX));
-                effects.changes.set_entry(&self.index.set_holders(&entry, holders.into(), evicted));
+                let absent_copies = usize::from(entry.copies).saturating_sub(holders.len());
+                let evicted_copies =
+                    entry.evicted.min(u8::try_from(absent_copies).unwrap_or(u8::MAX));
+                effects.changes.set_entry(&self.index.set_holders(
+                    &entry,
+                    holders.into(),
+                    evicted_copies,
+                ));
             }
         }
         for object in change.lost.iter().map(ArchivedObjectId::get) {
@@ -362,24 +380,30 @@ impl CatalogueState {
         Outcome::Done
     }
 
-    /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `no_room` is true, the copy
+    /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `is_eviction` is true, the copy
     /// was evicted and is not replaced. Otherwise repair makes a new copy.
     fn remove_holder(
         &mut self,
         entry: &Arc<ObjectEntry>,
         node: RaftId,
-        no_room: bool,
+        is_eviction: bool,
         effects: &mut CommandEffects<'_>,
     ) {
         if entry.holders.binary_search(&node).is_err() {
             return;
         }
-        let left: Vec<RaftId> = entry.holders.iter().copied().filter(|id| *id != node).collect();
-        if !left.is_empty() {
+        let remaining_holders: Vec<RaftId> =
+            entry.holders.iter().copied().filter(|id| *id != node).collect();
+        if !remaining_holders.is_empty() {
             // Counting an eviction lowers the target number of copies (`due()`), so that repair does not replace the evicted copy. An
             // eviction is not counted if the object had more copies than the target.
-            let evicted = entry.evicted + u8::from(no_room && entry.holders.len() <= entry.due());
-            effects.changes.set_entry(&self.index.set_holders(entry, left.into(), evicted));
+            let evicted_copies =
+                entry.evicted + u8::from(is_eviction && entry.holders.len() <= entry.due());
+            effects.changes.set_entry(&self.index.set_holders(
+                entry,
+                remaining_holders.into(),
+                evicted_copies,
+            ));
         } else if let Some(entry) = self.remove_entry(&entry.key, effects) {
             effects.events.push(Event::Evicted(entry));
         }
@@ -393,8 +417,11 @@ impl CatalogueState {
     ) -> Outcome {
         let mut count = 0;
         for object in objects {
-            let over = self.index.by_object(object).filter(|entry| !entry.live(now_ms)).cloned();
-            if let Some(entry) = over.and_then(|entry| self.remove_entry(&entry.key, effects)) {
+            let expired_entry =
+                self.index.by_object(object).filter(|entry| !entry.live(now_ms)).cloned();
+            if let Some(entry) =
+                expired_entry.and_then(|entry| self.remove_entry(&entry.key, effects))
+            {
                 count += 1;
                 effects.events.push(Event::Expired(entry));
             }
@@ -404,7 +431,7 @@ impl CatalogueState {
 
     fn forget_if_unreferenced(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
         if self.index.by_object(object).is_none() {
-            effects.forget.push(object);
+            effects.objects_to_delete.push(object);
         }
     }
 }

@@ -139,14 +139,14 @@ pub enum NotProposed {
 
 /// One member's Raft state machine. It wraps raft-rs and leaves all I/O to the caller.
 pub struct Core {
-    raw: RawNode<RaftStorage>,
+    raw_node: RawNode<RaftStorage>,
     storage: RaftStorage,
     leadership: Leadership,
-    reads: PendingReads,
+    pending_reads: PendingReads,
     /// For each follower that is waiting for a snapshot, the number of ticks since the snapshot was last offered.
-    offered: BTreeMap<RaftId, usize>,
+    snapshot_wait_ticks: BTreeMap<RaftId, usize>,
     /// The last [`Persist::number`] that was reported as persisted.
-    persisted: u64,
+    last_persisted: u64,
 }
 
 impl fmt::Debug for Core {
@@ -159,18 +159,18 @@ impl fmt::Debug for Core {
 }
 
 impl Core {
-    /// Creates the Raft core for member `id`. `applied` is the state machine's last applied index. `election_ticks` overrides the `(min,
+    /// Creates the Raft core for member `id`. `applied_index` is the state machine's last applied index. `election_ticks` overrides the `(min,
     /// max)` election timeout, which simulations vary per member.
     pub fn new(
         id: RaftId,
         storage: RaftStorage,
-        applied: u64,
+        applied_index: u64,
         election_ticks: Option<(usize, usize)>,
     ) -> Result<Self, ClusterError> {
         let (min_election_tick, max_election_tick) = election_ticks.unwrap_or((0, 0));
         let config = Config {
             id,
-            applied,
+            applied: applied_index,
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
             min_election_tick,
@@ -187,21 +187,21 @@ impl Core {
             read_only_option: ReadOnlyOption::Safe,
             ..Config::default()
         };
-        let raw = RawNode::new(&config, storage.clone(), &logger::tracing_logger())
+        let raw_node = RawNode::new(&config, storage.clone(), &logger::tracing_logger())
             .map_err(|error| ClusterError::Raft(error.to_string()))?;
         Ok(Self {
-            raw,
+            raw_node,
             storage,
             leadership: Leadership::default(),
-            reads: PendingReads::default(),
-            offered: BTreeMap::new(),
-            persisted: 0,
+            pending_reads: PendingReads::default(),
+            snapshot_wait_ticks: BTreeMap::new(),
+            last_persisted: 0,
         })
     }
 
     /// This member's ID.
     pub fn id(&self) -> RaftId {
-        self.raw.raft.id
+        self.raw_node.raft.id
     }
 
     /// Term, leader and role, as last returned by [`Core::poll`].
@@ -211,17 +211,17 @@ impl Core {
 
     /// Whether this member leads.
     pub fn is_leader(&self) -> bool {
-        self.raw.raft.state == StateRole::Leader
+        self.raw_node.raft.state == StateRole::Leader
     }
 
     /// The last committed index that is known here.
     pub fn commit_index(&self) -> u64 {
-        self.raw.raft.raft_log.committed
+        self.raw_node.raft.raft_log.committed
     }
 
     /// The last index of the log.
     pub fn last_index(&self) -> u64 {
-        self.raw.raft.raft_log.last_index()
+        self.raw_node.raft.raft_log.last_index()
     }
 
     /// Returns `(member ID, matched index, recently active)` for each member. Empty unless this member is the leader.
@@ -230,36 +230,41 @@ impl Core {
             return Vec::new();
         }
         let local_id = self.id();
-        let prs = self.raw.raft.prs();
-        prs.iter().map(|(id, pr)| (*id, pr.matched, *id == local_id || pr.recent_active)).collect()
+        let tracker = self.raw_node.raft.prs();
+        tracker
+            .iter()
+            .map(|(id, progress)| {
+                (*id, progress.matched, *id == local_id || progress.recent_active)
+            })
+            .collect()
     }
 
     /// The current Raft configuration (voters and learners).
     pub fn conf_state(&self) -> ConfState {
-        self.raw.raft.prs().conf().to_conf_state()
+        self.raw_node.raft.prs().conf().to_conf_state()
     }
 
     /// Advances Raft's logical clock by one tick.
     pub fn tick(&mut self) {
         // Skip the tick if this node is the sole voter, is not yet leader, and has unpersisted entries. The tick could elect it
         // immediately, and raft-rs asserts that a new leader's log is fully persisted.
-        let log = &self.raw.raft.raft_log;
-        let alone = self.raw.raft.prs().is_singleton();
-        if !(alone && !self.is_leader() && log.persisted != log.last_index()) {
-            self.raw.tick();
+        let log = &self.raw_node.raft.raft_log;
+        let is_sole_voter = self.raw_node.raft.prs().is_singleton();
+        if !(is_sole_voter && !self.is_leader() && log.persisted != log.last_index()) {
+            self.raw_node.tick();
         }
         self.offer_snapshots_again();
     }
 
     /// Queues heartbeats between ticks. Does nothing unless this member leads.
     pub(crate) fn send_heartbeats(&mut self) {
-        self.raw.ping();
+        self.raw_node.ping();
     }
 
     /// Returns how many ticks the caller may postpone and deliver later, because they cannot start an election. The result is at most this
     /// member's heartbeat interval, so that catching up after a process pause advances the election timer only slightly.
     pub(crate) fn deferrable_ticks(&self) -> u32 {
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         let ticks = if self.is_leader() {
             IDLE_HEARTBEAT_TICKS
         } else if raft.state != StateRole::Follower || raft.leader_id == 0 {
@@ -276,17 +281,17 @@ impl Core {
     /// would otherwise wait forever.
     fn offer_snapshots_again(&mut self) {
         if !self.is_leader() {
-            return self.offered.clear();
+            return self.snapshot_wait_ticks.clear();
         }
-        let prs = self.raw.raft.prs();
-        let waiting: Vec<_> = prs
+        let tracker = self.raw_node.raft.prs();
+        let waiting_followers: Vec<_> = tracker
             .iter()
-            .filter(|(_, pr)| pr.state == ProgressState::Snapshot)
+            .filter(|(_, progress)| progress.state == ProgressState::Snapshot)
             .map(|(id, _)| *id)
             .collect();
-        self.offered.retain(|id, _| waiting.contains(id));
-        for id in waiting {
-            let ticks = self.offered.entry(id).or_insert(0);
+        self.snapshot_wait_ticks.retain(|id, _| waiting_followers.contains(id));
+        for id in waiting_followers {
+            let ticks = self.snapshot_wait_ticks.entry(id).or_insert(0);
             *ticks += 1;
             if *ticks >= SNAPSHOT_RETRY_TICKS {
                 *ticks = 0;
@@ -297,19 +302,19 @@ impl Core {
 
     /// Validates a Raft message that arrived from `peer` on the connection type `lane`. A valid message cannot make [`Core::step`] panic.
     pub fn judge(&self, message: &Message, peer: RaftId, lane: Lane) -> Result<(), Refusal> {
-        validate(message, &Facts::of(&self.raw, peer, lane))
+        validate(message, &Facts::of(&self.raw_node, peer, lane))
     }
 
     /// Passes a peer's message to Raft. Validate the message with [`Core::judge`] immediately before this call.
     pub fn step(&mut self, message: Message) {
-        if let Err(error) = self.raw.step(message) {
+        if let Err(error) = self.raw_node.step(message) {
             tracing::debug!(%error, "Raft rejected a message");
         }
     }
 
     /// Starts an election immediately. Used by a sole voter, which need not wait for the election timeout.
     pub fn campaign(&mut self) {
-        if let Err(error) = self.raw.campaign() {
+        if let Err(error) = self.raw_node.campaign() {
             tracing::debug!(%error, "an election could not be started");
         }
     }
@@ -330,64 +335,64 @@ impl Core {
 
     fn propose_entries(&mut self, entries: Vec<Entry>) -> Result<(), NotProposed> {
         if !self.is_leader() {
-            return Err(NotProposed::NotLeader(self.raw.raft.leader_id));
+            return Err(NotProposed::NotLeader(self.raw_node.raft.leader_id));
         }
         let mut message = Message { from: self.id(), ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(entries.into());
-        self.raw.raft.step(message).map_err(|_| NotProposed::Busy)
+        self.raw_node.raft.step(message).map_err(|_| NotProposed::Busy)
     }
 
     /// Starts a linearizable read by asking a majority to confirm leadership. The result arrives in [`Output::reads`]. Fails if this member
     /// is not the leader, or has not committed an entry in its term yet.
     pub fn read(&mut self, token: ReadToken) -> Result<(), NotProposed> {
         if !self.is_leader() {
-            return Err(NotProposed::NotLeader(self.raw.raft.leader_id));
+            return Err(NotProposed::NotLeader(self.raw_node.raft.leader_id));
         }
         // raft-rs silently drops reads until the leader has committed an entry in its term, so report `Busy` instead.
-        if !self.raw.raft.commit_to_current_term() {
+        if !self.raw_node.raft.commit_to_current_term() {
             return Err(NotProposed::Busy);
         }
-        self.reads.enqueue(token);
+        self.pending_reads.enqueue(token);
         Ok(())
     }
 
     /// Returns whether a linearizable read ([`Core::read`]) could confirm leadership without an extra message. This is the case if a
     /// heartbeat is already queued or this node is the only voter.
     pub(crate) fn can_piggyback_read(&self) -> bool {
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         raft.prs().is_singleton() || raft.msgs.iter().any(heartbeats::is_heartbeat)
     }
 
-    /// Transfers leadership to the voter `to` once that voter has caught up with the log.
-    pub fn transfer(&mut self, to: RaftId) {
-        self.raw.transfer_leader(to);
+    /// Transfers leadership to the voter `transferee` once that voter has caught up with the log.
+    pub fn transfer(&mut self, transferee: RaftId) {
+        self.raw_node.transfer_leader(transferee);
     }
 
     /// Reports to Raft that a message could not be sent to a peer.
     pub fn unreachable(&mut self, peer: RaftId) {
-        self.raw.report_unreachable(peer);
-        heartbeats::resume(&mut self.raw.raft, peer);
+        self.raw_node.report_unreachable(peer);
+        heartbeats::resume(&mut self.raw_node.raft, peer);
     }
 
     /// Tells Raft that the snapshot transfer to `peer` failed.
     pub fn snapshot_failed(&mut self, peer: RaftId) {
-        self.raw.report_snapshot(peer, SnapshotStatus::Failure);
+        self.raw_node.report_snapshot(peer, SnapshotStatus::Failure);
     }
 
     /// Tells Raft that all writes up to and including this [`Persist::number`] are durable.
     pub fn persisted(&mut self, number: u64) {
-        self.persisted = self.persisted.max(number);
-        self.raw.on_persist_ready(number);
+        self.last_persisted = self.last_persisted.max(number);
+        self.raw_node.on_persist_ready(number);
     }
 
     /// Tells Raft that the state machine has applied the log through `index`. The value is capped at Raft's committed and persisted
     /// indexes. Those two can lag behind `index` after a snapshot is installed, so call this again when they advance.
     pub fn applied(&mut self, index: u64) {
-        let log = &self.raw.raft.raft_log;
+        let log = &self.raw_node.raft.raft_log;
         let index = index.min(log.committed).min(log.persisted);
         if index > log.applied {
-            self.raw.advance_apply_to(index);
+            self.raw_node.advance_apply_to(index);
         }
     }
 
@@ -397,12 +402,12 @@ impl Core {
         // Start reads only while this node is the leader, because raft-rs would otherwise forward them to the new leader. After a loss of
         // leadership, `note_leadership` fails the pending reads.
         if self.is_leader()
-            && let Some(context) = self.reads.begin_round()
+            && let Some(context) = self.pending_reads.begin_round()
         {
-            self.raw.read_index(context);
+            self.raw_node.read_index(context);
         }
-        heartbeats::drop_redundant(&mut self.raw.raft);
-        while self.raw.has_ready() {
+        heartbeats::drop_redundant(&mut self.raw_node.raft);
+        while self.raw_node.has_ready() {
             self.process_ready(&mut output)?;
         }
         self.note_leadership(&mut output);
@@ -410,10 +415,10 @@ impl Core {
     }
 
     fn process_ready(&mut self, output: &mut Output) -> Result<(), ClusterError> {
-        let mut ready = self.raw.ready();
+        let mut ready = self.raw_node.ready();
         output.messages.append(&mut ready.take_messages());
         for read in ready.take_read_states() {
-            self.reads.confirm_round(&read.request_ctx, read.index, &mut output.reads);
+            self.pending_reads.confirm_round(&read.request_ctx, read.index, &mut output.reads);
         }
         let mut persist = Persist {
             number: ready.number(),
@@ -438,8 +443,8 @@ impl Core {
             persist.hard_state = Some(self.storage.hard_state());
         }
         let committed = ready.take_committed_entries();
-        self.raw.advance_append_async(ready);
-        if persist.is_empty() && self.persisted + 1 == persist.number {
+        self.raw_node.advance_append_async(ready);
+        if persist.is_empty() && self.last_persisted + 1 == persist.number {
             // Nothing needs writing and no write is in progress, so send the messages (such as heartbeat responses) without waiting for the
             // log thread.
             output.messages.append(&mut persist.messages);
@@ -461,35 +466,35 @@ impl Core {
         }
         let change = straightway_wire::raft::decode_conf_change(entry.entry_type, &data)?;
         // It is safe to skip an invalid change. Its validity depends only on the current configuration, so every member skips it.
-        let conf_state = self.raw.apply_conf_change(&change).unwrap_or_else(|error| {
+        let conf_state = self.raw_node.apply_conf_change(&change).unwrap_or_else(|error| {
             tracing::warn!(%error, index, "a change of members was rejected");
-            self.raw.raft.prs().conf().to_conf_state()
+            self.raw_node.raft.prs().conf().to_conf_state()
         });
         self.storage.set_conf_state(conf_state.clone());
-        if self.is_leader() && self.raw.raft.prs().get(self.id()).is_none() {
+        if self.is_leader() && self.raw_node.raft.prs().get(self.id()).is_none() {
             // Step down, because the change removed this node. raft-rs would keep leading, and panic the next time it looks up its own
             // progress.
-            let current = self.raw.raft.term;
-            self.raw.raft.become_follower(current, 0);
+            let current_term = self.raw_node.raft.term;
+            self.raw_node.raft.become_follower(current_term, 0);
         }
         Ok(Committed::Members { index, term, conf_state })
     }
 
     fn note_leadership(&mut self, output: &mut Output) {
-        let raft = &self.raw.raft;
+        let raft = &self.raw_node.raft;
         let role = match raft.state {
             StateRole::Leader => Role::Leader,
             StateRole::Follower => Role::Follower,
             StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
         };
-        let now = Leadership { term: raft.term, leader: raft.leader_id, role };
-        let before = mem::replace(&mut self.leadership, now);
-        if before == now {
+        let current = Leadership { term: raft.term, leader: raft.leader_id, role };
+        let previous = mem::replace(&mut self.leadership, current);
+        if previous == current {
             return;
         }
-        if role != Role::Leader || before.term != now.term {
-            self.reads.fail_all(&mut output.reads);
+        if role != Role::Leader || previous.term != current.term {
+            self.pending_reads.fail_all(&mut output.reads);
         }
-        output.leadership = Some(now);
+        output.leadership = Some(current);
     }
 }

@@ -11,49 +11,49 @@ const MAX_ROUNDS: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
     /// Reads that wait for the next round of leadership confirmation.
-    waiting: Vec<ReadToken>,
+    queued_tokens: Vec<ReadToken>,
     rounds: VecDeque<(u64, Vec<ReadToken>)>,
     last_round: u64,
 }
 
 impl PendingReads {
     pub(super) fn enqueue(&mut self, token: ReadToken) {
-        self.waiting.push(token);
+        self.queued_tokens.push(token);
     }
 
     /// Starts a round of leadership confirmation for the waiting reads, and returns its read-index context for Raft. Returns `None` if no
     /// read is waiting or too many rounds are running.
     pub(super) fn begin_round(&mut self) -> Option<Vec<u8>> {
-        if self.waiting.is_empty() || self.rounds.len() >= MAX_ROUNDS {
+        if self.queued_tokens.is_empty() || self.rounds.len() >= MAX_ROUNDS {
             return None;
         }
         self.last_round += 1;
-        self.rounds.push_back((self.last_round, std::mem::take(&mut self.waiting)));
+        self.rounds.push_back((self.last_round, std::mem::take(&mut self.queued_tokens)));
         Some(self.last_round.to_le_bytes().to_vec())
     }
 
     /// Completes the reads of the heartbeat round that `context` identifies, and of all earlier rounds, after a majority has confirmed
-    /// leadership. Appends each read to `done` with the read index `index`.
+    /// leadership. Appends each read to `completed_reads` with the read index `index`.
     pub(super) fn confirm_round(
         &mut self,
         context: &[u8],
         index: u64,
-        done: &mut Vec<(ReadToken, Option<u64>)>,
+        completed_reads: &mut Vec<(ReadToken, Option<u64>)>,
     ) {
         let Ok(context) = context.try_into() else { return };
         let round = u64::from_le_bytes(context);
         while self.rounds.front().is_some_and(|(number, _)| *number <= round) {
             let Some((_, tokens)) = self.rounds.pop_front() else { return };
-            done.extend(tokens.into_iter().map(|token| (token, Some(index))));
+            completed_reads.extend(tokens.into_iter().map(|token| (token, Some(index))));
         }
     }
 
     /// Fails all reads: leadership has been lost, so no majority will confirm them.
-    pub(super) fn fail_all(&mut self, done: &mut Vec<(ReadToken, Option<u64>)>) {
+    pub(super) fn fail_all(&mut self, completed_reads: &mut Vec<(ReadToken, Option<u64>)>) {
         let rounds = std::mem::take(&mut self.rounds);
-        let waiting = std::mem::take(&mut self.waiting);
-        let tokens = rounds.into_iter().flat_map(|(_, tokens)| tokens).chain(waiting);
-        done.extend(tokens.map(|token| (token, None)));
+        let queued_tokens = std::mem::take(&mut self.queued_tokens);
+        let tokens = rounds.into_iter().flat_map(|(_, tokens)| tokens).chain(queued_tokens);
+        completed_reads.extend(tokens.map(|token| (token, None)));
     }
 }
 

@@ -65,21 +65,25 @@ impl LeaseGate {
     /// [`NoLease`] if there is no valid lease. To serve anyway, get the current commit index from the leader and wait until it is applied.
     #[inline]
     pub fn may_serve(&self, now: BootTime) -> Result<LeaseHeld, NoLease> {
-        let until = BootTime(self.until.load(Ordering::Acquire));
-        if now < until {
+        let expires_at = BootTime(self.until.load(Ordering::Acquire));
+        if now < expires_at {
             return Ok(LeaseHeld(()));
         }
-        Err(if until.0 == 0 { NoLease::Never } else { NoLease::Expired { ago: now.since(until) } })
+        Err(if expires_at.0 == 0 {
+            NoLease::Never
+        } else {
+            NoLease::Expired { ago: now.since(expires_at) }
+        })
     }
 
     /// Returns the lease's expiry time, which may be in the past. Returns `None` if no lease has taken effect yet or the lease was revoked.
     pub fn until(&self) -> Option<BootTime> {
-        Some(BootTime(self.until.load(Ordering::Acquire))).filter(|until| until.0 > 0)
+        Some(BootTime(self.until.load(Ordering::Acquire))).filter(|expires_at| expires_at.0 > 0)
     }
 
-    /// Extends the lease to `until`.
-    pub(super) fn extend(&self, until: BootTime) {
-        self.until.fetch_max(until.0, Ordering::AcqRel);
+    /// Extends the lease to `expires_at`.
+    pub(super) fn extend(&self, expires_at: BootTime) {
+        self.until.fetch_max(expires_at.0, Ordering::AcqRel);
     }
 
     pub(super) fn close(&self) {

@@ -35,10 +35,10 @@ pub struct LeaseHolder {
     gate: Arc<LeaseGate>,
     next_seq: u64,
     /// The sequence number and send time of each recent lease request.
-    asks: VecDeque<(u64, BootTime)>,
+    pending_requests: VecDeque<(u64, BootTime)>,
     /// Granted leases that cannot be used until a log index is applied, as `(index, expiry time)`.
-    waiting: VecDeque<(u64, BootTime)>,
-    applied: u64,
+    pending_grants: VecDeque<(u64, BootTime)>,
+    applied_index: u64,
     term: u64,
 }
 
@@ -49,9 +49,9 @@ impl LeaseHolder {
         Self {
             gate: Arc::new(LeaseGate::new()),
             next_seq: boot << 32,
-            asks: VecDeque::with_capacity(MAX_PENDING_LEASES),
-            waiting: VecDeque::with_capacity(MAX_PENDING_LEASES),
-            applied: 0,
+            pending_requests: VecDeque::with_capacity(MAX_PENDING_LEASES),
+            pending_grants: VecDeque::with_capacity(MAX_PENDING_LEASES),
+            applied_index: 0,
             term: 0,
         }
     }
@@ -65,11 +65,11 @@ impl LeaseHolder {
     pub fn ask(&mut self, now: BootTime) -> Ask {
         let seq = self.next_seq;
         self.next_seq = self.next_seq.wrapping_add(1);
-        if self.asks.len() >= MAX_PENDING_LEASES {
-            self.asks.pop_front();
+        if self.pending_requests.len() >= MAX_PENDING_LEASES {
+            self.pending_requests.pop_front();
         }
-        self.asks.push_back((seq, now));
-        Ask { seq, applied: self.applied }
+        self.pending_requests.push_back((seq, now));
+        Ask { seq, applied: self.applied_index }
     }
 
     /// Accepts a lease from the leader. Returns `false` and ignores `grant` if it matches no request, has expired, or comes from an
@@ -78,22 +78,23 @@ impl LeaseHolder {
         if grant.term < self.term {
             return false;
         }
-        let Some(place) = self.asks.iter().position(|(seq, _)| *seq == grant.seq) else {
+        let Some(index) = self.pending_requests.iter().position(|(seq, _)| *seq == grant.seq)
+        else {
             return false;
         };
-        let Some((_, asked)) = self.asks.remove(place) else { return false };
+        let Some((_, requested_at)) = self.pending_requests.remove(index) else { return false };
         self.term = grant.term;
-        let until = asked.after(grant.length().min(MAX_LEASE_DURATION));
-        if until <= now {
+        let expires_at = requested_at.after(grant.length().min(MAX_LEASE_DURATION));
+        if expires_at <= now {
             return false;
         }
-        if self.applied >= grant.min_applied {
-            self.gate.extend(until);
+        if self.applied_index >= grant.min_applied {
+            self.gate.extend(expires_at);
         } else {
-            if self.waiting.len() >= MAX_PENDING_LEASES {
-                self.waiting.pop_front();
+            if self.pending_grants.len() >= MAX_PENDING_LEASES {
+                self.pending_grants.pop_front();
             }
-            self.waiting.push_back((grant.min_applied, until));
+            self.pending_grants.push_back((grant.min_applied, expires_at));
         }
         true
     }
@@ -101,15 +102,15 @@ impl LeaseHolder {
     /// Records that the log is applied up to `index`, and activates the leases that were waiting for it. Call this only once lookups can
     /// see the applied changes.
     pub fn applied(&mut self, index: u64) {
-        self.applied = self.applied.max(index);
-        let applied = self.applied;
+        self.applied_index = self.applied_index.max(index);
+        let applied_index = self.applied_index;
         let gate = &self.gate;
-        self.waiting.retain(|(min_applied, until)| {
-            let good = applied >= *min_applied;
-            if good {
-                gate.extend(*until);
+        self.pending_grants.retain(|(min_applied, expires_at)| {
+            let is_usable = applied_index >= *min_applied;
+            if is_usable {
+                gate.extend(*expires_at);
             }
-            !good
+            !is_usable
         });
     }
 
@@ -124,8 +125,8 @@ impl LeaseHolder {
     /// Gives up the current lease, and discards pending lease requests and grants. The node may request a new lease later.
     pub fn revoke(&mut self) {
         self.gate.close();
-        self.asks.clear();
-        self.waiting.clear();
+        self.pending_requests.clear();
+        self.pending_grants.clear();
     }
 
     /// Returns the lease's expiry time, which may be in the past. Returns `None` if no lease has taken effect yet or the lease was revoked.

@@ -75,10 +75,10 @@ impl Grant {
     /// # Errors
     /// [`ClusterError::Invalid`] for any other length.
     pub fn decode(bytes: &[u8]) -> Result<Self, ClusterError> {
-        let wrong = || wrong_length("grant of a lease", bytes, Self::BYTES);
+        let length_error = || wrong_length("grant of a lease", bytes, Self::BYTES);
         let (numbers, rest) = bytes.as_chunks();
         let ([seq, min_applied, term], Ok(length)) = (numbers, rest.try_into()) else {
-            return Err(wrong());
+            return Err(length_error());
         };
         Ok(Self {
             seq: u64::from_le_bytes(*seq),
@@ -89,8 +89,11 @@ impl Grant {
     }
 }
 
-fn wrong_length(what: &'static str, bytes: &[u8], expected: usize) -> ClusterError {
-    ClusterError::Invalid { what, reason: format!("{} bytes instead of {expected}", bytes.len()) }
+fn wrong_length(message_kind: &'static str, bytes: &[u8], expected_len: usize) -> ClusterError {
+    ClusterError::Invalid {
+        what: message_kind,
+        reason: format!("{} bytes instead of {expected_len}", bytes.len()),
+    }
 }
 
 #[cfg(test)]

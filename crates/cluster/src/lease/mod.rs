@@ -49,9 +49,9 @@ pub const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns the duration that the leader records for a lease of `length`. It is 10% longer, to allow for clock drift.
 pub const fn recorded(length: Duration) -> Duration {
-    let Some(eleven) = length.checked_mul(11) else { return Duration::MAX };
-    match eleven.checked_div(10) {
-        Some(recorded) => recorded,
+    let Some(times_eleven) = length.checked_mul(11) else { return Duration::MAX };
+    match times_eleven.checked_div(10) {
+        Some(with_margin) => with_margin,
         None => Duration::MAX,
     }
 }

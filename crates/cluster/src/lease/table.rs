@@ -20,72 +20,72 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Followers maintain the table too, because a new leader must know whether a recently removed member may still hold a lease.
 #[derive(Debug)]
 pub struct LeaseTable {
-    length: Duration,
+    lease_duration: Duration,
     members: Vec<Member>,
-    leading: Option<Leading>,
+    leadership: Option<Leading>,
     rounds: VecDeque<Round>,
     next_round: u64,
     /// The log index of the latest recorded membership change.
-    members_at: u64,
+    membership_index: u64,
     /// The log index up to which all membership changes have been recorded.
-    scanned: u64,
+    scanned_index: u64,
     /// The latest time at which a removed member may still hold a lease from this or an earlier leader.
-    removed_until: BootTime,
+    removed_lease_end: BootTime,
 }
 
 #[derive(Debug)]
 struct Member {
     id: RaftId,
     /// Whether the node is still a member. A removed member stays in the table at least until its lease expires.
-    current: bool,
+    is_current: bool,
     /// The applied index that the member reported last.
-    applied: u64,
+    applied_index: u64,
     /// When all leases that this leader granted to the member have certainly expired.
-    until: BootTime,
+    lease_end: BootTime,
     /// The member's unexpired leases, as `(log index that the member must apply before serving, expiry time)`. Both values ascend.
     grants: VecDeque<(u64, BootTime)>,
     /// The sequence number of the member's lease request, while it waits for the next round of leadership confirmation.
-    asked: Option<u64>,
+    pending_seq: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Leading {
     term: u64,
-    since: BootTime,
+    elected_at: BootTime,
 }
 
 #[derive(Debug)]
 struct Round {
     number: u64,
-    began: BootTime,
-    asks: Vec<(RaftId, u64)>,
+    started_at: BootTime,
+    requests: Vec<(RaftId, u64)>,
 }
 
 impl Member {
     fn new(id: RaftId) -> Self {
         Self {
             id,
-            current: true,
-            applied: 0,
-            until: BootTime(0),
+            is_current: true,
+            applied_index: 0,
+            lease_end: BootTime(0),
             grants: VecDeque::new(),
-            asked: None,
+            pending_seq: None,
         }
     }
 
-    fn grant(&mut self, min_applied: u64, until: BootTime, now: BootTime) {
-        self.until = self.until.max(until);
-        while self.grants.front().is_some_and(|(_, over)| *over <= now) {
+    fn grant(&mut self, min_applied: u64, lease_end: BootTime, now: BootTime) {
+        self.lease_end = self.lease_end.max(lease_end);
+        while self.grants.front().is_some_and(|(_, expires_at)| *expires_at <= now) {
             self.grants.pop_front();
         }
-        let full = self.grants.len() >= MAX_GRANTS;
+        let is_full = self.grants.len() >= MAX_GRANTS;
         match self.grants.back_mut() {
             // Merge this grant into the newest one, keeping the lower index and the later expiry. It is safe to overestimate how long a
             // member can serve, but not to underestimate it.
-            Some(last) if last.0 >= min_applied || full => {
-                *last = (last.0.min(min_applied), last.1.max(until));
+            Some(newest_grant) if newest_grant.0 >= min_applied || is_full => {
+                *newest_grant = (newest_grant.0.min(min_applied), newest_grant.1.max(lease_end));
             }
-            _ => self.grants.push_back((min_applied, until)),
+            _ => self.grants.push_back((min_applied, lease_end)),
         }
     }
 
@@ -94,7 +94,7 @@ impl Member {
     /// purge by renewing its lease.
     fn may_serve_purged_until(&self, index: u64) -> BootTime {
         let grants = self.grants.iter().filter(|(min_applied, _)| *min_applied < index);
-        grants.map(|(_, until)| *until).max().unwrap_or_default()
+        grants.map(|(_, expires_at)| *expires_at).max().unwrap_or_default()
     }
 }
 
@@ -115,14 +115,14 @@ impl LeaseTable {
     /// still hold a lease. Always pass `true` when starting from a snapshot.
     pub fn new(now: BootTime, removed_before: bool) -> Self {
         Self {
-            length: LENGTH,
+            lease_duration: LENGTH,
             members: Vec::new(),
-            leading: None,
+            leadership: None,
             rounds: VecDeque::with_capacity(MAX_ROUNDS),
             next_round: 0,
-            members_at: 0,
-            scanned: 0,
-            removed_until: if removed_before { now.after(recorded(LENGTH)) } else { now },
+            membership_index: 0,
+            scanned_index: 0,
+            removed_lease_end: if removed_before { now.after(recorded(LENGTH)) } else { now },
         }
     }
 
@@ -130,20 +130,20 @@ impl LeaseTable {
     /// voters during joint consensus. Call this on every node at startup and as soon as each change takes effect, in log order. A change
     /// older than the recorded membership is ignored.
     pub fn members(&mut self, members: &[RaftId], index: u64, now: BootTime) {
-        if index < self.members_at {
+        if index < self.membership_index {
             return;
         }
-        self.members_at = index;
-        let over = now.after(recorded(self.length));
+        self.membership_index = index;
+        let lease_end = now.after(recorded(self.lease_duration));
         for member in &mut self.members {
-            let stays = members.contains(&member.id);
-            if member.current && !stays {
-                self.removed_until = self.removed_until.max(over);
-                member.asked = None;
+            let is_current = members.contains(&member.id);
+            if member.is_current && !is_current {
+                self.removed_lease_end = self.removed_lease_end.max(lease_end);
+                member.pending_seq = None;
             }
-            member.current = stays;
+            member.is_current = is_current;
         }
-        self.members.retain(|member| member.current || member.until > now);
+        self.members.retain(|member| member.is_current || member.lease_end > now);
         for id in members {
             if !self.members.iter().any(|member| member.id == *id) {
                 self.members.push(Member::new(*id));
@@ -156,37 +156,38 @@ impl LeaseTable {
     /// removed recently. The table therefore assumes that one was, and that its lease may last for one more lease duration.
     pub fn restored(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         self.members(members, index, now);
-        self.removed_until = self.removed_until.max(now.after(recorded(self.length)));
+        self.removed_lease_end =
+            self.removed_lease_end.max(now.after(recorded(self.lease_duration)));
     }
 
     /// Records that all membership changes up to the committed log index `index` have been reported to this table.
     pub fn scanned(&mut self, index: u64) {
-        self.scanned = self.scanned.max(index);
+        self.scanned_index = self.scanned_index.max(index);
     }
 
     /// Records that this node has become leader. Call this before it grants a lease or confirms a purge.
     pub fn became_leader(&mut self, term: u64, now: BootTime) {
-        if self.leading.is_some_and(|leading| leading.term == term) {
+        if self.leadership.is_some_and(|leadership| leadership.term == term) {
             return;
         }
         self.stepped_down();
-        self.leading = Some(Leading { term, since: now });
+        self.leadership = Some(Leading { term, elected_at: now });
     }
 
     /// Records that this node is no longer the leader, and drops the pending lease requests. Leases already granted stay recorded.
     pub fn stepped_down(&mut self) {
-        self.leading = None;
+        self.leadership = None;
         self.rounds.clear();
-        self.members.iter_mut().for_each(|member| member.asked = None);
+        self.members.iter_mut().for_each(|member| member.pending_seq = None);
     }
 
     /// Queues a member's lease request. Returns `false` if this node is not the leader or does not know the member.
-    pub fn asked(&mut self, member: RaftId, ask: &Ask) -> bool {
-        self.applied(member, ask.applied);
-        let leads = self.leading.is_some();
+    pub fn asked(&mut self, member: RaftId, request: &Ask) -> bool {
+        self.applied(member, request.applied);
+        let is_leader = self.leadership.is_some();
         match self.find(member) {
-            Some(member) if leads && member.current => {
-                member.asked = Some(ask.seq);
+            Some(member) if is_leader && member.is_current => {
+                member.pending_seq = Some(request.seq);
                 true
             }
             _ => false,
@@ -195,55 +196,56 @@ impl LeaseTable {
 
     /// Whether the pending lease requests can be delayed, because every requesting member has at least three quarters of its lease left.
     pub(crate) fn can_wait(&self, now: BootTime) -> bool {
-        let mut asking = self.members.iter().filter(|member| member.asked.is_some());
-        asking.all(|member| member.until.since(now) >= self.length * 3 / 4)
+        let mut requesters = self.members.iter().filter(|member| member.pending_seq.is_some());
+        requesters.all(|member| member.lease_end.since(now) >= self.lease_duration * 3 / 4)
     }
 
     /// Starts a round of leadership confirmation for the waiting lease requests. Returns the round number for [`Self::confirmed`], or
     /// `None` if no request is waiting or too many rounds are running.
     pub fn confirm_wanted(&mut self, now: BootTime) -> Option<u64> {
-        self.rounds.retain(|round| now.since(round.began) < ROUND_TIMEOUT);
+        self.rounds.retain(|round| now.since(round.started_at) < ROUND_TIMEOUT);
         if self.rounds.len() >= MAX_ROUNDS {
             return None;
         }
-        let asks = self.members.iter_mut();
-        let asks: Vec<_> = asks.filter_map(|m| Some((m.id, m.asked.take()?))).collect();
-        if asks.is_empty() {
+        let requests = self.members.iter_mut();
+        let requests: Vec<_> =
+            requests.filter_map(|member| Some((member.id, member.pending_seq.take()?))).collect();
+        if requests.is_empty() {
             return None;
         }
         self.next_round += 1;
-        self.rounds.push_back(Round { number: self.next_round, began: now, asks });
+        self.rounds.push_back(Round { number: self.next_round, started_at: now, requests });
         Some(self.next_round)
     }
 
     /// Grants the leases requested in `round`, and returns `(recipient, grant)` pairs. `round` comes from [`Self::confirm_wanted`]. Call
     /// this once a majority has confirmed this node's leadership at `read_index`. The leases are recorded as starting at `now`. Before a
-    /// member uses its lease, it must apply the log up to `max(read_index, commit)`, where `commit` is the current commit index.
+    /// member uses its lease, it must apply the log up to `max(read_index, commit)`, where `commit_index` is the current commit index.
     ///
     /// If membership changes up to `read_index` are not all recorded yet, the requests are queued for the next round instead.
     pub fn confirmed(
         &mut self,
         round: u64,
         read_index: u64,
-        commit: u64,
+        commit_index: u64,
         now: BootTime,
     ) -> Vec<(RaftId, Grant)> {
-        let (Some(asks), Some(leading)) = (self.take_round(round), self.leading) else {
+        let (Some(requests), Some(leadership)) = (self.take_round(round), self.leadership) else {
             return Vec::new();
         };
-        let known = self.scanned >= read_index;
-        let until = now.after(recorded(self.length));
-        let length_ms = u32::try_from(self.length.as_millis()).unwrap_or(u32::MAX);
-        let min_applied = commit.max(read_index);
-        let mut grants = Vec::with_capacity(asks.len());
-        for (id, seq) in asks {
-            let Some(member) = self.find(id).filter(|member| member.current) else { continue };
-            if !known {
-                member.asked.get_or_insert(seq);
+        let is_membership_known = self.scanned_index >= read_index;
+        let lease_end = now.after(recorded(self.lease_duration));
+        let length_ms = u32::try_from(self.lease_duration.as_millis()).unwrap_or(u32::MAX);
+        let min_applied = commit_index.max(read_index);
+        let mut grants = Vec::with_capacity(requests.len());
+        for (id, seq) in requests {
+            let Some(member) = self.find(id).filter(|member| member.is_current) else { continue };
+            if !is_membership_known {
+                member.pending_seq.get_or_insert(seq);
                 continue;
             }
-            member.grant(min_applied, until, now);
-            grants.push((id, Grant { seq, length_ms, min_applied, term: leading.term }));
+            member.grant(min_applied, lease_end, now);
+            grants.push((id, Grant { seq, length_ms, min_applied, term: leadership.term }));
         }
         grants
     }
@@ -251,8 +253,8 @@ impl LeaseTable {
     /// Requeues the lease requests of `round` after a majority failed to confirm this node's leadership.
     pub fn failed(&mut self, round: u64) {
         for (id, seq) in self.take_round(round).unwrap_or_default() {
-            if let Some(member) = self.find(id).filter(|member| member.current) {
-                member.asked.get_or_insert(seq);
+            if let Some(member) = self.find(id).filter(|member| member.is_current) {
+                member.pending_seq.get_or_insert(seq);
             }
         }
     }
@@ -261,38 +263,39 @@ impl LeaseTable {
     /// lease to expire.
     pub fn applied(&mut self, member: RaftId, index: u64) {
         if let Some(member) = self.find(member) {
-            member.applied = member.applied.max(index);
+            member.applied_index = member.applied_index.max(index);
         }
     }
 
     /// Decides whether the committed purge at `index` may be acknowledged. After [`Wait::Until`], call this again at the returned time, and
     /// whenever a member reports its applied index.
     pub fn wait_for(&self, index: u64, now: BootTime) -> Wait {
-        let Some(leading) = self.leading else { return Wait::NotLeader };
-        let behind = self.members.iter().filter(|member| member.applied < index);
-        let mut until = behind
+        let Some(leadership) = self.leadership else { return Wait::NotLeader };
+        let lagging_members = self.members.iter().filter(|member| member.applied_index < index);
+        let mut deadline = lagging_members
             .clone()
             .map(|member| member.may_serve_purged_until(index))
             .max()
             .unwrap_or_default();
-        let predecessors = leading.since.after(recorded(self.length));
-        if predecessors > now {
-            let none_behind = !self.members.is_empty() && !behind.clone().any(|m| m.current);
-            let over = if none_behind && self.scanned >= index {
-                self.removed_until.min(predecessors)
+        let old_leases_end = leadership.elected_at.after(recorded(self.lease_duration));
+        if old_leases_end > now {
+            let all_caught_up =
+                !self.members.is_empty() && !lagging_members.clone().any(|m| m.is_current);
+            let handover_deadline = if all_caught_up && self.scanned_index >= index {
+                self.removed_lease_end.min(old_leases_end)
             } else {
-                predecessors
+                old_leases_end
             };
-            until = until.max(over);
+            deadline = deadline.max(handover_deadline);
         }
-        if until > now { Wait::Until(until) } else { Wait::Released }
+        if deadline > now { Wait::Until(deadline) } else { Wait::Released }
     }
 
     /// Returns the latest time at which a lease that this node granted to `member` may still be valid.
     #[cfg(test)]
     pub(super) fn lease_of(&self, member: RaftId) -> Option<BootTime> {
-        let found = self.members.iter().find(|other| other.id == member);
-        found.map(|member| member.until).filter(|until| until.0 > 0)
+        let entry = self.members.iter().find(|other| other.id == member);
+        entry.map(|member| member.lease_end).filter(|lease_end| lease_end.0 > 0)
     }
 
     fn find(&mut self, id: RaftId) -> Option<&mut Member> {
@@ -300,7 +303,7 @@ impl LeaseTable {
     }
 
     fn take_round(&mut self, round: u64) -> Option<Vec<(RaftId, u64)>> {
-        let place = self.rounds.iter().position(|other| other.number == round)?;
-        self.rounds.remove(place).map(|round| round.asks)
+        let index = self.rounds.iter().position(|other| other.number == round)?;
+        self.rounds.remove(index).map(|round| round.requests)
     }
 }

@@ -22,13 +22,13 @@ const RECYCLED: u32 = 1;
 pub(super) struct SegmentHeader {
     /// The segment's sequence number. A reused file gets a new number.
     pub(super) generation: u64,
-    pub(super) storage: StorageId,
+    pub(super) storage_id: StorageId,
     /// A random value that is mixed into the segment's record checksums and never exposed outside the file.
     pub(super) salt: u64,
     /// Length of the file.
     pub(super) len: u64,
     /// Whether the file was reused from an older segment, so that its unused space may contain stale records instead of zeros.
-    pub(super) recycled: bool,
+    pub(super) is_recycled: bool,
 }
 
 impl SegmentHeader {
@@ -36,36 +36,36 @@ impl SegmentHeader {
         let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(MAGIC);
         out[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        out[12..16].copy_from_slice(&(if self.recycled { RECYCLED } else { 0 }).to_le_bytes());
+        out[12..16].copy_from_slice(&(if self.is_recycled { RECYCLED } else { 0 }).to_le_bytes());
         out[16..24].copy_from_slice(&self.generation.to_le_bytes());
-        out[24..40].copy_from_slice(&self.storage.0);
+        out[24..40].copy_from_slice(&self.storage_id.0);
         out[40..48].copy_from_slice(&self.salt.to_le_bytes());
         out[48..56].copy_from_slice(&self.len.to_le_bytes());
         // 56..60 is reserved, and zero.
-        let sum = crc32c(&out[..60]);
-        out[60..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c(&out[..60]);
+        out[60..].copy_from_slice(&checksum.to_le_bytes());
         out
     }
 
-    /// Parses and validates the header of `segment`. `storage` is the expected log ID, and `generation` is the expected sequence number,
+    /// Parses and validates the header of `segment`. `storage_id` is the expected log ID, and `generation` is the expected sequence number,
     /// taken from the file name. `path` is used in errors.
     pub(super) fn read(
         segment: &[u8],
         path: &Path,
         generation: u64,
-        storage: StorageId,
+        storage_id: StorageId,
     ) -> Result<Self, ClusterError> {
-        let corrupt = |reason: &str| ClusterError::Corrupt {
+        let corrupt_error = |reason: &str| ClusterError::Corrupt {
             path: path.to_owned(),
             offset: 0,
             reason: reason.to_owned(),
         };
-        let refuse = |reason: String| ClusterError::Invalid { what: "the log", reason };
+        let invalid_error = |reason: String| ClusterError::Invalid { what: "the log", reason };
         let Some(bytes) = segment.first_chunk::<HEADER_BYTES>() else {
-            return Err(corrupt("it is shorter than a header"));
+            return Err(corrupt_error("it is shorter than a header"));
         };
         if !bytes.starts_with(MAGIC) {
-            return Err(corrupt("it does not begin as a segment of the log"));
+            return Err(corrupt_error("it does not begin as a segment of the log"));
         }
         let version = u32::from_le_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);
         if version != VERSION {
@@ -73,42 +73,42 @@ impl SegmentHeader {
                 "{} is of format {version}, and this release reads format {VERSION}; start the release that wrote it",
                 path.display(),
             );
-            return Err(refuse(reason));
+            return Err(invalid_error(reason));
         }
-        let (covered, sum) = bytes.split_at(60);
-        if crc32c(covered).to_le_bytes() != sum {
-            return Err(corrupt("the header's sum does not fit"));
+        let (checked_bytes, checksum) = bytes.split_at(60);
+        if crc32c(checked_bytes).to_le_bytes() != checksum {
+            return Err(corrupt_error("the header's sum does not fit"));
         }
         let mut id = [0; 16];
         id.copy_from_slice(&bytes[24..40]);
         let header = Self {
             generation: u64_at(bytes, 16),
-            storage: StorageId(id),
+            storage_id: StorageId(id),
             salt: u64_at(bytes, 40),
             len: u64_at(bytes, 48),
-            recycled: bytes[12] & 1 != 0,
+            is_recycled: bytes[12] & 1 != 0,
         };
-        if header.storage != storage {
+        if header.storage_id != storage_id {
             let reason = format!(
-                "{} belongs to storage {}, and this node's is {storage}; start the node with its own data folder",
+                "{} belongs to storage {}, and this node's is {storage_id}; start the node with its own data folder",
                 path.display(),
-                header.storage,
+                header.storage_id,
             );
-            return Err(refuse(reason));
+            return Err(invalid_error(reason));
         }
         if header.generation != generation {
-            return Err(corrupt("the name is another segment's"));
+            return Err(corrupt_error("the name is another segment's"));
         }
         if header.len != segment.len() as u64 {
-            return Err(corrupt("its length differs from the one in its header"));
+            return Err(corrupt_error("its length differs from the one in its header"));
         }
         Ok(header)
     }
 }
 
-fn u64_at(header: &[u8; HEADER_BYTES], at: usize) -> u64 {
+fn u64_at(header: &[u8; HEADER_BYTES], offset: usize) -> u64 {
     let mut bytes = [0; 8];
-    bytes.copy_from_slice(&header[at..at + 8]);
+    bytes.copy_from_slice(&header[offset..offset + 8]);
     u64::from_le_bytes(bytes)
 }
 
@@ -121,10 +121,10 @@ mod tests {
     fn header() -> SegmentHeader {
         SegmentHeader {
             generation: 9,
-            storage: OURS,
+            storage_id: OURS,
             salt: 0x1234_5678_9abc_def0,
             len: 64,
-            recycled: true,
+            is_recycled: true,
         }
     }
 
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn says_why_it_is_refused() {
         let mut other = header();
-        other.storage = StorageId([8; 16]);
+        other.storage_id = StorageId([8; 16]);
         let text = read(&other.encode()).unwrap_err().to_string();
         assert!(text.contains("belongs to storage 0808"), "{text}");
         let mut later = header().encode();

@@ -26,10 +26,10 @@ impl Staged {
 /// before it survive.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
-    synced: Recovered,
-    staged: Vec<Staged>,
-    shape: LogOutline,
-    failing: bool,
+    durable_content: Recovered,
+    unflushed_batches: Vec<Staged>,
+    outline: LogOutline,
+    should_fail_sync: bool,
     stats: LogStats,
 }
 
@@ -42,26 +42,26 @@ impl MemoryLog {
     /// Reopens the log from `image`, the content that survived a simulated crash. Returns the log and a copy of that content.
     pub fn reopen(image: Recovered) -> (Self, Recovered) {
         let recovered = image.clone();
-        let mut shape = LogOutline::default();
+        let mut outline = LogOutline::default();
         if let Some(mark) = &image.snapshot {
-            shape.set_mark(mark, true);
+            outline.set_mark(mark, true);
         }
         for entry in &image.entries {
-            shape.push(entry.term);
+            outline.push(entry.term);
         }
-        (Self { synced: image, shape, ..Self::default() }, recovered)
+        (Self { durable_content: image, outline, ..Self::default() }, recovered)
     }
 
     /// Writes without flushing.
     pub fn write(&mut self, batch: Batch<'_>) -> Result<(), ClusterError> {
         self.check_usable()?;
-        self.shape.check(&batch)?;
+        self.outline.check(&batch)?;
         if !batch.is_empty() {
-            self.shape.apply_batch(&batch);
+            self.outline.apply_batch(&batch);
             self.stats.batches += 1;
             self.stats.writes += 1;
             self.stats.entries += batch.entries.len() as u64;
-            self.staged.push(Staged {
+            self.unflushed_batches.push(Staged {
                 entries: batch.entries.to_vec(),
                 hard_state: batch.hard_state.cloned(),
                 snapshot: batch.snapshot.cloned(),
@@ -73,36 +73,36 @@ impl MemoryLog {
     /// Flushes all written batches.
     pub fn sync(&mut self) -> Result<Synced, ClusterError> {
         self.check_usable()?;
-        if self.failing {
+        if self.should_fail_sync {
             self.stats.poisoned = true;
             return self.check_usable().map(|()| Synced::through(0));
         }
-        self.stats.syncs += u64::from(!self.staged.is_empty());
-        for staged in self.staged.drain(..) {
-            self.synced.apply(&staged.batch());
+        self.stats.syncs += u64::from(!self.unflushed_batches.is_empty());
+        for staged in self.unflushed_batches.drain(..) {
+            self.durable_content.apply(&staged.batch());
         }
-        Ok(Synced::through(self.shape.last()))
+        Ok(Synced::through(self.outline.last()))
     }
 
     /// Injects a fault: the next flush fails, and so do all writes and flushes after it.
     pub fn fail_sync(&mut self) {
-        self.failing = true;
+        self.should_fail_sync = true;
     }
 
     /// Returns the number of batches that were written but not yet flushed.
     pub fn staged(&self) -> usize {
-        self.staged.len()
+        self.unflushed_batches.len()
     }
 
     /// The flushed content of the log, which survives any simulated crash.
     pub fn synced(&self) -> &Recovered {
-        &self.synced
+        &self.durable_content
     }
 
-    /// Simulates a crash and returns the surviving content: all flushed batches and the first `keep` unflushed batches.
-    pub fn crash(self, keep: usize) -> Recovered {
-        let mut image = self.synced;
-        for staged in self.staged.iter().take(keep) {
+    /// Simulates a crash and returns the surviving content: all flushed batches and the first `surviving_batches` unflushed batches.
+    pub fn crash(self, surviving_batches: usize) -> Recovered {
+        let mut image = self.durable_content;
+        for staged in self.unflushed_batches.iter().take(surviving_batches) {
             image.apply(&staged.batch());
         }
         image
@@ -125,8 +125,8 @@ impl LogStore for MemoryLog {
     }
 
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError> {
-        if self.shape.mark.as_ref().is_none_or(|last| mark.index > last.index) {
-            if self.shape.is_replaced_by(mark) {
+        if self.outline.mark.as_ref().is_none_or(|last| mark.index > last.index) {
+            if self.outline.is_replaced_by(mark) {
                 let reason = format!("entry {} of term {} is not in it", mark.index, mark.term);
                 return Err(ClusterError::Invalid { what: "a mark to cut the log at", reason });
             }

@@ -147,8 +147,8 @@ impl Recovered {
     /// Applies `batch` to this content.
     pub fn apply(&mut self, batch: &Batch<'_>) {
         if let Some(mark) = batch.snapshot {
-            let same = self.term(mark.index) == Some(mark.term);
-            self.entries.retain(|entry| same && entry.index > mark.index);
+            let has_same_term = self.term(mark.index) == Some(mark.term);
+            self.entries.retain(|entry| has_same_term && entry.index > mark.index);
             self.snapshot = Some(mark.clone());
         }
         for entry in batch.entries {

@@ -44,70 +44,70 @@ pub(super) struct PreparedSegment {
 #[derive(Debug)]
 pub(super) struct SegmentFactory {
     volume: Arc<dyn Volume>,
-    storage: StorageId,
-    len: u64,
+    storage_id: StorageId,
+    default_len: u64,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    next: u64,
+    next_generation: u64,
     spares: Vec<String>,
     /// The number of segment files that have been set aside as spares, used to give each spare a unique name. A segment's sequence number
     /// would not be unique, because it can be reused.
-    put_away: u64,
+    next_spare_id: u64,
 }
 
 impl SegmentFactory {
-    /// Creates a factory for segments of `len` bytes, numbered from `next`. Deletes unfinished and spare files left by an earlier process.
+    /// Creates a factory for segments of `default_len` bytes, numbered from `next_generation`. Deletes unfinished and spare files left by an earlier process.
     pub(super) fn new(
         volume: Arc<dyn Volume>,
-        storage: StorageId,
-        len: u64,
-        next: u64,
+        storage_id: StorageId,
+        default_len: u64,
+        next_generation: u64,
     ) -> Result<Self, ClusterError> {
-        let maker = Self {
+        let factory = Self {
             volume,
-            storage,
-            len,
-            state: Mutex::new(State { next, spares: Vec::new(), put_away: 0 }),
+            storage_id,
+            default_len,
+            state: Mutex::new(State { next_generation, spares: Vec::new(), next_spare_id: 0 }),
         };
         let names =
-            maker.volume.list().map_err(ClusterError::file("list", maker.volume.path("")))?;
+            factory.volume.list().map_err(ClusterError::file("list", factory.volume.path("")))?;
         for name in names {
             if name == UNFINISHED_FILE || name.ends_with(SPARE_SUFFIX) {
                 // Delete leftover files instead of reusing them, because reuse would require checking their length.
-                maker
+                factory
                     .volume
                     .remove(&name)
-                    .map_err(ClusterError::file("remove", maker.volume.path(&name)))?;
+                    .map_err(ClusterError::file("remove", factory.volume.path(&name)))?;
             }
         }
-        Ok(maker)
+        Ok(factory)
     }
 
     fn map_file_error(
         &self,
-        act: &'static str,
+        operation: &'static str,
         name: &str,
     ) -> impl FnOnce(io::Error) -> ClusterError {
-        ClusterError::file(act, self.volume.path(name))
+        ClusterError::file(operation, self.volume.path(name))
     }
 
     /// Creates a segment of the configured size.
     pub(super) fn make_default_size(&self) -> Result<PreparedSegment, ClusterError> {
-        self.make(self.len)
+        self.make(self.default_len)
     }
 
     /// Creates a segment of `len` bytes.
     pub(super) fn make(&self, len: u64) -> Result<PreparedSegment, ClusterError> {
         let mut state = self.state.lock();
-        let spare = if len == self.len { state.spares.pop() } else { None };
-        let made = self.make_from(spare.as_deref(), state.next, len);
-        if made.is_ok() {
-            state.next += 1;
+        let spare = if len == self.default_len { state.spares.pop() } else { None };
+        let result = self.make_from(spare.as_deref(), state.next_generation, len);
+        if result.is_ok() {
+            state.next_generation += 1;
         }
-        made
+        result
     }
 
     fn make_from(
@@ -116,8 +116,8 @@ impl SegmentFactory {
         generation: u64,
         len: u64,
     ) -> Result<PreparedSegment, ClusterError> {
-        let act = "reserve room for the log in";
-        let (from, file) = match spare {
+        let operation = "reserve room for the log in";
+        let (temp_name, file) = match spare {
             Some(spare) => {
                 (spare, self.volume.open(spare).map_err(self.map_file_error("open", spare))?)
             }
@@ -125,22 +125,23 @@ impl SegmentFactory {
                 UNFINISHED_FILE,
                 self.volume
                     .create(UNFINISHED_FILE, len)
-                    .map_err(self.map_file_error(act, UNFINISHED_FILE))?,
+                    .map_err(self.map_file_error(operation, UNFINISHED_FILE))?,
             ),
         };
         let salt = getrandom::u64().map_err(|error| ClusterError::File {
             act: "get random bytes for",
-            path: self.volume.path(from),
+            path: self.volume.path(temp_name),
             source: io::Error::other(error),
         })?;
-        let storage = self.storage;
-        let header = SegmentHeader { generation, storage, salt, len, recycled: spare.is_some() };
-        let written = write_all(&*file, &mut [IoSlice::new(&header.encode())], 0);
-        written.map_err(|(_, error)| self.map_file_error(act, from)(error))?;
-        file.sync_data().map_err(self.map_file_error("flush", from))?;
+        let storage_id = self.storage_id;
+        let header =
+            SegmentHeader { generation, storage_id, salt, len, is_recycled: spare.is_some() };
+        let write_result = write_all(&*file, &mut [IoSlice::new(&header.encode())], 0);
+        write_result.map_err(|(_, error)| self.map_file_error(operation, temp_name)(error))?;
+        file.sync_data().map_err(self.map_file_error("flush", temp_name))?;
         file.forget();
         let name = segment_name(generation);
-        self.volume.rename(from, &name).map_err(self.map_file_error("rename", from))?;
+        self.volume.rename(temp_name, &name).map_err(self.map_file_error("rename", temp_name))?;
         self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         Ok(PreparedSegment { file, header })
     }
@@ -149,25 +150,25 @@ impl SegmentFactory {
     pub(super) fn retire(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         let name = segment_name(header.generation);
         let mut state = self.state.lock();
-        let keep = header.len == self.len && state.spares.len() < MAX_SPARES;
-        let spare = format!("{:016x}{SPARE_SUFFIX}", state.put_away);
-        let (act, gone) = if keep {
-            state.put_away += 1;
-            ("put away", self.volume.rename(&name, &spare))
+        let keep_as_spare = header.len == self.default_len && state.spares.len() < MAX_SPARES;
+        let spare_name = format!("{:016x}{SPARE_SUFFIX}", state.next_spare_id);
+        let (operation, result) = if keep_as_spare {
+            state.next_spare_id += 1;
+            ("put away", self.volume.rename(&name, &spare_name))
         } else {
             ("remove", self.volume.remove(&name))
         };
-        let there = match gone {
-            Ok(()) => keep,
+        let spare_exists = match result {
+            Ok(()) => keep_as_spare,
             // The file is already gone if an earlier attempt renamed it but then failed to sync the directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            Err(error) => return Err(self.map_file_error(act, &name)(error)),
+            Err(error) => return Err(self.map_file_error(operation, &name)(error)),
         };
         // Make the rename durable before offering the file for reuse. A crash could otherwise leave the file with its old name but a new
         // segment's header.
         self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
-        if there {
-            state.spares.push(spare);
+        if spare_exists {
+            state.spares.push(spare_name);
         }
         Ok(())
     }
@@ -179,7 +180,7 @@ impl SegmentFactory {
     /// Removes the newest segment, which must have no records. The next segment reuses its sequence number.
     pub(super) fn remove_newest(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         self.retire(header)?;
-        self.state.lock().next = header.generation;
+        self.state.lock().next_generation = header.generation;
         Ok(())
     }
 }
@@ -187,89 +188,96 @@ impl SegmentFactory {
 /// A handle to the background thread that creates log segments in advance and removes old ones.
 #[derive(Debug)]
 pub(super) struct SegmentPreparer {
-    maker: Arc<SegmentFactory>,
+    factory: Arc<SegmentFactory>,
     /// The channels to the background thread: the first requests a new segment, and the second queues a segment for removal. `None` during
     /// drop.
-    orders: Option<(Sender<()>, Sender<SegmentHeader>)>,
-    ready: Receiver<Result<PreparedSegment, ClusterError>>,
-    /// Whether a segment has been requested but not yet taken. The segment is either being created or waiting in `ready`.
-    ordered: bool,
+    request_senders: Option<(Sender<()>, Sender<SegmentHeader>)>,
+    prepared_rx: Receiver<Result<PreparedSegment, ClusterError>>,
+    /// Whether a segment has been requested but not yet taken. The segment is either being created or waiting in `prepared_rx`.
+    is_requested: bool,
     thread: Option<JoinHandle<()>>,
 }
 
 impl SegmentPreparer {
-    pub(super) fn start(maker: SegmentFactory) -> Result<Self, ClusterError> {
-        let maker = Arc::new(maker);
-        let (make, to_make) = bounded(1);
-        let (retire, to_retire) = bounded(MAX_QUEUED_REMOVALS);
-        let (done, ready) = bounded(1);
+    pub(super) fn start(factory: SegmentFactory) -> Result<Self, ClusterError> {
+        let factory = Arc::new(factory);
+        let (create_tx, create_rx) = bounded(1);
+        let (retire_tx, retire_rx) = bounded(MAX_QUEUED_REMOVALS);
+        let (prepared_tx, prepared_rx) = bounded(1);
         let mut thread = Thread {
-            maker: Arc::clone(&maker),
-            to_make,
-            to_retire,
-            done,
-            retiring: VecDeque::new(),
+            factory: Arc::clone(&factory),
+            create_rx,
+            retire_rx,
+            prepared_tx,
+            retire_queue: VecDeque::new(),
         };
         let thread = std::thread::Builder::new()
             .name("log-segments".to_owned())
             .spawn(move || thread.run())
             .map_err(ClusterError::file(
                 "start the thread that makes segments in",
-                maker.volume.path(""),
+                factory.volume.path(""),
             ))?;
         Ok(Self {
-            maker,
-            orders: Some((make, retire)),
-            ready,
-            ordered: false,
+            factory,
+            request_senders: Some((create_tx, retire_tx)),
+            prepared_rx,
+            is_requested: false,
             thread: Some(thread),
         })
     }
 
     pub(super) fn maker(&self) -> &SegmentFactory {
-        &self.maker
+        &self.factory
     }
 
     /// Requests a segment, unless one was requested already.
     pub(super) fn request_segment(&mut self) {
         // The channel has room, because there is one request at a time.
-        self.ordered =
-            self.ordered || self.orders.as_ref().is_some_and(|(make, _)| make.try_send(()).is_ok());
+        self.is_requested = self.is_requested
+            || self
+                .request_senders
+                .as_ref()
+                .is_some_and(|(create_tx, _)| create_tx.try_send(()).is_ok());
     }
 
     /// Takes the next prepared segment, blocking until it is ready. The flag is `true` if the call had to wait.
     pub(super) fn take(&mut self) -> (Result<PreparedSegment, ClusterError>, bool) {
         self.request_segment();
-        let gone = || {
+        let thread_gone_error = || {
             Err(ClusterError::Poisoned {
                 first: "the thread that makes segments is gone".to_owned(),
             })
         };
-        let (made, waited) = match self.ready.try_recv() {
-            Ok(made) => (made, false),
-            Err(TryRecvError::Disconnected) => (gone(), false),
-            Err(TryRecvError::Empty) => (self.ready.recv().unwrap_or_else(|_| gone()), true),
+        let (result, had_to_wait) = match self.prepared_rx.try_recv() {
+            Ok(result) => (result, false),
+            Err(TryRecvError::Disconnected) => (thread_gone_error(), false),
+            Err(TryRecvError::Empty) => {
+                (self.prepared_rx.recv().unwrap_or_else(|_| thread_gone_error()), true)
+            }
         };
-        self.ordered = false;
-        (made, waited)
+        self.is_requested = false;
+        (result, had_to_wait)
     }
 
     #[cfg(test)]
     pub(super) fn settle(&self) {
-        while self.ordered && self.ready.is_empty() {
+        while self.is_requested && self.prepared_rx.is_empty() {
             std::thread::yield_now();
         }
     }
 
     /// Queues a segment for removal in the background. Returns `false` if the queue is full, in which case the caller should retry later.
     pub(super) fn retire(&self, header: SegmentHeader) -> bool {
-        self.orders.as_ref().is_some_and(|(_, retire)| retire.try_send(header).is_ok())
+        self.request_senders
+            .as_ref()
+            .is_some_and(|(_, retire_tx)| retire_tx.try_send(header).is_ok())
     }
 }
 
 impl Drop for SegmentPreparer {
     fn drop(&mut self) {
-        self.orders = None;
+        self.request_senders = None;
         if let Some(thread) = self.thread.take() {
             // If the thread panicked, nothing more can be done about it here.
             let _ = thread.join();
@@ -279,55 +287,58 @@ impl Drop for SegmentPreparer {
 
 /// The state of the background thread that creates and removes segments.
 struct Thread {
-    maker: Arc<SegmentFactory>,
-    to_make: Receiver<()>,
-    to_retire: Receiver<SegmentHeader>,
-    done: Sender<Result<PreparedSegment, ClusterError>>,
+    factory: Arc<SegmentFactory>,
+    create_rx: Receiver<()>,
+    retire_rx: Receiver<SegmentHeader>,
+    prepared_tx: Sender<Result<PreparedSegment, ClusterError>>,
     /// Segments waiting to be removed from the log. They are removed in order, so that the remaining segments have no gap.
-    retiring: VecDeque<SegmentHeader>,
+    retire_queue: VecDeque<SegmentHeader>,
 }
 
 impl Thread {
     fn run(&mut self) {
-        let full = never();
+        let never_ready = never();
         loop {
-            let to_retire =
-                if self.retiring.len() < MAX_QUEUED_REMOVALS { &self.to_retire } else { &full };
+            let retire_rx = if self.retire_queue.len() < MAX_QUEUED_REMOVALS {
+                &self.retire_rx
+            } else {
+                &never_ready
+            };
             // Give segment creation priority over removal, because the log thread may be waiting for a new segment. No thread waits for a
             // removal.
             select_biased! {
-                recv(self.to_make) -> order => {
+                recv(self.create_rx) -> order => {
                     if order.is_err() {
                         break;
                     }
-                    if !self.maker.has_spare() {
+                    if !self.factory.has_spare() {
                         // Try to obtain a spare file by retiring a queued segment first, because a reused file need not be filled with
                         // zeros.
-                        self.retiring.extend(self.to_retire.try_recv());
+                        self.retire_queue.extend(self.retire_rx.try_recv());
                         self.retire();
                     }
-                    if self.done.send(self.maker.make_default_size()).is_err() {
+                    if self.prepared_tx.send(self.factory.make_default_size()).is_err() {
                         break;
                     }
                 }
-                recv(to_retire) -> header => self.retiring.extend(header),
+                recv(retire_rx) -> header => self.retire_queue.extend(header),
             }
-            while self.to_make.is_empty() && self.retire() {}
+            while self.create_rx.is_empty() && self.retire() {}
         }
-        self.retiring.extend(self.to_retire.try_iter());
+        self.retire_queue.extend(self.retire_rx.try_iter());
         while self.retire() {}
     }
 
     /// Removes the oldest queued segment from the log. Returns `false` if the queue is empty or the removal fails. After a failure, the
     /// segment stays queued for a retry.
     fn retire(&mut self) -> bool {
-        let Some(header) = self.retiring.front() else { return false };
-        if let Err(error) = self.maker.retire(header) {
+        let Some(header) = self.retire_queue.front() else { return false };
+        if let Err(error) = self.factory.retire(header) {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "a segment of the log could not be removed yet");
             return false;
         }
-        self.retiring.pop_front();
+        self.retire_queue.pop_front();
         true
     }
 }

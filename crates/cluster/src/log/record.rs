@@ -47,24 +47,24 @@ impl RecordKind {
     }
 
     fn allows_flags(self, flags: u8) -> bool {
-        let known = match self {
+        let allowed_flags = match self {
             Self::Entry => FLAG_CONTEXT | FLAG_SYNC_LOG | TYPE_MASK,
             Self::Mark => FLAG_REPLACES,
             Self::Start | Self::HardState | Self::Truncate => 0,
         };
-        flags & !(known | FLAG_LAST) == 0
+        flags & !(allowed_flags | FLAG_LAST) == 0
     }
 }
 
 /// The length of a record with header and padding.
-pub(super) const fn padded_record_len(payload: usize) -> usize {
-    (RECORD_HEADER_BYTES + payload).next_multiple_of(ALIGN)
+pub(super) const fn padded_record_len(payload_len: usize) -> usize {
+    (RECORD_HEADER_BYTES + payload_len).next_multiple_of(ALIGN)
 }
 
 /// Returns the payload length of the record that stores `entry`.
 pub(super) fn entry_len(entry: &Entry) -> usize {
-    let lengths = if entry.context.is_empty() { 0 } else { CONTEXT_PREFIX_BYTES };
-    lengths + entry.data.len() + entry.context.len()
+    let prefix_len = if entry.context.is_empty() { 0 } else { CONTEXT_PREFIX_BYTES };
+    prefix_len + entry.data.len() + entry.context.len()
 }
 
 /// The payload length of a hard state record, in bytes.
@@ -94,17 +94,17 @@ fn read_conf(payload: &[u8]) -> Option<ConfState> {
         *len = u32::from_le_bytes(*count) as usize;
         rest = after;
     }
-    let mut ids = |len: usize| {
+    let mut read_ids = |len: usize| {
         let (list, after) = rest.split_at_checked(len.checked_mul(8)?)?;
         rest = after;
         Some(list.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect::<Vec<_>>())
     };
     let [voters, learners, voters_outgoing, learners_next] = lens;
     let conf = ConfState {
-        voters: ids(voters)?,
-        learners: ids(learners)?,
-        voters_outgoing: ids(voters_outgoing)?,
-        learners_next: ids(learners_next)?,
+        voters: read_ids(voters)?,
+        learners: read_ids(learners)?,
+        voters_outgoing: read_ids(voters_outgoing)?,
+        learners_next: read_ids(learners_next)?,
         auto_leave: u64::from_le_bytes(*auto_leave) != 0,
         ..ConfState::default()
     };
@@ -116,30 +116,30 @@ fn read_conf(payload: &[u8]) -> Option<ConfState> {
 pub(super) struct RecordHeader {
     pub(super) kind: RecordKind,
     pub(super) flags: u8,
-    pub(super) batch: u64,
+    pub(super) batch_number: u64,
     pub(super) term: u64,
     pub(super) index: u64,
     /// The checksum of the previous record.
-    pub(super) prev: u32,
+    pub(super) prev_checksum: u32,
 }
 
 impl RecordHeader {
-    /// Encodes the header of a record with `payload` at segment offset `at`. Returns the header bytes and the record's checksum.
-    fn seal(&self, salt: u64, at: u64, payload: &[&[u8]]) -> ([u8; RECORD_HEADER_BYTES], u32) {
+    /// Encodes the header of a record with `payload` at segment offset `offset`. Returns the header bytes and the record's checksum.
+    fn seal(&self, salt: u64, offset: u64, payload: &[&[u8]]) -> ([u8; RECORD_HEADER_BYTES], u32) {
         let len: usize = payload.iter().map(|part| part.len()).sum();
-        let mut head = [0; RECORD_HEADER_BYTES];
+        let mut header = [0; RECORD_HEADER_BYTES];
         // The length fits, because a batch stays within a segment, which is shorter than 4 GiB.
-        head[..4].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
-        head[4] = self.kind as u8;
-        head[5] = self.flags;
-        head[6..8].copy_from_slice(&salt_tag(salt));
-        head[8..16].copy_from_slice(&self.batch.to_le_bytes());
-        head[16..24].copy_from_slice(&self.term.to_le_bytes());
-        head[24..32].copy_from_slice(&self.index.to_le_bytes());
-        head[32..36].copy_from_slice(&self.prev.to_le_bytes());
-        let sum = record_checksum(salt, at, &head, payload);
-        head[36..].copy_from_slice(&sum.to_le_bytes());
-        (head, sum)
+        header[..4].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
+        header[4] = self.kind as u8;
+        header[5] = self.flags;
+        header[6..8].copy_from_slice(&salt_tag(salt));
+        header[8..16].copy_from_slice(&self.batch_number.to_le_bytes());
+        header[16..24].copy_from_slice(&self.term.to_le_bytes());
+        header[24..32].copy_from_slice(&self.index.to_le_bytes());
+        header[32..36].copy_from_slice(&self.prev_checksum.to_le_bytes());
+        let checksum = record_checksum(salt, offset, &header, payload);
+        header[36..].copy_from_slice(&checksum.to_le_bytes());
+        (header, checksum)
     }
 }
 
@@ -149,13 +149,18 @@ fn salt_tag(salt: u64) -> [u8; 2] {
     [a, b]
 }
 
-fn record_checksum(salt: u64, at: u64, head: &[u8; RECORD_HEADER_BYTES], payload: &[&[u8]]) -> u32 {
-    let mut first = [0; 16 + 36];
-    first[..8].copy_from_slice(&salt.to_le_bytes());
-    first[8..16].copy_from_slice(&at.to_le_bytes());
-    first[16..].copy_from_slice(&head[..36]);
+fn record_checksum(
+    salt: u64,
+    offset: u64,
+    header: &[u8; RECORD_HEADER_BYTES],
+    payload: &[&[u8]],
+) -> u32 {
+    let mut prefix = [0; 16 + 36];
+    prefix[..8].copy_from_slice(&salt.to_le_bytes());
+    prefix[8..16].copy_from_slice(&offset.to_le_bytes());
+    prefix[16..].copy_from_slice(&header[..36]);
     let mut crc = Crc32c::default();
-    crc.update(&first);
+    crc.update(&prefix);
     for part in payload {
         crc.update(part);
     }
@@ -166,52 +171,65 @@ fn record_checksum(salt: u64, at: u64, head: &[u8; RECORD_HEADER_BYTES], payload
 /// interleaved during the write.
 #[derive(Debug, Default)]
 pub(super) struct EncodedBatch {
-    pub(super) heads: Vec<u8>,
-    /// The offsets in the header buffer `heads` at which entry data is interleaved during the write.
-    pub(super) cuts: Vec<usize>,
-    /// The total size in bytes of the Raft entries' data. This data is not in `heads`. The vectored write takes it from the entries' own
+    pub(super) headers: Vec<u8>,
+    /// The offsets in the header buffer `headers` at which entry data is interleaved during the write.
+    pub(super) data_offsets: Vec<usize>,
+    /// The total size in bytes of the Raft entries' data. This data is not in `headers`. The vectored write takes it from the entries' own
     /// buffers, and puts it between the record headers.
-    pub(super) threaded: usize,
+    pub(super) entry_bytes: usize,
     salt: u64,
-    at: u64,
-    batch: u64,
-    chain: u32,
+    offset: u64,
+    sequence: u64,
+    last_checksum: u32,
 }
 
 impl EncodedBatch {
-    /// Resets the buffer for batch number `batch`, to be written at offset `at` of a segment. `salt` is the segment's checksum salt, and
-    /// `chain` is the checksum of the preceding record.
-    pub(super) fn begin(&mut self, salt: u64, at: u64, batch: u64, chain: u32) {
-        self.heads.clear();
-        self.cuts.clear();
-        self.threaded = 0;
+    /// Resets the buffer for batch number `sequence`, to be written at offset `offset` of a segment. `salt` is the segment's checksum salt, and
+    /// `last_checksum` is the checksum of the preceding record.
+    pub(super) fn begin(&mut self, salt: u64, offset: u64, sequence: u64, last_checksum: u32) {
+        self.headers.clear();
+        self.data_offsets.clear();
+        self.entry_bytes = 0;
         self.salt = salt;
-        self.at = at;
-        self.batch = batch;
-        self.chain = chain;
+        self.offset = offset;
+        self.sequence = sequence;
+        self.last_checksum = last_checksum;
     }
 
     /// Bytes of the batch so far.
     pub(super) fn len(&self) -> usize {
-        self.heads.len() + self.threaded
+        self.headers.len() + self.entry_bytes
     }
 
     /// Returns the checksum of the last record. The next record includes it, which chains the records together.
     pub(super) fn chain(&self) -> u32 {
-        self.chain
+        self.last_checksum
     }
 
-    fn push_header(&mut self, kind: RecordKind, flags: u8, at: (u64, u64), payload: &[&[u8]]) {
-        let (term, index) = at;
-        let head = RecordHeader { kind, flags, batch: self.batch, term, index, prev: self.chain };
-        let (bytes, sum) = head.seal(self.salt, self.at + self.len() as u64, payload);
-        self.heads.extend_from_slice(&bytes);
-        self.chain = sum;
+    fn push_header(
+        &mut self,
+        kind: RecordKind,
+        flags: u8,
+        term_and_index: (u64, u64),
+        payload: &[&[u8]],
+    ) {
+        let (term, index) = term_and_index;
+        let header = RecordHeader {
+            kind,
+            flags,
+            batch_number: self.sequence,
+            term,
+            index,
+            prev_checksum: self.last_checksum,
+        };
+        let (bytes, checksum) = header.seal(self.salt, self.offset + self.len() as u64, payload);
+        self.headers.extend_from_slice(&bytes);
+        self.last_checksum = checksum;
     }
 
     fn pad(&mut self) {
         let len = self.len();
-        self.heads.resize(self.heads.len() + (len.next_multiple_of(ALIGN) - len), 0);
+        self.headers.resize(self.headers.len() + (len.next_multiple_of(ALIGN) - len), 0);
     }
 
     /// Appends a metadata record (any kind but a Raft entry), copying `payload` into the buffer.
@@ -224,7 +242,7 @@ impl EncodedBatch {
         payload: &[u8],
     ) {
         self.push_header(kind, flags, (term, index), &[payload]);
-        self.heads.extend_from_slice(payload);
+        self.headers.extend_from_slice(payload);
         self.pad();
     }
 
@@ -245,21 +263,21 @@ impl EncodedBatch {
         if entry.sync_log {
             flags |= FLAG_SYNC_LOG;
         }
-        let mut lengths = [0; CONTEXT_PREFIX_BYTES];
+        let mut len_prefix = [0; CONTEXT_PREFIX_BYTES];
         let mut prefix: &[u8] = &[];
         if !entry.context.is_empty() {
             flags |= FLAG_CONTEXT;
-            let context = u32::try_from(entry.context.len()).unwrap_or(u32::MAX);
-            lengths[..4].copy_from_slice(&context.to_le_bytes());
-            prefix = &lengths;
+            let context_len = u32::try_from(entry.context.len()).unwrap_or(u32::MAX);
+            len_prefix[..4].copy_from_slice(&context_len.to_le_bytes());
+            prefix = &len_prefix;
         }
         let payload = [prefix, &entry.data, &entry.context];
         self.push_header(RecordKind::Entry, flags, (entry.term, entry.index), &payload);
-        self.heads.extend_from_slice(prefix);
-        let threaded = entry.data.len() + entry.context.len();
-        if threaded > 0 {
-            self.cuts.push(self.heads.len());
-            self.threaded += threaded;
+        self.headers.extend_from_slice(prefix);
+        let entry_bytes = entry.data.len() + entry.context.len();
+        if entry_bytes > 0 {
+            self.data_offsets.push(self.headers.len());
+            self.entry_bytes += entry_bytes;
         }
         self.pad();
     }
@@ -268,8 +286,8 @@ impl EncodedBatch {
 /// A record with a valid checksum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordView<'a> {
-    pub(super) head: RecordHeader,
-    pub(super) sum: u32,
+    pub(super) header: RecordHeader,
+    pub(super) checksum: u32,
     /// The segment offset just past the record and its padding.
     pub(super) end: usize,
     payload: &'a [u8],
@@ -285,50 +303,50 @@ pub(super) enum RecordContent {
     Truncate { from: u64 },
 }
 
-/// Reads the record at offset `at` of `segment`, and verifies its checksum with the segment's `salt`. Returns `None` if no valid record
+/// Reads the record at offset `offset` of `segment`, and verifies its checksum with the segment's `salt`. Returns `None` if no valid record
 /// starts there.
-pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_>> {
-    let (bytes, rest) = segment.get(at..)?.split_first_chunk::<RECORD_HEADER_BYTES>()?;
+pub(super) fn read(segment: &[u8], offset: usize, salt: u64) -> Option<RecordView<'_>> {
+    let (bytes, rest) = segment.get(offset..)?.split_first_chunk::<RECORD_HEADER_BYTES>()?;
     // Check the kind, salt tag and flags first, because they reject most garbage without computing a checksum.
     let kind = RecordKind::from_byte(bytes[4])?;
     if bytes[6..8] != salt_tag(salt) || !kind.allows_flags(bytes[5]) {
         return None;
     }
     let payload = rest.get(..u32_at(bytes, 0) as usize)?;
-    let sum = record_checksum(salt, at as u64, bytes, &[payload]);
-    let head = RecordHeader {
+    let checksum = record_checksum(salt, offset as u64, bytes, &[payload]);
+    let header = RecordHeader {
         kind,
         flags: bytes[5],
-        batch: u64_at(bytes, 8),
+        batch_number: u64_at(bytes, 8),
         term: u64_at(bytes, 16),
         index: u64_at(bytes, 24),
-        prev: u32_at(bytes, 32),
+        prev_checksum: u32_at(bytes, 32),
     };
-    let end = at.checked_add(padded_record_len(payload.len()))?;
-    (sum == u32_at(bytes, 36)).then_some(RecordView { head, sum, end, payload })
+    let end = offset.checked_add(padded_record_len(payload.len()))?;
+    (checksum == u32_at(bytes, 36)).then_some(RecordView { header, checksum, end, payload })
 }
 
-fn u32_at(head: &[u8; RECORD_HEADER_BYTES], at: usize) -> u32 {
+fn u32_at(header: &[u8; RECORD_HEADER_BYTES], offset: usize) -> u32 {
     let mut bytes = [0; 4];
-    bytes.copy_from_slice(&head[at..at + 4]);
+    bytes.copy_from_slice(&header[offset..offset + 4]);
     u32::from_le_bytes(bytes)
 }
 
-fn u64_at(head: &[u8; RECORD_HEADER_BYTES], at: usize) -> u64 {
+fn u64_at(header: &[u8; RECORD_HEADER_BYTES], offset: usize) -> u64 {
     let mut bytes = [0; 8];
-    bytes.copy_from_slice(&head[at..at + 8]);
+    bytes.copy_from_slice(&header[offset..offset + 8]);
     u64::from_le_bytes(bytes)
 }
 
 impl RecordView<'_> {
     /// Whether this is the last record of its batch.
     pub(super) fn is_last(&self) -> bool {
-        self.head.flags & FLAG_LAST != 0
+        self.header.flags & FLAG_LAST != 0
     }
 
     /// Decodes the record into an owned value. Returns `None` if the payload is not valid for the record's kind.
     pub(super) fn parse_content(&self) -> Option<RecordContent> {
-        let RecordHeader { kind, flags, term, index, .. } = self.head;
+        let RecordHeader { kind, flags, term, index, .. } = self.header;
         Some(match kind {
             RecordKind::Start => RecordContent::Start { term, index },
             RecordKind::Truncate => RecordContent::Truncate { from: index },
@@ -350,7 +368,7 @@ impl RecordView<'_> {
     }
 
     fn entry(&self) -> Option<Entry> {
-        let RecordHeader { flags, term, index, .. } = self.head;
+        let RecordHeader { flags, term, index, .. } = self.header;
         let entry_type = match (flags & TYPE_MASK) >> TYPE_SHIFT {
             0 => EntryType::EntryNormal,
             1 => EntryType::EntryConfChange,
@@ -361,12 +379,14 @@ impl RecordView<'_> {
         let mut entry = Entry { entry_type, sync_log, term, index, ..Entry::default() };
         let mut data = self.payload;
         if flags & FLAG_CONTEXT != 0 {
-            let (lengths, both) = data.split_first_chunk::<CONTEXT_PREFIX_BYTES>()?;
-            let [a, b, c, d, ..] = *lengths;
-            let context = u32::from_le_bytes([a, b, c, d]) as usize;
-            let (before, after) = both.split_at_checked(both.len().checked_sub(context)?)?;
-            data = before;
-            entry.context = Bytes::copy_from_slice(after);
+            let (len_prefix, data_and_context) =
+                data.split_first_chunk::<CONTEXT_PREFIX_BYTES>()?;
+            let [a, b, c, d, ..] = *len_prefix;
+            let context_len = u32::from_le_bytes([a, b, c, d]) as usize;
+            let (data_bytes, context_bytes) = data_and_context
+                .split_at_checked(data_and_context.len().checked_sub(context_len)?)?;
+            data = data_bytes;
+            entry.context = Bytes::copy_from_slice(context_bytes);
         }
         // Copy the data, because a shared slice would keep the whole segment in memory.
         entry.data = Bytes::copy_from_slice(data);

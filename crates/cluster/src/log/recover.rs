@@ -23,25 +23,25 @@ const ZERO_PAGE: [u8; 4096] = [0; 4096];
 pub(super) struct UsedSegment {
     pub(super) header: SegmentHeader,
     /// The index of the highest valid entry in the segment.
-    pub(super) top: u64,
+    pub(super) last_index: u64,
 }
 
 /// The result of reading the log.
 #[derive(Debug)]
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
-    pub(super) shape: LogOutline,
-    /// The segments that contain records, oldest first. Writing resumes in the last segment, at offset `at`.
-    pub(super) used: Vec<UsedSegment>,
-    pub(super) at: u64,
-    /// Whether an incomplete batch left bytes after offset `at`, which must be zeroed.
-    pub(super) dirty: bool,
+    pub(super) outline: LogOutline,
+    /// The segments that contain records, oldest first. Writing resumes in the last segment, at offset `write_offset`.
+    pub(super) used_segments: Vec<UsedSegment>,
+    pub(super) write_offset: u64,
+    /// Whether an incomplete batch left bytes after offset `write_offset`, which must be zeroed.
+    pub(super) has_torn_tail: bool,
     /// Segments after the last one with records.
-    pub(super) unused: Vec<SegmentHeader>,
-    pub(super) chain: u32,
-    pub(super) batch: u64,
+    pub(super) unused_segments: Vec<SegmentHeader>,
+    pub(super) last_checksum: u32,
+    pub(super) batch_number: u64,
     /// The sequence number for the next new segment.
-    pub(super) next: u64,
+    pub(super) next_generation: u64,
 }
 
 impl ScannedLog {
@@ -49,14 +49,14 @@ impl ScannedLog {
     pub(super) fn empty() -> Self {
         Self {
             recovered: Recovered::default(),
-            shape: LogOutline::default(),
-            used: Vec::new(),
-            at: HEADER_BYTES as u64,
-            dirty: false,
-            unused: Vec::new(),
-            chain: 0,
-            batch: 0,
-            next: 1,
+            outline: LogOutline::default(),
+            used_segments: Vec::new(),
+            write_offset: HEADER_BYTES as u64,
+            has_torn_tail: false,
+            unused_segments: Vec::new(),
+            last_checksum: 0,
+            batch_number: 0,
+            next_generation: 1,
         }
     }
 }
@@ -75,210 +75,216 @@ pub(super) fn recover(
     options: &LogOptions,
 ) -> Result<Option<ScannedLog>, ClusterError> {
     let generations = generations(volume)?;
-    let Some(newest) = generations.last() else { return Ok(None) };
-    let next = newest
+    let Some(newest_generation) = generations.last() else { return Ok(None) };
+    let next_generation = newest_generation
         .checked_add(1)
-        .ok_or_else(|| corrupt(volume, *newest, 0, "no generation follows"))?;
+        .ok_or_else(|| corrupt(volume, *newest_generation, 0, "no generation follows"))?;
     let mut walk = Walk::new(volume);
-    let mut unused = Vec::new();
+    let mut unused_segments = Vec::new();
     for generation in generations {
         let name = segment_name(generation);
         let path = volume.path(&name);
         let data = volume.read(&name).map_err(ClusterError::file("read", &path))?;
         let header = SegmentHeader::read(&data, &path, generation, options.storage)?;
-        if walk.ended {
+        if walk.has_ended {
             walk.scan_torn_tail(&data, HEADER_BYTES, &header)?;
-            unused.push(header);
+            unused_segments.push(header);
         } else if !walk.scan_segment(&data, header)? {
-            unused.push(header);
+            unused_segments.push(header);
         }
     }
-    walk.into_scanned_log(unused, next).map(Some)
+    walk.into_scanned_log(unused_segments, next_generation).map(Some)
 }
 
-fn corrupt(volume: &dyn Volume, generation: u64, at: usize, reason: &str) -> ClusterError {
+fn corrupt(volume: &dyn Volume, generation: u64, offset: usize, reason: &str) -> ClusterError {
     let path = volume.path(&segment_name(generation));
-    ClusterError::Corrupt { path, offset: at as u64, reason: reason.to_owned() }
+    ClusterError::Corrupt { path, offset: offset as u64, reason: reason.to_owned() }
 }
 
 struct Walk<'a> {
     volume: &'a dyn Volume,
-    log: Replay,
-    used: Vec<UsedSegment>,
-    /// The offset after the last complete batch in the last segment of `used`.
-    at: usize,
-    chain: u32,
-    batch: u64,
+    replay: Replay,
+    used_segments: Vec<UsedSegment>,
+    /// The offset after the last complete batch in the last segment of `used_segments`.
+    write_offset: usize,
+    last_checksum: u32,
+    batch_number: u64,
     /// Whether the end of the log was found, so that later segments can add no batch.
-    ended: bool,
-    broken: (u64, usize),
-    torn: u64,
-    dirty: bool,
+    has_ended: bool,
+    break_position: (u64, usize),
+    torn_bytes: u64,
+    has_torn_tail: bool,
 }
 
 impl<'a> Walk<'a> {
     fn new(volume: &'a dyn Volume) -> Self {
         Self {
             volume,
-            log: Replay::default(),
-            used: Vec::new(),
-            at: HEADER_BYTES,
-            chain: 0,
-            batch: 0,
-            ended: false,
-            broken: (0, 0),
-            torn: 0,
-            dirty: false,
+            replay: Replay::default(),
+            used_segments: Vec::new(),
+            write_offset: HEADER_BYTES,
+            last_checksum: 0,
+            batch_number: 0,
+            has_ended: false,
+            break_position: (0, 0),
+            torn_bytes: 0,
+            has_torn_tail: false,
         }
     }
 
     /// Replays the complete batches of a segment, and checks the rest of it for a torn write. Returns `false` if the segment has no
     /// complete batch.
     fn scan_segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
-        let mut chain = self.chain;
-        let mut staged: Vec<RecordContent> = Vec::new();
-        let mut at = HEADER_BYTES;
-        let mut end = HEADER_BYTES;
-        while let Some(view) = record::read(data, at, header.salt) {
-            if at == HEADER_BYTES && self.used.is_empty() && view.head.kind == RecordKind::Start {
+        let mut last_checksum = self.last_checksum;
+        let mut batch_records: Vec<RecordContent> = Vec::new();
+        let mut offset = HEADER_BYTES;
+        let mut batch_end = HEADER_BYTES;
+        while let Some(view) = record::read(data, offset, header.salt) {
+            if offset == HEADER_BYTES
+                && self.used_segments.is_empty()
+                && view.header.kind == RecordKind::Start
+            {
                 // The oldest segment has no predecessor to check against, so take the previous checksum and batch number from its first
                 // record.
-                chain = view.head.prev;
-                self.batch = view.head.batch.saturating_sub(1);
+                last_checksum = view.header.prev_checksum;
+                self.batch_number = view.header.batch_number.saturating_sub(1);
             }
-            if !self.is_next_record(&view, chain, at) {
+            if !self.is_next_record(&view, last_checksum, offset) {
                 break;
             }
-            let Some(op) = view.parse_content() else {
+            let Some(content) = view.parse_content() else {
                 return Err(corrupt(
                     self.volume,
                     header.generation,
-                    at,
+                    offset,
                     "a record of no known meaning",
                 ));
             };
-            staged.push(op);
-            at = view.end;
-            chain = view.sum;
+            batch_records.push(content);
+            offset = view.end;
+            last_checksum = view.checksum;
             if view.is_last() {
-                if end == HEADER_BYTES {
-                    self.used.push(UsedSegment { header, top: 0 });
+                if batch_end == HEADER_BYTES {
+                    self.used_segments.push(UsedSegment { header, last_index: 0 });
                 }
-                for op in staged.drain(..) {
-                    let applied = self.log.apply(op, &mut self.used);
-                    applied
-                        .map_err(|reason| corrupt(self.volume, header.generation, end, &reason))?;
+                for content in batch_records.drain(..) {
+                    let result = self.replay.apply(content, &mut self.used_segments);
+                    result.map_err(|reason| {
+                        corrupt(self.volume, header.generation, batch_end, &reason)
+                    })?;
                 }
-                end = at;
-                self.at = at;
-                self.chain = chain;
-                self.batch = view.head.batch;
+                batch_end = offset;
+                self.write_offset = offset;
+                self.last_checksum = last_checksum;
+                self.batch_number = view.header.batch_number;
             }
         }
-        let used = end > HEADER_BYTES;
+        let has_batch = batch_end > HEADER_BYTES;
         // Writing resumes in the last segment with a complete batch, or in the first segment if the log has no such batch.
-        let may_resume_here = used || self.used.is_empty();
+        let may_resume_here = has_batch || self.used_segments.is_empty();
         if may_resume_here {
-            self.broken = (header.generation, at);
+            self.break_position = (header.generation, offset);
         }
         // Unused space does not mark the end of the log, because the writer moves to the next segment when a batch does not fit. The log is
         // known to end here only if the segment has a torn batch or no complete batch.
-        let records = (at - end) as u64 + self.scan_torn_tail(data, at, &header)?;
-        self.ended = records > 0 || !used;
-        let mut torn = records;
-        if !header.recycled && records == (at - end) as u64 {
+        let torn_record_bytes =
+            (offset - batch_end) as u64 + self.scan_torn_tail(data, offset, &header)?;
+        self.has_ended = torn_record_bytes > 0 || !has_batch;
+        let mut torn_bytes = torn_record_bytes;
+        if !header.is_recycled && torn_record_bytes == (offset - batch_end) as u64 {
             // Count any remaining non-zero bytes as part of the torn write. Recycled segments are excluded, because their unused space
             // still holds old records.
-            torn += len_without_zeros(data).saturating_sub(at) as u64;
+            torn_bytes += len_without_zeros(data).saturating_sub(offset) as u64;
         }
         if may_resume_here {
-            self.torn = torn;
-            self.dirty = torn > 0;
+            self.torn_bytes = torn_bytes;
+            self.has_torn_tail = torn_bytes > 0;
         } else {
-            self.torn += torn;
+            self.torn_bytes += torn_bytes;
         }
-        Ok(end > HEADER_BYTES)
+        Ok(batch_end > HEADER_BYTES)
     }
 
-    fn is_next_record(&self, view: &RecordView<'_>, chain: u32, at: usize) -> bool {
-        let head = view.head;
-        head.prev == chain
-            && Some(head.batch) == self.batch.checked_add(1)
-            && (head.kind == RecordKind::Start) == (at == HEADER_BYTES)
+    fn is_next_record(&self, view: &RecordView<'_>, last_checksum: u32, offset: usize) -> bool {
+        let header = view.header;
+        header.prev_checksum == last_checksum
+            && Some(header.batch_number) == self.batch_number.checked_add(1)
+            && (header.kind == RecordKind::Start) == (offset == HEADER_BYTES)
     }
 
-    /// Scans `data` from offset `from` for records left by an interrupted batch. Returns the distance in bytes from `from` to the end of
+    /// Scans `data` from offset `start` for records left by an interrupted batch. Returns the distance in bytes from `start` to the end of
     /// the last such record. Fails on a record of any other batch, which means that flushed data is corrupt.
     fn scan_torn_tail(
         &mut self,
         data: &[u8],
-        from: usize,
+        start: usize,
         header: &SegmentHeader,
     ) -> Result<u64, ClusterError> {
-        let under_way = self.batch.checked_add(1);
-        let mut at = from;
-        let mut reach = 0;
-        while at < data.len() {
+        let interrupted_batch = self.batch_number.checked_add(1);
+        let mut offset = start;
+        let mut torn_len = 0;
+        while offset < data.len() {
             // Skip all-zero pages, which make up most of a segment. No record can start in them, because a record's kind is never 0.
-            if data[at..].first_chunk() == Some(&ZERO_PAGE) {
-                at += ZERO_PAGE.len();
+            if data[offset..].first_chunk() == Some(&ZERO_PAGE) {
+                offset += ZERO_PAGE.len();
                 continue;
             }
-            let Some(view) = record::read(data, at, header.salt) else {
-                at += ALIGN;
+            let Some(view) = record::read(data, offset, header.salt) else {
+                offset += ALIGN;
                 continue;
             };
-            if Some(view.head.batch) != under_way {
-                let (generation, broken) = self.broken;
-                let later = self.volume.path(&segment_name(header.generation));
+            if Some(view.header.batch_number) != interrupted_batch {
+                let (generation, break_offset) = self.break_position;
+                let later_path = self.volume.path(&segment_name(header.generation));
                 let reason = format!(
-                    "a flushed record is damaged, because a later one is intact (at byte {at} of {})",
-                    later.display(),
+                    "a flushed record is damaged, because a later one is intact (at byte {offset} of {})",
+                    later_path.display(),
                 );
-                return Err(corrupt(self.volume, generation, broken, &reason));
+                return Err(corrupt(self.volume, generation, break_offset, &reason));
             }
-            at = view.end;
-            reach = at - from;
+            offset = view.end;
+            torn_len = offset - start;
         }
-        Ok(reach as u64)
+        Ok(torn_len as u64)
     }
 
     fn into_scanned_log(
         self,
-        unused: Vec<SegmentHeader>,
-        next: u64,
+        unused_segments: Vec<SegmentHeader>,
+        next_generation: u64,
     ) -> Result<ScannedLog, ClusterError> {
-        let oldest = self.used.first().map(|used| &used.header).or(unused.first());
-        let first = oldest.map_or(0, |header| header.generation);
+        let oldest_header =
+            self.used_segments.first().map(|segment| &segment.header).or(unused_segments.first());
+        let first_generation = oldest_header.map_or(0, |header| header.generation);
         // If segment 1 is gone, the log must have held flushed records. Finding none therefore means that the log is corrupt.
-        if self.used.is_empty() && first > 1 {
+        if self.used_segments.is_empty() && first_generation > 1 {
             return Err(corrupt(
                 self.volume,
-                first,
+                first_generation,
                 HEADER_BYTES,
                 "the first record of the log is gone",
             ));
         }
-        let (shape, entries) = self
-            .log
+        let (outline, entries) = self
+            .replay
             .finish()
-            .map_err(|reason| corrupt(self.volume, first, HEADER_BYTES, &reason))?;
+            .map_err(|reason| corrupt(self.volume, first_generation, HEADER_BYTES, &reason))?;
         let recovered = Recovered {
-            hard_state: shape.hard_state.clone().unwrap_or_default(),
-            snapshot: shape.mark.clone(),
+            hard_state: outline.hard_state.clone().unwrap_or_default(),
+            snapshot: outline.mark.clone(),
             entries: entries.into(),
-            torn_bytes: self.torn,
+            torn_bytes: self.torn_bytes,
         };
         Ok(ScannedLog {
             recovered,
-            shape,
-            used: self.used,
-            at: self.at as u64,
-            dirty: self.dirty,
-            unused,
-            chain: self.chain,
-            batch: self.batch,
-            next,
+            outline,
+            used_segments: self.used_segments,
+            write_offset: self.write_offset as u64,
+            has_torn_tail: self.has_torn_tail,
+            unused_segments,
+            last_checksum: self.last_checksum,
+            batch_number: self.batch_number,
+            next_generation,
         })
     }
 }
@@ -286,65 +292,71 @@ impl<'a> Walk<'a> {
 /// Rebuilds the log's state during recovery by replaying its records in order.
 #[derive(Default)]
 struct Replay {
-    shape: Option<LogOutline>,
+    outline: Option<LogOutline>,
     entries: VecDeque<Entry>,
 }
 
 impl Replay {
-    fn apply(&mut self, op: RecordContent, used: &mut [UsedSegment]) -> Result<(), String> {
-        let Some(shape) = &mut self.shape else {
-            let RecordContent::Start { term, index } = op else {
+    fn apply(&mut self, content: RecordContent, used: &mut [UsedSegment]) -> Result<(), String> {
+        let Some(outline) = &mut self.outline else {
+            let RecordContent::Start { term, index } = content else {
                 return Err("the log has no beginning".to_owned());
             };
-            self.shape = Some(LogOutline::with_base(index, term));
+            self.outline = Some(LogOutline::with_base(index, term));
             return Ok(());
         };
-        match op {
-            RecordContent::Start { index, .. } if index != shape.last() => {
+        match content {
+            RecordContent::Start { index, .. } if index != outline.last() => {
                 return Err(format!(
                     "a segment begins behind entry {index}, and the log ends with {}",
-                    shape.last()
+                    outline.last()
                 ));
             }
             RecordContent::Start { .. } => {}
-            RecordContent::HardState(state) => shape.hard_state = Some(state),
+            RecordContent::HardState(state) => outline.hard_state = Some(state),
             RecordContent::Entry(entry) => {
-                if Some(entry.index) != shape.last().checked_add(1) {
-                    return Err(format!("entry {} follows on entry {}", entry.index, shape.last()));
+                if Some(entry.index) != outline.last().checked_add(1) {
+                    return Err(format!(
+                        "entry {} follows on entry {}",
+                        entry.index,
+                        outline.last()
+                    ));
                 }
                 if let Some(used) = used.last_mut() {
-                    used.top = entry.index;
+                    used.last_index = entry.index;
                 }
-                shape.push(entry.term);
+                outline.push(entry.term);
                 self.entries.push_back(entry);
             }
             RecordContent::Truncate { from } => {
-                let settled = shape.mark.as_ref().map_or(0, |mark| mark.index);
-                if from <= settled || from > shape.last() {
+                let compacted_index = outline.mark.as_ref().map_or(0, |mark| mark.index);
+                if from <= compacted_index || from > outline.last() {
                     return Err(format!(
-                        "entries from {from} on are void, and {settled} is settled"
+                        "entries from {from} on are void, and {compacted_index} is settled"
                     ));
                 }
-                let gone = shape.last() - from + 1;
-                let left =
-                    self.entries.len().saturating_sub(usize::try_from(gone).unwrap_or(usize::MAX));
-                self.entries.truncate(left);
-                shape.truncate(from);
-                clamp_last_indexes(used.iter_mut().map(|used| &mut used.top), from);
+                let removed_count = outline.last() - from + 1;
+                let remaining = self
+                    .entries
+                    .len()
+                    .saturating_sub(usize::try_from(removed_count).unwrap_or(usize::MAX));
+                self.entries.truncate(remaining);
+                outline.truncate(from);
+                clamp_last_indexes(used.iter_mut().map(|used| &mut used.last_index), from);
             }
             RecordContent::Mark { mark, replaces } => {
-                if !replaces && mark.index > shape.last() {
+                if !replaces && mark.index > outline.last() {
                     return Err(format!(
                         "the mark at {} is beyond entry {}",
                         mark.index,
-                        shape.last()
+                        outline.last()
                     ));
                 }
                 if replaces {
                     self.entries.clear();
-                    clamp_last_indexes(used.iter_mut().map(|used| &mut used.top), 0);
+                    clamp_last_indexes(used.iter_mut().map(|used| &mut used.last_index), 0);
                 }
-                shape.set_mark(&mark, replaces);
+                outline.set_mark(&mark, replaces);
                 while self.entries.front().is_some_and(|entry| entry.index <= mark.index) {
                     self.entries.pop_front();
                 }
@@ -354,23 +366,23 @@ impl Replay {
     }
 
     fn finish(self) -> Result<(LogOutline, VecDeque<Entry>), String> {
-        let shape = self.shape.unwrap_or_default();
-        let settled = shape.mark.as_ref().map_or(0, |mark| mark.index);
-        if settled < shape.base() {
+        let outline = self.outline.unwrap_or_default();
+        let compacted_index = outline.mark.as_ref().map_or(0, |mark| mark.index);
+        if compacted_index < outline.base() {
             return Err(format!(
                 "entries {} to {} are missing, and no snapshot replaces them",
-                settled + 1,
-                shape.base()
+                compacted_index + 1,
+                outline.base()
             ));
         }
-        let commit = shape.hard_state.as_ref().map_or(0, |state| state.commit);
-        if commit > shape.last() {
+        let commit = outline.hard_state.as_ref().map_or(0, |state| state.commit);
+        if commit > outline.last() {
             return Err(format!(
                 "entries through {commit} were committed, and the log ends with {}",
-                shape.last()
+                outline.last()
             ));
         }
-        Ok((shape, self.entries))
+        Ok((outline, self.entries))
     }
 }
 
@@ -382,10 +394,10 @@ fn len_without_zeros(mut data: &[u8]) -> usize {
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Accounts for truncating the log at index `from`. `tops` holds each segment's highest entry index. Each is capped at `from - 1`, so that
+/// Accounts for truncating the log at index `from`. `last_indexes` holds each segment's highest entry index. Each is capped at `from - 1`, so that
 /// truncated entries do not prevent a segment's removal.
-pub(super) fn clamp_last_indexes<'a>(tops: impl Iterator<Item = &'a mut u64>, from: u64) {
-    for top in tops {
-        *top = (*top).min(from.saturating_sub(1));
+pub(super) fn clamp_last_indexes<'a>(last_indexes: impl Iterator<Item = &'a mut u64>, from: u64) {
+    for last_index in last_indexes {
+        *last_index = (*last_index).min(from.saturating_sub(1));
     }
 }

@@ -12,9 +12,9 @@ pub(super) struct LogOutline {
     /// The index of the last compacted entry. The log starts at `base + 1`.
     base: u64,
     base_term: u64,
-    last: u64,
+    last_index: u64,
     /// The `(first index, term)` of each term in the log, in order.
-    runs: VecDeque<(u64, u64)>,
+    term_starts: VecDeque<(u64, u64)>,
     pub(super) hard_state: Option<HardState>,
     pub(super) mark: Option<LogMark>,
 }
@@ -22,7 +22,7 @@ pub(super) struct LogOutline {
 impl LogOutline {
     /// Creates the outline of an empty log that was compacted through index `base`. `base_term` is the term at that index.
     pub(super) fn with_base(base: u64, base_term: u64) -> Self {
-        Self { base, base_term, last: base, ..Self::default() }
+        Self { base, base_term, last_index: base, ..Self::default() }
     }
 
     pub(super) fn base(&self) -> u64 {
@@ -30,11 +30,11 @@ impl LogOutline {
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.last
+        self.last_index
     }
 
     pub(super) fn last_term(&self) -> u64 {
-        self.runs.back().map_or(self.base_term, |(_, term)| *term)
+        self.term_starts.back().map_or(self.base_term, |(_, term)| *term)
     }
 
     /// The term of an entry, if it is known.
@@ -42,11 +42,11 @@ impl LogOutline {
         if index == self.base {
             return Some(self.base_term);
         }
-        if index < self.base || index > self.last {
+        if index < self.base || index > self.last_index {
             return None;
         }
-        let run = self.runs.partition_point(|(first, _)| *first <= index);
-        self.runs.get(run.checked_sub(1)?).map(|(_, term)| *term)
+        let run = self.term_starts.partition_point(|(first_index, _)| *first_index <= index);
+        self.term_starts.get(run.checked_sub(1)?).map(|(_, term)| *term)
     }
 
     /// Whether a snapshot at `mark` replaces the whole log. That is the case if the log does not have the snapshot's term at the snapshot's
@@ -57,37 +57,38 @@ impl LogOutline {
 
     /// Adds an entry after the last one.
     pub(super) fn push(&mut self, term: u64) {
-        self.last += 1;
-        if self.runs.back().is_none_or(|(_, last)| *last != term) {
-            self.runs.push_back((self.last, term));
+        self.last_index += 1;
+        if self.term_starts.back().is_none_or(|(_, last_term)| *last_term != term) {
+            self.term_starts.push_back((self.last_index, term));
         }
     }
 
     /// Removes the entries at index `from` and above.
     pub(super) fn truncate(&mut self, from: u64) {
-        let keep = from.saturating_sub(1);
-        while self.runs.back().is_some_and(|(first, _)| *first > keep) {
-            self.runs.pop_back();
+        let last_kept = from.saturating_sub(1);
+        while self.term_starts.back().is_some_and(|(first_index, _)| *first_index > last_kept) {
+            self.term_starts.pop_back();
         }
-        self.last = self.last.min(keep);
-        if self.base > keep {
+        self.last_index = self.last_index.min(last_kept);
+        if self.base > last_kept {
             // The term at the new base is unknown, so use 0. The value is never read, because the compaction point must end up beyond this
             // base.
-            self.base = keep;
+            self.base = last_kept;
             self.base_term = 0;
         }
     }
 
-    /// Moves the compaction point to `mark`. If `replaces` is true, all entries are discarded.
-    pub(super) fn set_mark(&mut self, mark: &LogMark, replaces: bool) {
-        if replaces {
-            self.runs.clear();
+    /// Moves the compaction point to `mark`. If `replaces_log` is true, all entries are discarded.
+    pub(super) fn set_mark(&mut self, mark: &LogMark, replaces_log: bool) {
+        if replaces_log {
+            self.term_starts.clear();
             self.base = mark.index;
             self.base_term = mark.term;
-            self.last = mark.index;
-        } else if mark.index > self.base && mark.index <= self.last {
-            while self.runs.get(1).is_some_and(|(first, _)| *first <= mark.index) {
-                self.runs.pop_front();
+            self.last_index = mark.index;
+        } else if mark.index > self.base && mark.index <= self.last_index {
+            while self.term_starts.get(1).is_some_and(|(first_index, _)| *first_index <= mark.index)
+            {
+                self.term_starts.pop_front();
             }
             self.base = mark.index;
             self.base_term = mark.term;
@@ -98,11 +99,11 @@ impl LogOutline {
     /// Applies a written batch.
     pub(super) fn apply_batch(&mut self, batch: &Batch<'_>) {
         if let Some(mark) = batch.snapshot {
-            let replaces = self.is_replaced_by(mark);
-            self.set_mark(mark, replaces);
+            let replaces_log = self.is_replaced_by(mark);
+            self.set_mark(mark, replaces_log);
         }
         for entry in batch.entries {
-            if entry.index <= self.last {
+            if entry.index <= self.last_index {
                 self.truncate(entry.index);
             }
             self.push(entry.term);
@@ -117,26 +118,29 @@ impl LogOutline {
         let invalid =
             |reason: String| ClusterError::Invalid { what: "a batch for the log", reason };
         let mut base = self.base;
-        let mut last = self.last;
+        let mut last_index = self.last_index;
         if let Some(mark) = batch.snapshot {
-            let newest = self.mark.as_ref().map_or(0, |mark| mark.index);
-            if mark.index == 0 || mark.index < newest {
-                let reason =
-                    format!("its mark at {} is older than the one at {newest}", mark.index);
+            let compacted_index = self.mark.as_ref().map_or(0, |mark| mark.index);
+            if mark.index == 0 || mark.index < compacted_index {
+                let reason = format!(
+                    "its mark at {} is older than the one at {compacted_index}",
+                    mark.index
+                );
                 return Err(invalid(reason));
             }
             base = mark.index;
             if self.is_replaced_by(mark) {
-                last = mark.index;
+                last_index = mark.index;
             }
         }
         for Entry { index, .. } in batch.entries {
-            if *index <= base || *index > last.saturating_add(1) {
-                let reason =
-                    format!("entry {index} does not follow on {last}, with {base} being settled");
+            if *index <= base || *index > last_index.saturating_add(1) {
+                let reason = format!(
+                    "entry {index} does not follow on {last_index}, with {base} being settled"
+                );
                 return Err(invalid(reason));
             }
-            last = *index;
+            last_index = *index;
         }
         Ok(())
     }

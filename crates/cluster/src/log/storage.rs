@@ -28,10 +28,10 @@ struct Tail {
     /// The term of the last compacted entry.
     base_term: u64,
     entries: VecDeque<Entry>,
-    bytes: u64,
+    memory_bytes: u64,
     snapshot: Option<Snapshot>,
     /// Whether Raft has requested a snapshot while no recent enough snapshot was available.
-    wanted: bool,
+    needs_snapshot: bool,
 }
 
 impl RaftStorage {
@@ -42,11 +42,14 @@ impl RaftStorage {
         Self(Arc::new(RwLock::new(tail)))
     }
 
-    /// Creates storage from a recovered log. `applied` is the state machine's last applied position and membership, or `None` if nothing
+    /// Creates storage from a recovered log. `applied_mark` is the state machine's last applied position and membership, or `None` if nothing
     /// was applied.
     ///
     /// Raises the commit index to at least the applied index. The stored commit index can lag, because it is not written at every change.
-    pub fn recover(recovered: Recovered, applied: Option<LogMark>) -> Result<Self, ClusterError> {
+    pub fn recover(
+        recovered: Recovered,
+        applied_mark: Option<LogMark>,
+    ) -> Result<Self, ClusterError> {
         let Recovered { hard_state, snapshot, entries, .. } = recovered;
         let mark = snapshot.unwrap_or_default();
         let storage = Self::new(&mark);
@@ -55,17 +58,19 @@ impl RaftStorage {
         tail.hard_state = hard_state;
         tail.hard_state.commit = tail.hard_state.commit.max(mark.index);
         tail.hard_state.term = tail.hard_state.term.max(mark.term);
-        if let Some(LogMark { index, term, conf_state }) = applied {
-            let remedy =
+        if let Some(LogMark { index, term, conf_state }) = applied_mark {
+            let advice =
                 "remove this node from the cluster, empty its data folder and let it join again";
-            let last = tail.last();
+            let last_index = tail.last();
             let reason = match tail.term(index) {
-                None if index > last => {
-                    format!("it ends with entry {last}, and entry {index} was applied; {remedy}")
-                }
-                Some(other) if other != term => {
+                None if index > last_index => {
                     format!(
-                        "its entry {index} is of term {other}, and the one of term {term} was applied; {remedy}"
+                        "it ends with entry {last_index}, and entry {index} was applied; {advice}"
+                    )
+                }
+                Some(log_term) if log_term != term => {
+                    format!(
+                        "its entry {index} is of term {log_term}, and the one of term {term} was applied; {advice}"
                     )
                 }
                 _ => String::new(),
@@ -98,7 +103,7 @@ impl RaftStorage {
             return Err(invalid("they are not in order".to_owned()));
         }
         tail.truncate(first.index);
-        tail.bytes += entries.iter().map(memory_of).sum::<u64>();
+        tail.memory_bytes += entries.iter().map(memory_of).sum::<u64>();
         tail.entries.extend(entries.iter().cloned());
         Ok(())
     }
@@ -137,7 +142,7 @@ impl RaftStorage {
         let term = tail.term(index).filter(|_| index > tail.base)?;
         while tail.entries.front().is_some_and(|entry| entry.index <= index) {
             let entry = tail.entries.pop_front()?;
-            tail.bytes -= memory_of(&entry);
+            tail.memory_bytes -= memory_of(&entry);
         }
         tail.base = index;
         tail.base_term = term;
@@ -146,7 +151,7 @@ impl RaftStorage {
 
     /// Returns whether Raft has asked for a snapshot that was not available, and clears that request.
     pub fn take_snapshot_request(&self) -> bool {
-        std::mem::take(&mut self.0.write().wanted)
+        std::mem::take(&mut self.0.write().needs_snapshot)
     }
 
     /// Sets the snapshot for followers that need entries which were already compacted. The snapshot is usable until the log is compacted
@@ -173,7 +178,7 @@ impl RaftStorage {
 
     /// Bytes of memory that the entries take.
     pub fn bytes(&self) -> u64 {
-        self.0.read().bytes
+        self.0.read().memory_bytes
     }
 
     /// Term, vote and commit.
@@ -194,15 +199,16 @@ fn memory_of(entry: &Entry) -> u64 {
 
 /// Returns the protobuf-encoded size of `entry`, which is the size that Raft's byte limits apply to.
 fn encoded_len(entry: &Entry) -> u64 {
-    let varint = |value: u64| u64::from((value | 1).ilog2() / 7 + 1);
-    let number = |value: u64| if value == 0 { 0 } else { 1 + varint(value) };
-    let bytes = |len: usize| if len == 0 { 0 } else { 1 + varint(len as u64) + len as u64 };
-    number(entry.entry_type as u64)
-        + number(entry.term)
-        + number(entry.index)
-        + bytes(entry.data.len())
-        + bytes(entry.context.len())
-        + number(u64::from(entry.sync_log))
+    let varint_len = |value: u64| u64::from((value | 1).ilog2() / 7 + 1);
+    let int_field_len = |value: u64| if value == 0 { 0 } else { 1 + varint_len(value) };
+    let bytes_field_len =
+        |len: usize| if len == 0 { 0 } else { 1 + varint_len(len as u64) + len as u64 };
+    int_field_len(entry.entry_type as u64)
+        + int_field_len(entry.term)
+        + int_field_len(entry.index)
+        + bytes_field_len(entry.data.len())
+        + bytes_field_len(entry.context.len())
+        + int_field_len(u64::from(entry.sync_log))
 }
 
 impl Tail {
@@ -224,14 +230,14 @@ impl Tail {
 
     fn truncate(&mut self, from: u64) {
         while self.entries.back().is_some_and(|entry| entry.index >= from) {
-            let gone = self.entries.pop_back();
-            self.bytes -= gone.as_ref().map_or(0, memory_of);
+            let removed_entry = self.entries.pop_back();
+            self.memory_bytes -= removed_entry.as_ref().map_or(0, memory_of);
         }
     }
 
     fn install(&mut self, mark: &LogMark) {
         self.entries.clear();
-        self.bytes = 0;
+        self.memory_bytes = 0;
         self.base = mark.index;
         self.base_term = mark.term;
         self.conf_state = mark.conf_state.clone();
@@ -239,7 +245,7 @@ impl Tail {
         self.hard_state.term = self.hard_state.term.max(mark.term);
     }
 
-    fn slice(&self, range: Range<u64>, max: Option<u64>) -> Result<Vec<Entry>, StorageError> {
+    fn slice(&self, range: Range<u64>, max_bytes: Option<u64>) -> Result<Vec<Entry>, StorageError> {
         if range.start <= self.base {
             return Err(StorageError::Compacted);
         }
@@ -250,12 +256,12 @@ impl Tail {
         if low > high || high > self.entries.len() {
             return Err(StorageError::Unavailable);
         }
-        let limit = max.unwrap_or(u64::MAX);
+        let limit = max_bytes.unwrap_or(u64::MAX);
         let mut size = 0_u64;
         let fits = |entry: &&Entry| {
-            let first = size == 0;
+            let is_first = size == 0;
             size = size.saturating_add(encoded_len(entry));
-            first || size <= limit
+            is_first || size <= limit
         };
         Ok(self.entries.range(low..high).take_while(fits).cloned().collect())
     }
@@ -279,9 +285,9 @@ impl Storage for RaftStorage {
 
     fn term(&self, index: u64) -> raft::Result<u64> {
         let tail = self.0.read();
-        let missing =
+        let error =
             if index < tail.base { StorageError::Compacted } else { StorageError::Unavailable };
-        Ok(tail.term(index).ok_or(missing)?)
+        Ok(tail.term(index).ok_or(error)?)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
@@ -295,13 +301,13 @@ impl Storage for RaftStorage {
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let mut tail = self.0.write();
         // A snapshot is usable only if the log still has all entries after it, so its index must be at least `base`.
-        let least = request_index.max(tail.base);
-        let fits = |snapshot: &&Snapshot| snapshot.get_metadata().index >= least;
-        if let Some(snapshot) = tail.snapshot.as_ref().filter(fits) {
+        let min_index = request_index.max(tail.base);
+        let is_usable = |snapshot: &&Snapshot| snapshot.get_metadata().index >= min_index;
+        if let Some(snapshot) = tail.snapshot.as_ref().filter(is_usable) {
             return Ok(snapshot.clone());
         }
         tail.snapshot = None;
-        tail.wanted = true;
+        tail.needs_snapshot = true;
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
 }
@@ -312,20 +318,20 @@ impl Storage for RaftStorage {
 /// The threshold applies to the total, because entries from one frame are compacted at about the same time. The caller passes `frame_len`,
 /// because `Bytes` does not expose the size of its underlying buffer.
 pub fn detach(entries: &mut [Entry], frame_len: usize) -> usize {
-    let parts = |entry: &Entry| entry.data.len() + entry.context.len();
-    let len: usize = entries.iter().map(parts).sum();
+    let payload_len = |entry: &Entry| entry.data.len() + entry.context.len();
+    let len: usize = entries.iter().map(payload_len).sum();
     if len == 0 || len >= frame_len / 8 {
         return 0;
     }
-    let mut room = BytesMut::with_capacity(len);
+    let mut buffer = BytesMut::with_capacity(len);
     for part in entries.iter().flat_map(|entry| [&entry.data, &entry.context]) {
-        room.extend_from_slice(part);
+        buffer.extend_from_slice(part);
     }
     count_copied(len, Reason::Gather);
-    let mut room = room.freeze();
+    let mut buffer = buffer.freeze();
     for entry in entries {
         for part in [&mut entry.data, &mut entry.context] {
-            *part = room.split_to(part.len());
+            *part = buffer.split_to(part.len());
         }
     }
     len

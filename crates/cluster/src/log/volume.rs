@@ -32,8 +32,8 @@ pub(super) trait Volume: Send + Sync + Debug {
 
 /// A file of fixed length.
 pub(super) trait SegmentFile: Send + Debug {
-    /// Performs one vectored write at offset `at`. Returns the number of bytes written, which may be fewer than `parts` holds.
-    fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<usize>;
+    /// Performs one vectored write at offset `offset`. Returns the number of bytes written, which may be fewer than `parts` holds.
+    fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
     /// Makes everything written durable.
     fn sync_data(&self) -> io::Result<()>;
     /// Evicts the file from the page cache, to keep later flushes small. After a large read or write, the kernel caches the file in folios
@@ -41,32 +41,32 @@ pub(super) trait SegmentFile: Send + Debug {
     fn forget(&self) {}
 }
 
-/// Writes all of `parts` at offset `at`, and returns the number of write calls. On failure, returns the number of bytes already written
+/// Writes all of `parts` at offset `offset`, and returns the number of write calls. On failure, returns the number of bytes already written
 /// with the error.
 pub(super) fn write_all(
     file: &dyn SegmentFile,
     parts: &mut [IoSlice<'_>],
-    mut at: u64,
+    mut offset: u64,
 ) -> Result<u64, (u64, io::Error)> {
     /// Maximum number of buffers in one vectored write.
     const MAX_PARTS: usize = 1024;
-    let begin = at;
-    let mut calls = 0;
+    let start_offset = offset;
+    let mut write_calls = 0;
     let mut rest = parts;
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {
-        calls += 1;
-        match file.write_at(&rest[..rest.len().min(MAX_PARTS)], at) {
-            Ok(0) => return Err((at - begin, io::ErrorKind::WriteZero.into())),
+        write_calls += 1;
+        match file.write_at(&rest[..rest.len().min(MAX_PARTS)], offset) {
+            Ok(0) => return Err((offset - start_offset, io::ErrorKind::WriteZero.into())),
             Ok(written) => {
-                at += written as u64;
+                offset += written as u64;
                 IoSlice::advance_slices(&mut rest, written);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err((at - begin, error)),
+            Err(error) => return Err((offset - start_offset, error)),
         }
     }
-    Ok(calls)
+    Ok(write_calls)
 }
 
 /// Durably fills `from..to` with zeros. This speeds up later log writes, because the first write to allocated but unwritten space costs a
@@ -76,15 +76,16 @@ pub(super) fn fill_with_zeros(file: &dyn SegmentFile, from: u64, to: u64) -> io:
     /// How many bytes are zeroed between flushes. Kept small, so that zeroing does not delay a concurrent flush of the log for long.
     const FLUSH: u64 = 4 << 20;
     let zeros = vec![0; usize::try_from(to.saturating_sub(from)).map_or(STEP, |len| len.min(STEP))];
-    let mut at = from;
-    let mut flushed = from;
-    while at < to {
-        let step = usize::try_from(to - at).unwrap_or(STEP).min(STEP);
-        write_all(file, &mut [IoSlice::new(&zeros[..step])], at).map_err(|(_, error)| error)?;
-        at += step as u64;
-        if at - flushed >= FLUSH || at == to {
+    let mut offset = from;
+    let mut flushed_offset = from;
+    while offset < to {
+        let chunk_len = usize::try_from(to - offset).unwrap_or(STEP).min(STEP);
+        write_all(file, &mut [IoSlice::new(&zeros[..chunk_len])], offset)
+            .map_err(|(_, error)| error)?;
+        offset += chunk_len as u64;
+        if offset - flushed_offset >= FLUSH || offset == to {
             file.sync_data()?;
-            flushed = at;
+            flushed_offset = offset;
         }
     }
     Ok(())
@@ -94,7 +95,7 @@ pub(super) fn fill_with_zeros(file: &dyn SegmentFile, from: u64, to: u64) -> io:
 #[derive(Debug)]
 pub(super) struct LockedFolder {
     path: PathBuf,
-    names: File,
+    directory: File,
     /// The open lock file. Closing it releases the folder's lock.
     _lock: File,
 }
@@ -115,9 +116,10 @@ impl LockedFolder {
         // Sync the parent directory too, so that the log folder's own directory entry is durable.
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = File::open(parent.unwrap_or(Path::new(".")));
-        let synced = parent.and_then(|parent| parent.sync_all()).and_then(|()| folder.sync_all());
-        synced.map_err(ClusterError::file("flush the folder", path))?;
-        Ok(Self { path: path.to_owned(), names: folder, _lock: lock })
+        let sync_result =
+            parent.and_then(|parent| parent.sync_all()).and_then(|()| folder.sync_all());
+        sync_result.map_err(ClusterError::file("flush the folder", path))?;
+        Ok(Self { path: path.to_owned(), directory: folder, _lock: lock })
     }
 }
 
@@ -182,7 +184,7 @@ impl Volume for LockedFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.names.sync_all()
+        self.directory.sync_all()
     }
 }
 
@@ -191,8 +193,8 @@ impl Volume for LockedFolder {
 struct OnDisk(File);
 
 impl SegmentFile for OnDisk {
-    fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<usize> {
-        Ok(rustix::io::pwritev(&self.0, parts, at)?)
+    fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        Ok(rustix::io::pwritev(&self.0, parts, offset)?)
     }
 
     fn sync_data(&self) -> io::Result<()> {

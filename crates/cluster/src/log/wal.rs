@@ -29,35 +29,35 @@ pub struct SegmentLog {
     preparer: SegmentPreparer,
     volume: Arc<dyn Volume>,
     options: LogOptions,
-    shape: LogOutline,
+    outline: LogOutline,
     /// Full segments, oldest first.
-    older: VecDeque<UsedSegment>,
+    full_segments: VecDeque<UsedSegment>,
     /// The segment that is being written, or `None` if none could be created.
-    active: Option<Active>,
+    active_segment: Option<Active>,
     /// The checksum of the last record written.
-    chain: u32,
-    batch: u64,
-    frame: EncodedBatch,
+    last_checksum: u32,
+    batch_number: u64,
+    encoded_batch: EncodedBatch,
     stats: LogStats,
-    poisoned: Option<String>,
+    first_error: Option<String>,
 }
 
 #[derive(Debug)]
 struct Active {
-    used: UsedSegment,
+    segment: UsedSegment,
     file: Box<dyn SegmentFile>,
     /// The offset of the next record.
-    at: u64,
+    write_offset: u64,
 }
 
 impl Active {
     fn new(prepared: PreparedSegment) -> Self {
-        let used = UsedSegment { header: prepared.header, top: 0 };
-        Self { used, file: prepared.file, at: HEADER_BYTES as u64 }
+        let segment = UsedSegment { header: prepared.header, last_index: 0 };
+        Self { segment, file: prepared.file, write_offset: HEADER_BYTES as u64 }
     }
 
     fn is_empty(&self) -> bool {
-        self.at == HEADER_BYTES as u64
+        self.write_offset == HEADER_BYTES as u64
     }
 }
 
@@ -73,66 +73,67 @@ impl SegmentLog {
     ) -> Result<(Self, Recovered), ClusterError> {
         let len = options.segment_bytes;
         if !(MIN_SEGMENT_BYTES..=MAX_SEGMENT_BYTES).contains(&len) {
-            let what = format!(
+            let message = format!(
                 "a segment of the log is {MIN_SEGMENT_BYTES} to {MAX_SEGMENT_BYTES} bytes long, not {len}"
             );
-            return Err(ClusterError::Config { what });
+            return Err(ClusterError::Config { what: message });
         }
         let len = len.next_multiple_of(MIN_SEGMENT_BYTES);
-        let found = recover::recover(&*volume, &options)?;
-        if found.is_none() && options.must_exist {
+        let scan = recover::recover(&*volume, &options)?;
+        if scan.is_none() && options.must_exist {
             let reason = format!(
                 "{} is empty, and this node had one; remove the node from the cluster and let it join again",
                 volume.path("").display(),
             );
             return Err(ClusterError::Invalid { what: "the log", reason });
         }
-        let next = found.as_ref().map_or(1, |found| found.next);
-        let maker = SegmentFactory::new(Arc::clone(&volume), options.storage, len, next)?;
-        let mut found = found.unwrap_or_else(ScannedLog::empty);
-        let active = Self::reopen(&*volume, &maker, &mut found)?;
+        let next_generation = scan.as_ref().map_or(1, |scan| scan.next_generation);
+        let factory =
+            SegmentFactory::new(Arc::clone(&volume), options.storage, len, next_generation)?;
+        let mut scan = scan.unwrap_or_else(ScannedLog::empty);
+        let active = Self::reopen(&*volume, &factory, &mut scan)?;
         let mut log = Self {
-            preparer: SegmentPreparer::start(maker)?,
+            preparer: SegmentPreparer::start(factory)?,
             volume,
             options: LogOptions { segment_bytes: len, ..options },
-            shape: found.shape,
-            older: found.used.into(),
-            active: Some(active),
-            chain: found.chain,
-            batch: found.batch,
-            frame: EncodedBatch::default(),
+            outline: scan.outline,
+            full_segments: scan.used_segments.into(),
+            active_segment: Some(active),
+            last_checksum: scan.last_checksum,
+            batch_number: scan.batch_number,
+            encoded_batch: EncodedBatch::default(),
             stats: LogStats::default(),
-            poisoned: None,
+            first_error: None,
         };
         log.preparer.request_segment();
-        Ok((log, found.recovered))
+        Ok((log, scan.recovered))
     }
 
     /// Opens the segment to append to after recovery. Erases any partially written batch, and removes the unused segments that follow.
     fn reopen(
         volume: &dyn Volume,
-        maker: &SegmentFactory,
-        found: &mut ScannedLog,
+        factory: &SegmentFactory,
+        scan: &mut ScannedLog,
     ) -> Result<Active, ClusterError> {
-        let mut unused = std::mem::take(&mut found.unused).into_iter();
-        let used = match found.used.pop() {
-            Some(used) => used,
-            None => match unused.next() {
-                Some(header) => UsedSegment { header, top: 0 },
-                None => return Ok(Active::new(maker.make_default_size()?)),
+        let mut unused_segments = std::mem::take(&mut scan.unused_segments).into_iter();
+        let segment = match scan.used_segments.pop() {
+            Some(segment) => segment,
+            None => match unused_segments.next() {
+                Some(header) => UsedSegment { header, last_index: 0 },
+                None => return Ok(Active::new(factory.make_default_size()?)),
             },
         };
-        for header in unused {
-            maker.retire(&header)?;
+        for header in unused_segments {
+            factory.retire(&header)?;
         }
-        let name = segment_name(used.header.generation);
+        let name = segment_name(segment.header.generation);
         let file = volume.open(&name).map_err(ClusterError::file("open", volume.path(&name)))?;
-        if found.dirty {
-            let wiped = fill_with_zeros(&*file, found.at, used.header.len);
-            wiped.map_err(ClusterError::file("clear the end of", volume.path(&name)))?;
+        if scan.has_torn_tail {
+            let result = fill_with_zeros(&*file, scan.write_offset, segment.header.len);
+            result.map_err(ClusterError::file("clear the end of", volume.path(&name)))?;
         }
         file.forget();
-        Ok(Active { used, file, at: found.at })
+        Ok(Active { segment, file, write_offset: scan.write_offset })
     }
 
     /// Waits until the next segment is ready.
@@ -142,54 +143,54 @@ impl SegmentLog {
     }
 
     fn check_usable(&self) -> Result<(), ClusterError> {
-        match &self.poisoned {
-            Some(first) => Err(ClusterError::Poisoned { first: first.clone() }),
+        match &self.first_error {
+            Some(first_error) => Err(ClusterError::Poisoned { first: first_error.clone() }),
             None => Ok(()),
         }
     }
 
     /// Records an I/O failure on the file `name`, so that all later writes are refused. Returns the error to report.
-    fn poison(&mut self, act: &str, name: &str, error: &io::Error) -> ClusterError {
-        let first = format!("cannot {act} {}: {error}", self.volume.path(name).display());
-        self.poison_with(first)
+    fn poison(&mut self, operation: &str, name: &str, error: &io::Error) -> ClusterError {
+        let message = format!("cannot {operation} {}: {error}", self.volume.path(name).display());
+        self.poison_with(message)
     }
 
-    fn poison_with(&mut self, first: String) -> ClusterError {
+    fn poison_with(&mut self, message: String) -> ClusterError {
         self.stats.poisoned = true;
-        ClusterError::Poisoned { first: self.poisoned.insert(first).clone() }
+        ClusterError::Poisoned { first: self.first_error.insert(message).clone() }
     }
 
     /// Returns the size of the records that begin a new segment. They repeat the last index, hard state and compaction point, so that
     /// deleting older segments does not lose these values.
     fn preamble_len(&self) -> usize {
-        let state = self
-            .shape
+        let hard_state_len = self
+            .outline
             .hard_state
             .as_ref()
             .map_or(0, |_| record::padded_record_len(record::HARD_STATE_LEN));
         let mark = self
-            .shape
+            .outline
             .mark
             .as_ref()
             .map_or(0, |mark| record::padded_record_len(record::mark_payload(mark).len()));
-        record::padded_record_len(0) + state + mark
+        record::padded_record_len(0) + hard_state_len + mark
     }
 
     /// Length of a batch's records.
     fn batch_len(&self, batch: &Batch<'_>) -> usize {
         let mut len = 0;
-        let mut last = self.shape.last();
+        let mut last_index = self.outline.last();
         if let Some(mark) = batch.snapshot {
             len += record::padded_record_len(record::mark_payload(mark).len());
-            if self.shape.is_replaced_by(mark) {
-                last = mark.index;
+            if self.outline.is_replaced_by(mark) {
+                last_index = mark.index;
             }
         }
         for entry in batch.entries {
-            if entry.index <= last {
+            if entry.index <= last_index {
                 len += record::padded_record_len(0);
             }
-            last = entry.index;
+            last_index = entry.index;
             len += record::padded_record_len(record::entry_len(entry));
         }
         len + batch.hard_state.map_or(0, |_| record::padded_record_len(record::HARD_STATE_LEN))
@@ -197,51 +198,56 @@ impl SegmentLog {
 
     /// Switches to a new segment if the current one has no room for `len` bytes. A batch never spans segments, so it needs only one flush.
     fn make_room(&mut self, len: usize) -> Result<(), ClusterError> {
-        let opening = self.preamble_len();
-        let full = (HEADER_BYTES + opening + len) as u64;
-        let empty = self.active.as_ref().is_some_and(Active::is_empty);
-        let need = if empty { opening + len } else { len } as u64;
-        if self.active.as_ref().is_some_and(|active| active.used.header.len - active.at >= need) {
+        let preamble_len = self.preamble_len();
+        let min_segment_len = (HEADER_BYTES + preamble_len + len) as u64;
+        let is_empty = self.active_segment.as_ref().is_some_and(Active::is_empty);
+        let needed_bytes = if is_empty { preamble_len + len } else { len } as u64;
+        if self
+            .active_segment
+            .as_ref()
+            .is_some_and(|active| active.segment.header.len - active.write_offset >= needed_bytes)
+        {
             return Ok(());
         }
-        if full > MAX_SEGMENT_BYTES {
+        if min_segment_len > MAX_SEGMENT_BYTES {
             let reason =
                 format!("its {len} bytes do not fit into a segment of {MAX_SEGMENT_BYTES}");
             return Err(ClusterError::Invalid { what: "a batch for the log", reason });
         }
         // An empty segment must not be left in the middle of the log. If the current segment is empty but too small,
         // `make_oversized_segment` replaces it.
-        let prepared = if empty || full > self.options.segment_bytes {
-            self.make_oversized_segment(full)?
+        let new_segment = if is_empty || min_segment_len > self.options.segment_bytes {
+            self.make_oversized_segment(min_segment_len)?
         } else {
             self.take_prepared_segment()?
         };
-        if let Some(active) = self.active.take() {
-            self.older.push_back(active.used);
+        if let Some(active) = self.active_segment.take() {
+            self.full_segments.push_back(active.segment);
         }
         self.stats.rolled += 1;
-        self.stats.recycled += u64::from(prepared.header.recycled);
-        self.active = Some(Active::new(prepared));
+        self.stats.recycled += u64::from(new_segment.header.is_recycled);
+        self.active_segment = Some(Active::new(new_segment));
         self.preparer.request_segment();
         Ok(())
     }
 
     fn take_prepared_segment(&mut self) -> Result<PreparedSegment, ClusterError> {
-        let (mut made, mut waited) = self.preparer.take();
-        if made.is_err() && !waited {
+        let (mut result, mut had_to_wait) = self.preparer.take();
+        if result.is_err() && !had_to_wait {
             // The error is from an earlier background attempt and may be stale. Retry, because the disk may have free space now.
-            (made, waited) = self.preparer.take();
+            (result, had_to_wait) = self.preparer.take();
         }
-        self.stats.waited += u64::from(waited);
-        made
+        self.stats.waited += u64::from(had_to_wait);
+        result
     }
 
     /// Creates a segment of at least `len` bytes for a batch that is too large for the existing segments. First removes the segment that
     /// was prepared in advance, and the current segment if it is empty.
     fn make_oversized_segment(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
-        let ready = self.take_prepared_segment()?;
-        let empty = self.active.take_if(|active| active.is_empty());
-        let headers = [Some(ready.header), empty.map(|active| active.used.header)];
+        let prepared_segment = self.take_prepared_segment()?;
+        let empty_segment = self.active_segment.take_if(|active| active.is_empty());
+        let headers =
+            [Some(prepared_segment.header), empty_segment.map(|active| active.segment.header)];
         for header in headers.into_iter().flatten() {
             if let Err(error) = self.preparer.maker().remove_newest(&header) {
                 // Refuse further writes, because they would leave this empty segment in the middle of the log.
@@ -254,16 +260,27 @@ impl SegmentLog {
 
     /// Encodes the batch's records.
     fn encode_batch(&mut self, batch: &Batch<'_>) {
-        let Self { frame, active, shape, .. } = self;
-        let Some(active) = active else { return };
-        frame.begin(active.used.header.salt, active.at, self.batch.saturating_add(1), self.chain);
-        if active.is_empty() {
-            frame.push_metadata(RecordKind::Start, 0, shape.last_term(), shape.last(), &[]);
-            if let Some(state) = &shape.hard_state {
-                frame.push_hard_state(0, state);
+        let Self { encoded_batch, active_segment, outline, .. } = self;
+        let Some(active_segment) = active_segment else { return };
+        encoded_batch.begin(
+            active_segment.segment.header.salt,
+            active_segment.write_offset,
+            self.batch_number.saturating_add(1),
+            self.last_checksum,
+        );
+        if active_segment.is_empty() {
+            encoded_batch.push_metadata(
+                RecordKind::Start,
+                0,
+                outline.last_term(),
+                outline.last(),
+                &[],
+            );
+            if let Some(state) = &outline.hard_state {
+                encoded_batch.push_hard_state(0, state);
             }
-            if let Some(mark) = &shape.mark {
-                frame.push_metadata(
+            if let Some(mark) = &outline.mark {
+                encoded_batch.push_metadata(
                     RecordKind::Mark,
                     0,
                     mark.term,
@@ -272,15 +289,15 @@ impl SegmentLog {
                 );
             }
         }
-        let last_if = |last: bool| if last { FLAG_LAST } else { 0 };
-        let mut last_index = shape.last();
+        let last_flag = |is_last: bool| if is_last { FLAG_LAST } else { 0 };
+        let mut last_index = outline.last();
         if let Some(mark) = batch.snapshot {
-            let mut flags = last_if(batch.entries.is_empty() && batch.hard_state.is_none());
-            if shape.is_replaced_by(mark) {
+            let mut flags = last_flag(batch.entries.is_empty() && batch.hard_state.is_none());
+            if outline.is_replaced_by(mark) {
                 flags |= FLAG_REPLACES;
                 last_index = mark.index;
             }
-            frame.push_metadata(
+            encoded_batch.push_metadata(
                 RecordKind::Mark,
                 flags,
                 mark.term,
@@ -288,32 +305,32 @@ impl SegmentLog {
                 &record::mark_payload(mark),
             );
         }
-        for (n, entry) in batch.entries.iter().enumerate() {
+        for (position, entry) in batch.entries.iter().enumerate() {
             if entry.index <= last_index {
-                frame.push_metadata(RecordKind::Truncate, 0, entry.term, entry.index, &[]);
+                encoded_batch.push_metadata(RecordKind::Truncate, 0, entry.term, entry.index, &[]);
             }
             last_index = entry.index;
-            let last = n + 1 == batch.entries.len() && batch.hard_state.is_none();
-            frame.push_entry(last_if(last), entry);
+            let is_last = position + 1 == batch.entries.len() && batch.hard_state.is_none();
+            encoded_batch.push_entry(last_flag(is_last), entry);
         }
         if let Some(state) = batch.hard_state {
-            frame.push_hard_state(FLAG_LAST, state);
+            encoded_batch.push_hard_state(FLAG_LAST, state);
         }
     }
 
     /// Writes the encoded batch and the data of `entries` to the current segment without copying, then flushes the file.
     fn write(&mut self, entries: &[Entry]) -> Result<(), ClusterError> {
-        let Some(active) = &self.active else {
+        let Some(active) = &self.active_segment else {
             return Err(self.poison_with("there is no segment to write to".to_owned()));
         };
-        let name = segment_name(active.used.header.generation);
-        let mut parts = interleave_slices(&self.frame, entries);
-        let end = active.at + self.frame.len() as u64;
+        let name = segment_name(active.segment.header.generation);
+        let mut parts = interleave_slices(&self.encoded_batch, entries);
+        let end = active.write_offset + self.encoded_batch.len() as u64;
         // Pad the write to a whole page, so that the system need not read the page first.
-        let rest = usize::try_from(end.next_multiple_of(PAGE as u64) - end).unwrap_or(0);
-        parts.push(IoSlice::new(&ZEROS[..rest]));
-        let written = write_all(&*active.file, &mut parts, active.at);
-        match written {
+        let padding_len = usize::try_from(end.next_multiple_of(PAGE as u64) - end).unwrap_or(0);
+        parts.push(IoSlice::new(&ZEROS[..padding_len]));
+        let result = write_all(&*active.file, &mut parts, active.write_offset);
+        match result {
             Ok(calls) => self.stats.writes += calls,
             // Do not poison the log: nothing was written, so the write can be retried once the disk has free space.
             Err((0, error)) if is_disk_full(&error) => {
@@ -332,40 +349,43 @@ impl SegmentLog {
     fn apply_batch(&mut self, batch: &Batch<'_>) -> bool {
         self.stats.batches += 1;
         self.stats.entries += batch.entries.len() as u64;
-        self.stats.payload_bytes += self.frame.threaded as u64;
-        self.stats.file_bytes += self.frame.len() as u64;
-        self.chain = self.frame.chain();
-        self.batch += 1;
-        let replaced = batch.snapshot.is_some_and(|mark| self.shape.is_replaced_by(mark));
-        let first = batch.entries.iter().map(|entry| entry.index).min();
-        let void_from = if replaced { Some(0) } else { first };
-        self.shape.apply_batch(batch);
-        let last = self.shape.last();
-        if let Some(active) = &mut self.active {
-            active.at += self.frame.len() as u64;
-            if let Some(from) = void_from {
-                let older = self.older.iter_mut().map(|used| &mut used.top);
-                recover::clamp_last_indexes(older.chain([&mut active.used.top]), from);
+        self.stats.payload_bytes += self.encoded_batch.entry_bytes as u64;
+        self.stats.file_bytes += self.encoded_batch.len() as u64;
+        self.last_checksum = self.encoded_batch.chain();
+        self.batch_number += 1;
+        let replaces_log = batch.snapshot.is_some_and(|mark| self.outline.is_replaced_by(mark));
+        let first_index = batch.entries.iter().map(|entry| entry.index).min();
+        let truncate_from = if replaces_log { Some(0) } else { first_index };
+        self.outline.apply_batch(batch);
+        let last_index = self.outline.last();
+        if let Some(active) = &mut self.active_segment {
+            active.write_offset += self.encoded_batch.len() as u64;
+            if let Some(from) = truncate_from {
+                let last_indexes =
+                    self.full_segments.iter_mut().map(|segment| &mut segment.last_index);
+                recover::clamp_last_indexes(
+                    last_indexes.chain([&mut active.segment.last_index]),
+                    from,
+                );
             }
             if !batch.entries.is_empty() {
-                active.used.top = last;
+                active.segment.last_index = last_index;
             }
         }
-        replaced
+        replaces_log
     }
 
     /// Queues the oldest segments for removal if they hold no entry after `index`. Always keeps the newest segment that has records.
     fn retire_segments_through(&mut self, index: u64) {
         // Keep the newest non-empty segment, because it holds the hard state and the compaction point. If the active segment is empty, that
         // is the last segment in `older`.
-        let keep = usize::from(self.active.as_ref().is_none_or(Active::is_empty));
-        while self.older.len() > keep
-            && self
-                .older
-                .front()
-                .is_some_and(|used| used.top <= index && self.preparer.retire(used.header))
+        let min_segments = usize::from(self.active_segment.as_ref().is_none_or(Active::is_empty));
+        while self.full_segments.len() > min_segments
+            && self.full_segments.front().is_some_and(|segment| {
+                segment.last_index <= index && self.preparer.retire(segment.header)
+            })
         {
-            self.older.pop_front();
+            self.full_segments.pop_front();
         }
     }
 }
@@ -373,23 +393,23 @@ impl SegmentLog {
 impl LogStore for SegmentLog {
     fn append(&mut self, batch: Batch<'_>) -> Result<Synced, ClusterError> {
         self.check_usable()?;
-        self.shape.check(&batch)?;
+        self.outline.check(&batch)?;
         if !batch.is_empty() {
             self.make_room(self.batch_len(&batch))?;
             self.encode_batch(&batch);
             self.write(batch.entries)?;
             if self.apply_batch(&batch) {
-                self.retire_segments_through(self.shape.base());
+                self.retire_segments_through(self.outline.base());
             }
         }
-        Ok(Synced::through(self.shape.last()))
+        Ok(Synced::through(self.outline.last()))
     }
 
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError> {
         self.check_usable()?;
-        let settled = self.shape.mark.as_ref().map_or(0, |mark| mark.index);
-        if mark.index > settled {
-            if self.shape.is_replaced_by(mark) {
+        let compacted_index = self.outline.mark.as_ref().map_or(0, |mark| mark.index);
+        if mark.index > compacted_index {
+            if self.outline.is_replaced_by(mark) {
                 let reason = format!(
                     "entry {} of term {} is not in it, so the entries before it must stay",
                     mark.index, mark.term
@@ -403,25 +423,28 @@ impl LogStore for SegmentLog {
     }
 
     fn stats(&self) -> LogStats {
-        let active = self.active.as_ref().is_some_and(|active| !active.is_empty());
-        LogStats { segments: self.older.len() as u64 + u64::from(active), ..self.stats }
+        let active = self.active_segment.as_ref().is_some_and(|active| !active.is_empty());
+        LogStats { segments: self.full_segments.len() as u64 + u64::from(active), ..self.stats }
     }
 }
 
 /// Interleaves the record headers with the entries' data for a vectored write.
-fn interleave_slices<'a>(frame: &'a EncodedBatch, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
-    let mut parts = Vec::with_capacity(3 * frame.cuts.len() + 1);
-    let with_bytes =
+fn interleave_slices<'a>(
+    encoded_batch: &'a EncodedBatch,
+    entries: &'a [Entry],
+) -> Vec<IoSlice<'a>> {
+    let mut parts = Vec::with_capacity(3 * encoded_batch.data_offsets.len() + 1);
+    let non_empty_entries =
         entries.iter().filter(|entry| !entry.data.is_empty() || !entry.context.is_empty());
-    let mut from = 0;
-    for (entry, cut) in with_bytes.zip(&frame.cuts) {
-        parts.push(IoSlice::new(&frame.heads[from..*cut]));
-        from = *cut;
+    let mut start = 0;
+    for (entry, data_offset) in non_empty_entries.zip(&encoded_batch.data_offsets) {
+        parts.push(IoSlice::new(&encoded_batch.headers[start..*data_offset]));
+        start = *data_offset;
         let bytes = [&entry.data, &entry.context];
         parts.extend(
             bytes.into_iter().filter(|bytes| !bytes.is_empty()).map(|bytes| IoSlice::new(bytes)),
         );
     }
-    parts.push(IoSlice::new(&frame.heads[from..]));
+    parts.push(IoSlice::new(&encoded_batch.headers[start..]));
     parts
 }

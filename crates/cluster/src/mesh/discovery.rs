@@ -66,27 +66,27 @@ impl Beacon {
 
     /// Decodes a beacon. Returns `None` if it is malformed or does not belong to `cluster`.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Option<Self> {
-        let (content, proof) = bytes.split_last_chunk::<MAC_BYTES>()?;
-        let (head, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
-        let [version, rest @ .., count] = head;
-        let (of, key) = rest.split_first_chunk()?;
+        let (content, received_mac) = bytes.split_last_chunk::<MAC_BYTES>()?;
+        let (header, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
+        let [version, rest @ .., count] = header;
+        let (cluster_id, key) = rest.split_first_chunk()?;
         let key = NodeKey(key.try_into().ok()?);
-        let (addresses, left) = addresses.as_chunks::<ADDRESS_BYTES>();
-        let sound = *version == VERSION
-            && *of == cluster.0
+        let (addresses, trailing_bytes) = addresses.as_chunks::<ADDRESS_BYTES>();
+        let is_valid = *version == VERSION
+            && *cluster_id == cluster.0
             && usize::from(*count) == addresses.len()
             && addresses.len() <= MAX_ADDRESSES
-            && left.is_empty()
-            && mac(cluster, content) == *proof;
-        if !sound {
+            && trailing_bytes.is_empty()
+            && mac(cluster, content) == *received_mac;
+        if !is_valid {
             return None;
         }
-        let address = |bytes: &[u8; ADDRESS_BYTES]| {
+        let parse_address = |bytes: &[u8; ADDRESS_BYTES]| {
             let (ip, port) = bytes.split_first_chunk::<16>()?;
             let ip = Ipv6Addr::from(*ip).to_canonical();
             Some(SocketAddr::new(ip, u16::from_be_bytes(port.try_into().ok()?)))
         };
-        let addresses = addresses.iter().map(address).collect::<Option<_>>()?;
+        let addresses = addresses.iter().map(parse_address).collect::<Option<_>>()?;
         Some(Self { cluster, key, addresses })
     }
 }
@@ -117,15 +117,15 @@ impl Drop for Discovery {
     }
 }
 
-/// Opens a UDP socket for discovery beacons sent to `group`. Several nodes on one machine can share the port. For IPv4 multicast, `on`
-/// selects the network interface by its address. The system chooses if `on` is unspecified or IPv6.
+/// Opens a UDP socket for discovery beacons sent to `group`. Several nodes on one machine can share the port. For IPv4 multicast, `interface`
+/// selects the network interface by its address. The system chooses if `interface` is unspecified or IPv6.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the system refuses it.
-pub fn socket(group: SocketAddr, on: IpAddr) -> Result<UdpSocket, ClusterError> {
+pub fn socket(group: SocketAddr, interface: IpAddr) -> Result<UdpSocket, ClusterError> {
     use rustix::io::{FdFlags, fcntl_setfd};
     use rustix::net::{AddressFamily, SocketType, bind, socket, sockopt};
-    let (family, any) = match group.ip() {
+    let (family, wildcard_ip) = match group.ip() {
         IpAddr::V4(_) => (AddressFamily::INET, IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
         IpAddr::V6(_) => (AddressFamily::INET6, IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
     };
@@ -133,14 +133,14 @@ pub fn socket(group: SocketAddr, on: IpAddr) -> Result<UdpSocket, ClusterError> 
         let socket = socket(family, SocketType::DGRAM, None)?;
         fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
-        bind(&socket, &SocketAddr::new(any, group.port()))?;
+        bind(&socket, &SocketAddr::new(wildcard_ip, group.port()))?;
         Ok::<_, rustix::io::Errno>(UdpSocket::from(socket))
     };
     let socket = open().map_err(|error| discovery_error(group, &error))?;
-    let joined = match (group.ip(), on) {
-        (IpAddr::V4(ip), IpAddr::V4(on)) if ip.is_multicast() => {
-            let sent_there = sockopt::set_ip_multicast_if(&socket, &on);
-            sent_there.map_err(Into::into).and_then(|()| socket.join_multicast_v4(&ip, &on))
+    let join_result = match (group.ip(), interface) {
+        (IpAddr::V4(ip), IpAddr::V4(interface)) if ip.is_multicast() => {
+            let set_result = sockopt::set_ip_multicast_if(&socket, &interface);
+            set_result.map_err(Into::into).and_then(|()| socket.join_multicast_v4(&ip, &interface))
         }
         (IpAddr::V4(ip), IpAddr::V6(_)) if ip.is_multicast() => {
             socket.join_multicast_v4(&ip, &Ipv4Addr::UNSPECIFIED)
@@ -149,13 +149,13 @@ pub fn socket(group: SocketAddr, on: IpAddr) -> Result<UdpSocket, ClusterError> 
         (IpAddr::V4(_), _) => socket.set_broadcast(true),
         (IpAddr::V6(_), _) => Ok(()),
     };
-    joined.map_err(|error| discovery_error(group, &error))?;
+    join_result.map_err(|error| discovery_error(group, &error))?;
     Ok(socket)
 }
 
 fn discovery_error(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
-    let what = format!("cannot look for nodes on the local network through {group}: {error}");
-    ClusterError::Config { what }
+    let message = format!("cannot look for nodes on the local network through {group}: {error}");
+    ClusterError::Config { what: message }
 }
 
 /// Spawns a task that sends `local_beacon` to `group` (a multicast, broadcast or unicast address) every `period`, and listens for other
@@ -177,8 +177,8 @@ pub fn start(
     let _entered = runtime.enter();
     let socket =
         tokio::net::UdpSocket::from_std(socket).map_err(|error| discovery_error(group, &error))?;
-    let (hints, receiver) = mpsc::channel(MAX_REMEMBERED);
-    let task = runtime.spawn(run(socket, group, local_beacon, period, is_member, hints));
+    let (hint_sender, receiver) = mpsc::channel(MAX_REMEMBERED);
+    let task = runtime.spawn(run(socket, group, local_beacon, period, is_member, hint_sender));
     Ok((Discovery(task.abort_handle()), receiver))
 }
 
@@ -188,16 +188,16 @@ async fn run(
     local_beacon: Beacon,
     period: Duration,
     is_member: Arc<dyn Fn(&NodeKey) -> bool + Send + Sync>,
-    hints: mpsc::Sender<Hint>,
+    hint_sender: mpsc::Sender<Hint>,
 ) {
     let bytes = local_beacon.encode();
-    let mut known: HashMap<NodeKey, Vec<SocketAddr>> = HashMap::new();
-    let mut periods = tokio::time::interval(period.max(Duration::from_millis(10)));
+    let mut last_addresses: HashMap<NodeKey, Vec<SocketAddr>> = HashMap::new();
+    let mut ticker = tokio::time::interval(period.max(Duration::from_millis(10)));
     // The buffer is one byte longer than the longest beacon, so that oversized datagrams can be detected.
     let mut buffer = [0; MAX_BYTES + 1];
     loop {
         tokio::select! {
-            _ = periods.tick() => {
+            _ = ticker.tick() => {
                 // Log a send failure and continue, because the network may recover.
                 if let Err(error) = socket.send_to(&bytes, group).await {
                     tracing::debug!(%error, %group, "a beacon was not sent");
@@ -207,16 +207,16 @@ async fn run(
                 let Ok((len, _)) = received else { continue };
                 let beacon = buffer.get(..len).and_then(|bytes| Beacon::decode(bytes, local_beacon.cluster));
                 let Some(Beacon { key, addresses, .. }) = beacon else { continue };
-                if key == local_beacon.key || !is_member(&key) || known.get(&key) == Some(&addresses) {
+                if key == local_beacon.key || !is_member(&key) || last_addresses.get(&key) == Some(&addresses) {
                     continue;
                 }
-                if known.len() >= MAX_REMEMBERED {
-                    known.clear();
+                if last_addresses.len() >= MAX_REMEMBERED {
+                    last_addresses.clear();
                 }
                 // Remember the addresses only if the hint was queued. If the queue is full, the member's next beacon produces the hint
                 // again.
-                if hints.try_send(Hint { key, addresses: addresses.clone() }).is_ok() {
-                    known.insert(key, addresses);
+                if hint_sender.try_send(Hint { key, addresses: addresses.clone() }).is_ok() {
+                    last_addresses.insert(key, addresses);
                 }
             }
         }

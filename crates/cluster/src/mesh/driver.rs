@@ -87,11 +87,13 @@ impl Pump {
     ) -> Result<(Self, mpsc::Receiver<Event>), ClusterError> {
         // Disable UDP segmentation offload. Each datagram is a single short message, so the kernel has nothing to coalesce.
         let offload = Offload::NoSegmentation;
-        let receive = ReceiveOptions { mtu: 256, batch: 32, offload, ..ReceiveOptions::default() };
-        let receiver =
-            BatchReceiver::new(socket.clone(), receive).map_err(|error| socket_error(&error))?;
-        let sending = SendOptions { queue: MAX_WAITING, offload };
-        let sender = BatchSender::new(socket, sending).map_err(|error| socket_error(&error))?;
+        let receive_options =
+            ReceiveOptions { mtu: 256, batch: 32, offload, ..ReceiveOptions::default() };
+        let receiver = BatchReceiver::new(socket.clone(), receive_options)
+            .map_err(|error| socket_error(&error))?;
+        let send_options = SendOptions { queue: MAX_WAITING, offload };
+        let sender =
+            BatchSender::new(socket, send_options).map_err(|error| socket_error(&error))?;
         let (events, event_receiver) = mpsc::channel(MAX_EVENTS);
         let shared = Driven { mesh: Mesh::new(config), stats: MeshStats::default() };
         let shared = Arc::new(Mutex::new(shared));
@@ -103,12 +105,12 @@ impl Pump {
         self.send_with(|mesh, out| mesh.tick(now, out));
     }
 
-    fn send_with(&mut self, act: impl FnOnce(&mut Mesh, &mut Sending<'_>)) {
+    fn send_with(&mut self, action: impl FnOnce(&mut Mesh, &mut Sending<'_>)) {
         {
             let Driven { mesh, stats } = &mut *self.shared.lock();
             let sender = &mut self.sender;
             let events = &self.events;
-            act(mesh, &mut Sending { sender, events, stats });
+            action(mesh, &mut Sending { sender, events, stats });
         }
         self.flush();
     }
@@ -143,11 +145,11 @@ impl Pump {
 
     fn flush(&mut self) {
         match self.sender.try_flush() {
-            Ok(sent) => {
+            Ok(outcome) => {
                 let stats = &mut self.shared.lock().stats;
-                stats.sent += sent.datagrams as u64;
-                stats.unsent += sent.refused as u64;
-                if sent.refused > 0 {
+                stats.sent += outcome.datagrams as u64;
+                stats.unsent += outcome.refused as u64;
+                if outcome.refused > 0 {
                     drop(self.sender.take_refused());
                 }
             }
@@ -196,14 +198,14 @@ pub fn start(
 ) -> Result<(MeshHandle, mpsc::Receiver<Event>), ClusterError> {
     let runtime = tokio::runtime::Handle::try_current().map_err(|error| socket_error(&error))?;
     // Give Tokio a clone of the socket, used only to wait for readability. The pump does the actual I/O.
-    let ready = socket.try_clone().map_err(|error| socket_error(&error))?;
+    let readiness = socket.try_clone().map_err(|error| socket_error(&error))?;
     let (pump, event_receiver) = Pump::new(Arc::new(socket), config)?;
     let _entered = runtime.enter();
     // Tokio would also watch a `UdpSocket` for writing, so each sent datagram would wake a thread. `AsyncFd` needs unsafe code.
-    let ready = pipe::Receiver::from_owned_fd_unchecked(ready.into())
+    let readiness = pipe::Receiver::from_owned_fd_unchecked(readiness.into())
         .map_err(|error| socket_error(&error))?;
     let shared = pump.shared.clone();
-    let task = runtime.spawn(run(pump, ready, config.period)).abort_handle();
+    let task = runtime.spawn(run(pump, readiness, config.period)).abort_handle();
     Ok((MeshHandle { shared, task: Some(Arc::new(Task(task))) }, event_receiver))
 }
 

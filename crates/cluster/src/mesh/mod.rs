@@ -57,8 +57,8 @@ pub struct MeshConfig {
 
 impl MeshConfig {
     /// Creates a configuration with the default heartbeat interval and timeout.
-    pub fn new(me: RaftId, key: NodeKey) -> Self {
-        Self { me, key, period: PERIOD, missed: 4 }
+    pub fn new(local_id: RaftId, key: NodeKey) -> Self {
+        Self { me: local_id, key, period: PERIOD, missed: 4 }
     }
 }
 

@@ -54,17 +54,17 @@ pub struct PeerStatus {
 #[derive(Debug, Clone, Copy, Default)]
 struct Probe {
     id: u32,
-    at: BootTime,
-    relayed: bool,
-    open: bool,
+    sent_at: BootTime,
+    is_relayed: bool,
+    is_pending: bool,
     /// Whether the heartbeat was counted as lost.
-    late: bool,
+    is_late: bool,
 }
 
 /// The measurement from an answered heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProbeAnswer {
-    pub(super) relayed: bool,
+    pub(super) is_relayed: bool,
     pub(super) rtt: Duration,
 }
 
@@ -80,21 +80,21 @@ pub(super) struct MeshPeer {
     /// The results of recent direct heartbeats, as `(bitmap, count)`. Bit 0 is the newest heartbeat, and a set bit means that it was
     /// answered.
     outcomes: (u64, u32),
-    pub(super) direct: Rtt,
-    pub(super) relayed: Rtt,
+    pub(super) direct_rtt: Rtt,
+    pub(super) relayed_rtt: Rtt,
     /// The `(relaying member, hop count)` of the last relayed reply.
     pub(super) via: (RaftId, u32),
     /// When this node began to send heartbeats to the peer.
-    pub(super) since: Option<BootTime>,
+    pub(super) first_probe_at: Option<BootTime>,
     /// When the peer last answered a heartbeat directly. Also updated when this node saves traffic by skipping a heartbeat to a responsive
     /// peer.
-    pub(super) last_direct: Option<BootTime>,
+    pub(super) last_direct_reply: Option<BootTime>,
     /// Whether this node has sent a heartbeat and is still waiting for a direct reply.
-    is_awaited: bool,
-    pub(super) last_relayed: Option<BootTime>,
+    is_awaiting_reply: bool,
+    pub(super) last_relayed_reply: Option<BootTime>,
     pub(super) reach: Reach,
-    sent: u64,
-    answered: u64,
+    probes_sent: u64,
+    probes_answered: u64,
 }
 
 impl MeshPeer {
@@ -107,157 +107,171 @@ impl MeshPeer {
             probes: [Probe::default(); MAX_PENDING_PROBES],
             next_probe: 0,
             outcomes: (0, 0),
-            direct: Rtt::default(),
-            relayed: Rtt::default(),
+            direct_rtt: Rtt::default(),
+            relayed_rtt: Rtt::default(),
             via: (0, 0),
-            since: None,
-            last_direct: None,
-            is_awaited: false,
-            last_relayed: None,
+            first_probe_at: None,
+            last_direct_reply: None,
+            is_awaiting_reply: false,
+            last_relayed_reply: None,
             reach: Reach::Unknown,
-            sent: 0,
-            answered: 0,
+            probes_sent: 0,
+            probes_answered: 0,
         }
     }
 
     /// Makes `secret` the newest secret for authenticating this peer's datagrams. A secret that is already known keeps its replay counters.
-    pub(super) fn add_secret(&mut self, secret: [u8; 32], me: RaftId) {
-        if let Some(place) = self.keys.iter().position(|keys| keys.has_secret(&secret)) {
-            self.keys[place..].rotate_left(1);
+    pub(super) fn add_secret(&mut self, secret: [u8; 32], local_id: RaftId) {
+        if let Some(index) = self.keys.iter().position(|keys| keys.has_secret(&secret)) {
+            self.keys[index..].rotate_left(1);
             return;
         }
         if self.keys.len() >= MAX_SECRETS {
             self.keys.remove(0);
         }
-        self.keys.push(SealKeys::new(secret, me, self.id));
+        self.keys.push(SealKeys::new(secret, local_id, self.id));
     }
 
-    /// Records that heartbeat `id` was sent at time `at` and awaits a reply.
-    pub(super) fn record_probe(&mut self, id: u32, at: BootTime, relayed: bool) {
+    /// Records that heartbeat `id` was sent at time `sent_at` and awaits a reply.
+    pub(super) fn record_probe(&mut self, id: u32, sent_at: BootTime, is_relayed: bool) {
         self.count_lost(self.next_probe);
-        self.probes[self.next_probe] = Probe { id, at, relayed, open: true, late: false };
+        self.probes[self.next_probe] =
+            Probe { id, sent_at, is_relayed, is_pending: true, is_late: false };
         self.next_probe = (self.next_probe + 1) % MAX_PENDING_PROBES;
-        self.sent += u64::from(!relayed);
-        self.since.get_or_insert(at);
-        self.is_awaited = true;
+        self.probes_sent += u64::from(!is_relayed);
+        self.first_probe_at.get_or_insert(sent_at);
+        self.is_awaiting_reply = true;
     }
 
     /// Skips one heartbeat to save traffic, and treats the peer as having replied. Returns `false` and does nothing if a reply is
     /// outstanding or the peer is not directly reachable.
     pub(super) fn skip_heartbeat(&mut self, now: BootTime) -> bool {
-        if self.is_awaited || self.reach != Reach::Direct {
+        if self.is_awaiting_reply || self.reach != Reach::Direct {
             return false;
         }
-        self.last_direct = Some(now);
+        self.last_direct_reply = Some(now);
         true
     }
 
     /// Records the reply to heartbeat `id` and returns its measurement. Returns `None` if that heartbeat was already answered, is too old,
     /// or was never sent.
     pub(super) fn record_answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
-        let probe = self.probes.iter_mut().find(|probe| probe.open && probe.id == id)?;
-        probe.open = false;
-        let measured = if probe.relayed { &self.relayed } else { &self.direct }.smoothed.is_some();
-        let late = probe.late;
+        let probe = self.probes.iter_mut().find(|probe| probe.is_pending && probe.id == id)?;
+        probe.is_pending = false;
+        let has_rtt =
+            if probe.is_relayed { &self.relayed_rtt } else { &self.direct_rtt }.smoothed.is_some();
+        let is_late = probe.is_late;
         // Ignore a late reply, because it reflects a pause of the peer or of this node rather than the path's latency. Accept it if no
         // round-trip time is known yet, because every reply from a distant peer may look late until then.
-        if late && measured {
+        if is_late && has_rtt {
             return None;
         }
-        let answer = ProbeAnswer { relayed: probe.relayed, rtt: now.since(probe.at) };
-        if !answer.relayed {
-            self.answered += 1;
-            self.is_awaited = false;
-            if !late {
+        let reply = ProbeAnswer { is_relayed: probe.is_relayed, rtt: now.since(probe.sent_at) };
+        if !reply.is_relayed {
+            self.probes_answered += 1;
+            self.is_awaiting_reply = false;
+            if !is_late {
                 self.record_outcome(true);
             }
         }
-        Some(answer)
+        Some(reply)
     }
 
-    /// Counts as lost each direct heartbeat that has had no reply for `limit` plus the expected round-trip time.
-    pub(super) fn expire(&mut self, now: BootTime, limit: Duration) {
-        for place in 0..MAX_PENDING_PROBES {
-            let Probe { at, relayed, open: true, .. } = self.probes[place] else { continue };
-            let patience = if relayed { &self.relayed } else { &self.direct }.reply_timeout();
-            if now.since(at) >= limit.saturating_add(patience) {
-                self.count_lost(place);
+    /// Counts as lost each direct heartbeat that has had no reply for `timeout` plus the expected round-trip time.
+    pub(super) fn expire(&mut self, now: BootTime, timeout: Duration) {
+        for index in 0..MAX_PENDING_PROBES {
+            let Probe { sent_at, is_relayed, is_pending: true, .. } = self.probes[index] else {
+                continue;
+            };
+            let reply_timeout =
+                if is_relayed { &self.relayed_rtt } else { &self.direct_rtt }.reply_timeout();
+            if now.since(sent_at) >= timeout.saturating_add(reply_timeout) {
+                self.count_lost(index);
             }
         }
     }
 
-    fn count_lost(&mut self, place: usize) {
-        let probe = &mut self.probes[place];
-        let lost = probe.open && !probe.late && !probe.relayed;
-        probe.late = true;
-        if lost {
+    fn count_lost(&mut self, index: usize) {
+        let probe = &mut self.probes[index];
+        let is_lost = probe.is_pending && !probe.is_late && !probe.is_relayed;
+        probe.is_late = true;
+        if is_lost {
             self.record_outcome(false);
         }
     }
 
-    fn record_outcome(&mut self, answered: bool) {
+    fn record_outcome(&mut self, was_answered: bool) {
         let (bits, count) = self.outcomes;
-        self.outcomes = ((bits << 1) | u64::from(answered), (count + 1).min(u64::BITS));
+        self.outcomes = ((bits << 1) | u64::from(was_answered), (count + 1).min(u64::BITS));
     }
 
     /// Returns whether the direct path to the peer may be down. This is the case if the peer is already relayed or suspected, or has been
-    /// silent for the timeout `doubt` plus the expected round-trip time. Silence counts only from `awake_since`, when this node started or
+    /// silent for the timeout `timeout` plus the expected round-trip time. Silence counts only from `awake_since`, when this node started or
     /// last resumed from a pause.
     pub(super) fn may_be_unreachable(
         &self,
         now: BootTime,
         awake_since: BootTime,
-        doubt: Duration,
+        timeout: Duration,
     ) -> bool {
-        let heard = self.last_direct.or(self.since);
-        let silent = heard.map(|heard| now.since(heard.max(awake_since)));
-        let certain = matches!(self.reach, Reach::Relayed { .. } | Reach::Suspect);
-        certain
-            || silent
-                .is_some_and(|silent| silent >= doubt.saturating_add(self.direct.reply_timeout()))
+        let last_heard_at = self.last_direct_reply.or(self.first_probe_at);
+        let silence = last_heard_at.map(|last_heard_at| now.since(last_heard_at.max(awake_since)));
+        let is_direct_path_down = matches!(self.reach, Reach::Relayed { .. } | Reach::Suspect);
+        is_direct_path_down
+            || silence.is_some_and(|silence| {
+                silence >= timeout.saturating_add(self.direct_rtt.reply_timeout())
+            })
     }
 
     /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down once it has been silent for
-    /// `limit` plus the expected round-trip time. `awake_since` is when this node started or last resumed from a pause. For the path
+    /// `timeout` plus the expected round-trip time. `awake_since` is when this node started or last resumed from a pause. For the path
     /// currently in use, silence before that time is ignored.
     pub(super) fn reachability(
         &self,
         now: BootTime,
         awake_since: BootTime,
-        limit: Duration,
+        timeout: Duration,
     ) -> Reach {
-        let within = |last: Option<BootTime>, stands: bool, patience: Duration| {
-            let from = if stands { awake_since } else { BootTime(0) };
-            last.is_some_and(|last| now.since(last.max(from)) < limit.saturating_add(patience))
-        };
+        let is_recent =
+            |last_reply: Option<BootTime>, is_current_path: bool, reply_timeout: Duration| {
+                let earliest = if is_current_path { awake_since } else { BootTime(0) };
+                last_reply.is_some_and(|last_reply| {
+                    now.since(last_reply.max(earliest)) < timeout.saturating_add(reply_timeout)
+                })
+            };
         let was_direct = self.reach == Reach::Direct;
         let was_relayed = matches!(self.reach, Reach::Relayed { .. });
-        if within(self.last_direct, was_direct, self.direct.reply_timeout()) {
+        if is_recent(self.last_direct_reply, was_direct, self.direct_rtt.reply_timeout()) {
             return Reach::Direct;
         }
-        if within(self.last_relayed, was_relayed, self.relayed.reply_timeout()) {
+        if is_recent(self.last_relayed_reply, was_relayed, self.relayed_rtt.reply_timeout()) {
             return Reach::Relayed { via: self.via.0, hops: self.via.1 };
         }
         // A new peer stays `Unknown` until this node has been sending it heartbeats for a full timeout.
-        let waiting = self.since.is_none() || within(self.since, true, Duration::ZERO);
-        if self.reach == Reach::Unknown && waiting { Reach::Unknown } else { Reach::Suspect }
+        let is_in_grace_period =
+            self.first_probe_at.is_none() || is_recent(self.first_probe_at, true, Duration::ZERO);
+        if self.reach == Reach::Unknown && is_in_grace_period {
+            Reach::Unknown
+        } else {
+            Reach::Suspect
+        }
     }
 
     pub(super) fn rtt(&self) -> Option<Duration> {
-        let relayed = matches!(self.reach, Reach::Relayed { .. });
-        if relayed { self.relayed.smoothed } else { self.direct.smoothed }
+        let is_relayed = matches!(self.reach, Reach::Relayed { .. });
+        if is_relayed { self.relayed_rtt.smoothed } else { self.direct_rtt.smoothed }
     }
 
     pub(super) fn status(&self) -> PeerStatus {
         let (bits, count) = self.outcomes;
-        let lost = count - bits.count_ones().min(count);
+        let lost_count = count - bits.count_ones().min(count);
         PeerStatus {
             reach: self.reach,
             rtt: self.rtt(),
-            min_rtt: self.direct.min,
-            loss_permille: u16::try_from(lost * 1000 / count.max(1)).unwrap_or(1000),
-            sent: self.sent,
-            answered: self.answered,
+            min_rtt: self.direct_rtt.min,
+            loss_permille: u16::try_from(lost_count * 1000 / count.max(1)).unwrap_or(1000),
+            sent: self.probes_sent,
+            answered: self.probes_answered,
         }
     }
 }
@@ -278,8 +292,8 @@ impl Rtt {
             self.variation = rtt / 2;
             return;
         };
-        let off = smoothed.abs_diff(rtt);
-        self.variation = self.variation.saturating_mul(3).saturating_add(off) / 4;
+        let deviation = smoothed.abs_diff(rtt);
+        self.variation = self.variation.saturating_mul(3).saturating_add(deviation) / 4;
         self.smoothed = Some(smoothed.saturating_mul(7).saturating_add(rtt) / 8);
     }
 

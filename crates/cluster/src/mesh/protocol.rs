@@ -28,13 +28,13 @@ pub struct Mesh {
     config: MeshConfig,
     mac: MacAddr,
     peers: Vec<MeshPeer>,
-    rejected: Rejected,
-    next_id: u32,
-    ticks: usize,
+    reject_counts: Rejected,
+    last_probe_id: u32,
+    tick_count: usize,
     /// The index of the heartbeat period in which the last tick ran.
     period_number: u128,
-    passed_on: u32,
-    started: Option<BootTime>,
+    relayed_this_tick: u32,
+    started_at: Option<BootTime>,
     last_tick: Option<BootTime>,
     /// When this node started or last resumed from a pause. Earlier silence does not count against its peers.
     awake_since: BootTime,
@@ -47,12 +47,12 @@ impl Mesh {
             config,
             mac: mac_address(&config.key),
             peers: Vec::new(),
-            rejected: Rejected::default(),
-            next_id: 0,
-            ticks: 0,
+            reject_counts: Rejected::default(),
+            last_probe_id: 0,
+            tick_count: 0,
             period_number: 0,
-            passed_on: 0,
-            started: None,
+            relayed_this_tick: 0,
+            started_at: None,
             last_tick: None,
             awake_since: BootTime(0),
         }
@@ -88,9 +88,9 @@ impl Mesh {
     /// Adds a shared secret that authenticates the heartbeats exchanged with peer `id`. Outgoing datagrams use the newest secret, and
     /// incoming datagrams may use any of the last four.
     pub fn secret(&mut self, id: RaftId, secret: [u8; 32]) {
-        let me = self.config.me;
+        let local_id = self.config.me;
         if let Some(peer) = self.find(id) {
-            peer.add_secret(secret, me);
+            peer.add_secret(secret, local_id);
         }
     }
 
@@ -104,38 +104,44 @@ impl Mesh {
         self.tick_in_period(self.period_number + 1, now, out);
     }
 
-    /// Sends the heartbeats that are due, and detects unresponsive peers. `number` is the index of the current heartbeat period. If all
+    /// Sends the heartbeats that are due, and detects unresponsive peers. `period_number` is the index of the current heartbeat period. If all
     /// members use the same numbering, they send their heartbeats at the same time.
-    pub(super) fn tick_in_period(&mut self, number: u128, now: BootTime, out: &mut impl Out) {
-        let two = self.config.period.saturating_mul(2);
-        let gap = self.last_tick.is_none_or(|last| now.since(last) > two);
-        if gap {
+    pub(super) fn tick_in_period(
+        &mut self,
+        period_number: u128,
+        now: BootTime,
+        out: &mut impl Out,
+    ) {
+        let two_periods = self.config.period.saturating_mul(2);
+        let was_paused = self.last_tick.is_none_or(|last| now.since(last) > two_periods);
+        if was_paused {
             self.awake_since = now;
         }
         self.last_tick = Some(now);
-        let started = *self.started.get_or_insert(now);
-        let duration_ms = now.since(started).as_millis();
-        self.ticks = self.ticks.wrapping_add(1);
-        self.passed_on = 0;
-        let limit = self.silence_timeout();
+        let started_at = *self.started_at.get_or_insert(now);
+        let duration_ms = now.since(started_at).as_millis();
+        self.tick_count = self.tick_count.wrapping_add(1);
+        self.relayed_this_tick = 0;
+        let timeout = self.silence_timeout();
         let ticks_apart = ((self.peers.len() + 1) / MEMBERS_PER_TICK).clamp(1, MAX_TICKS_APART);
-        let round = |number: u128| number / ticks_apart as u128;
-        let is_for_all = ticks_apart == 1 || round(number) != round(self.period_number);
-        self.period_number = number;
-        for place in 0..self.peers.len() {
-            self.peers[place].expire(now, limit);
-            self.update_reachability(place, now, out);
-            if !is_for_all && self.peers[place].skip_heartbeat(now) {
+        let round = |period_number: u128| period_number / ticks_apart as u128;
+        let probes_all_peers =
+            ticks_apart == 1 || round(period_number) != round(self.period_number);
+        self.period_number = period_number;
+        for index in 0..self.peers.len() {
+            self.peers[index].expire(now, timeout);
+            self.update_reachability(index, now, out);
+            if !probes_all_peers && self.peers[index].skip_heartbeat(now) {
                 continue;
             }
             let heartbeat = Heartbeat { duration_ms, id: 0, hops: 0, source: self.mac };
-            self.probe(place, place, heartbeat, now, out);
-            let peer = &self.peers[place];
+            self.probe(index, index, heartbeat, now, out);
+            let peer = &self.peers[index];
             // Also probe through a relay after two silent periods, so that an alternative path is known before the direct path times out.
-            if peer.may_be_unreachable(now, self.awake_since, two) {
-                let to = peer.mac;
-                if let Some(relay) = self.pick_relay(|peer| peer.mac != to) {
-                    self.probe(place, relay, heartbeat, now, out);
+            if peer.may_be_unreachable(now, self.awake_since, two_periods) {
+                let destination = peer.mac;
+                if let Some(relay) = self.pick_relay(|peer| peer.mac != destination) {
+                    self.probe(index, relay, heartbeat, now, out);
                 }
             }
         }
@@ -152,13 +158,13 @@ impl Mesh {
         now: BootTime,
         out: &mut impl Out,
     ) -> Result<(), Reject> {
-        let taken = self
-            .authenticate(bytes, from)
-            .and_then(|(place, message)| self.handle_message(place, message, now, out));
-        if let Err(why) = taken {
-            self.rejected.count(why);
+        let result = self.authenticate(bytes, from).and_then(|(sender_index, message)| {
+            self.handle_message(sender_index, message, now, out)
+        });
+        if let Err(reason) = result {
+            self.reject_counts.count(reason);
         }
-        taken
+        result
     }
 
     /// Sorts `ids` from most to least preferred: this node, directly reachable members (lowest round-trip time first), members reached
@@ -171,13 +177,13 @@ impl Mesh {
             let Some(peer) = self.peers.iter().find(|peer| peer.id == *id) else {
                 return (3, Duration::ZERO);
             };
-            let class = match peer.reach {
+            let rank = match peer.reach {
                 Reach::Direct => 1,
                 Reach::Relayed { .. } => 2,
                 Reach::Unknown => 3,
                 Reach::Suspect => 4,
             };
-            (class, peer.rtt().unwrap_or_default())
+            (rank, peer.rtt().unwrap_or_default())
         });
     }
 
@@ -193,7 +199,7 @@ impl Mesh {
 
     /// Counters of refused datagrams.
     pub fn rejected(&self) -> Rejected {
-        self.rejected
+        self.reject_counts
     }
 
     fn silence_timeout(&self) -> Duration {
@@ -210,187 +216,203 @@ impl Mesh {
         bytes: &'a [u8],
         from: SocketAddr,
     ) -> Result<(usize, Message<'a>), Reject> {
-        let sealed = SealedDatagram::split(bytes).ok_or(Reject::Length)?;
-        if !sealed.is_current_version() {
+        let datagram = SealedDatagram::split(bytes).ok_or(Reject::Length)?;
+        if !datagram.is_current_version() {
             return Err(Reject::Version);
         }
-        let sender = sealed.sender();
+        let sender = datagram.sender();
         if sender == self.config.me {
             return Err(Reject::Reflected);
         }
-        let place = self.peers.iter().position(|peer| peer.id == sender).ok_or(Reject::Unknown)?;
-        let peer = &mut self.peers[place];
+        let sender_index =
+            self.peers.iter().position(|peer| peer.id == sender).ok_or(Reject::Unknown)?;
+        let peer = &mut self.peers[sender_index];
         if peer.keys.is_empty() {
             return Err(Reject::Unkeyed);
         }
         let keys =
-            peer.keys.iter_mut().rev().find(|keys| keys.verify(&sealed)).ok_or(Reject::Forged)?;
-        if !keys.accept_counter(sealed.counter()) {
+            peer.keys.iter_mut().rev().find(|keys| keys.verify(&datagram)).ok_or(Reject::Forged)?;
+        if !keys.accept_counter(datagram.counter()) {
             return Err(Reject::Replayed);
         }
         peer.addr.get_or_insert(from);
-        let message = Message::parse(sealed.message).map_err(|_| Reject::Malformed)?;
-        if message.wire_size() != sealed.message.len() {
+        let message = Message::parse(datagram.message).map_err(|_| Reject::Malformed)?;
+        if message.wire_size() != datagram.message.len() {
             return Err(Reject::Malformed);
         }
         if message.from != peer.mac {
             return Err(Reject::Misaddressed);
         }
-        Ok((place, message))
+        Ok((sender_index, message))
     }
 
-    /// Handles a message from the peer at index `place`: replies to a heartbeat, records a reply, or relays a message addressed to another
+    /// Handles a message from the peer at index `sender_index`: replies to a heartbeat, records a reply, or relays a message addressed to another
     /// node.
     fn handle_message(
         &mut self,
-        place: usize,
+        sender_index: usize,
         message: Message<'_>,
         now: BootTime,
         out: &mut impl Out,
     ) -> Result<(), Reject> {
         let PacketType::Control(control) = message.packet else { return Err(Reject::Malformed) };
-        let (heartbeat, origin) = match control {
+        let (heartbeat, author_mac) = match control {
             Control::Heartbeat(heartbeat) => (heartbeat, heartbeat.source),
             Control::HeartbeatReply(reply) => (reply.heartbeat, reply.sender),
         };
-        // The message's author (`speaker`) must be a known peer. Unless the message was relayed, the author must also be the peer that
+        // The message's author (`author_index`) must be a known peer. Unless the message was relayed, the author must also be the peer that
         // delivered it (`neighbour`).
-        let neighbour = self.peers[place].mac;
-        let speaker =
-            self.peers.iter().position(|peer| peer.mac == origin).ok_or(Reject::Misaddressed)?;
+        let neighbour = self.peers[sender_index].mac;
+        let author_index = self
+            .peers
+            .iter()
+            .position(|peer| peer.mac == author_mac)
+            .ok_or(Reject::Misaddressed)?;
         if message.to != self.mac {
-            return self.forward(neighbour, origin, message.to, control, out);
+            return self.forward(neighbour, author_mac, message.to, control, out);
         }
         match control {
             Control::Heartbeat(_) => {
-                if (heartbeat.hops == 0) != (speaker == place) {
+                if (heartbeat.hops == 0) != (author_index == sender_index) {
                     return Err(Reject::Misaddressed);
                 }
                 let reply = heartbeat.reply(self.mac);
-                self.send(place, origin, Control::HeartbeatReply(reply), out);
+                self.send(sender_index, author_mac, Control::HeartbeatReply(reply), out);
                 Ok(())
             }
             Control::HeartbeatReply(_) => {
                 if heartbeat.source != self.mac {
                     return Err(Reject::Misaddressed);
                 }
-                self.handle_answer(speaker, place, heartbeat, now, out)
+                self.handle_answer(author_index, sender_index, heartbeat, now, out)
             }
         }
     }
 
-    /// Records a heartbeat reply that `speaker` sent and `neighbour` delivered. Both are indexes into `peers`, and are equal for a direct
+    /// Records a heartbeat reply that `author_index` sent and `sender_index` delivered. Both are indexes into `peers`, and are equal for a direct
     /// reply.
     fn handle_answer(
         &mut self,
-        speaker: usize,
-        neighbour: usize,
+        author_index: usize,
+        sender_index: usize,
         heartbeat: Heartbeat,
         now: BootTime,
         out: &mut impl Out,
     ) -> Result<(), Reject> {
-        let via = self.peers[neighbour].id;
-        let peer = &mut self.peers[speaker];
-        let answer = peer.record_answer(heartbeat.id, now).ok_or(Reject::Unasked)?;
-        if answer.relayed {
-            peer.relayed.sample(answer.rtt);
-            peer.last_relayed = Some(now);
+        let via = self.peers[sender_index].id;
+        let peer = &mut self.peers[author_index];
+        let reply = peer.record_answer(heartbeat.id, now).ok_or(Reject::Unasked)?;
+        if reply.is_relayed {
+            peer.relayed_rtt.sample(reply.rtt);
+            peer.last_relayed_reply = Some(now);
             peer.via = (via, heartbeat.hops);
         } else {
-            peer.direct.sample(answer.rtt);
-            peer.last_direct = Some(now);
+            peer.direct_rtt.sample(reply.rtt);
+            peer.last_direct_reply = Some(now);
         }
-        self.update_reachability(speaker, now, out);
+        self.update_reachability(author_index, now, out);
         Ok(())
     }
 
-    /// Relays a message that `origin` addressed to `to` and that `neighbour` delivered to this node. The message goes straight to `to` if
+    /// Relays a message that `author_mac` addressed to `destination` and that `neighbour` delivered to this node. The message goes straight to `destination` if
     /// that peer is directly reachable, and through another relay otherwise.
     fn forward(
         &mut self,
         neighbour: MacAddr,
-        origin: MacAddr,
-        to: MacAddr,
+        author_mac: MacAddr,
+        destination: MacAddr,
         control: Control,
         out: &mut impl Out,
     ) -> Result<(), Reject> {
-        let further = |heartbeat: Heartbeat, max_hops: u32| {
+        let add_hop = |heartbeat: Heartbeat, max_hops: u32| {
             let next = heartbeat.forwarded().map_err(|_| Reject::TooFar)?;
             if next.hops > max_hops { Err(Reject::TooFar) } else { Ok(next) }
         };
         let control = match control {
-            Control::Heartbeat(heartbeat) => Control::Heartbeat(further(heartbeat, MAX_HOPS)?),
+            Control::Heartbeat(heartbeat) => Control::Heartbeat(add_hop(heartbeat, MAX_HOPS)?),
             Control::HeartbeatReply(HeartbeatReply { heartbeat, sender }) => {
-                Control::HeartbeatReply(further(heartbeat, 2 * MAX_HOPS)?.reply(sender))
+                Control::HeartbeatReply(add_hop(heartbeat, 2 * MAX_HOPS)?.reply(sender))
             }
         };
-        let target =
-            self.peers.iter().position(|peer| peer.mac == to).ok_or(Reject::Misaddressed)?;
-        let direct = self.peers[target].reach == Reach::Direct;
-        let fits = |peer: &MeshPeer| ![neighbour, origin, to].contains(&peer.mac);
-        let next =
-            if direct { Some(target) } else { self.pick_relay(fits) }.ok_or(Reject::NoWay)?;
-        if self.passed_on >= MAX_RELAYED_PER_TICK {
+        let target_index = self
+            .peers
+            .iter()
+            .position(|peer| peer.mac == destination)
+            .ok_or(Reject::Misaddressed)?;
+        let is_direct = self.peers[target_index].reach == Reach::Direct;
+        let is_eligible =
+            |peer: &MeshPeer| ![neighbour, author_mac, destination].contains(&peer.mac);
+        let next = if is_direct { Some(target_index) } else { self.pick_relay(is_eligible) }
+            .ok_or(Reject::NoWay)?;
+        if self.relayed_this_tick >= MAX_RELAYED_PER_TICK {
             return Err(Reject::NoWay);
         }
-        self.passed_on += 1;
-        self.send(next, to, control, out);
+        self.relayed_this_tick += 1;
+        self.send(next, destination, control, out);
         Ok(())
     }
 
-    /// Picks a relay among the directly reachable peers that satisfy `fits`, rotating with each tick. Returns the peer's index.
-    fn pick_relay(&self, fits: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
-        let direct = |(_, peer): &(usize, &MeshPeer)| peer.reach == Reach::Direct && fits(peer);
-        let count = self.peers.iter().enumerate().filter(direct).count();
-        let chosen = self.ticks.checked_rem(count)?;
-        self.peers.iter().enumerate().filter(direct).nth(chosen).map(|(place, _)| place)
+    /// Picks a relay among the directly reachable peers that satisfy `is_eligible`, rotating with each tick. Returns the peer's index.
+    fn pick_relay(&self, is_eligible: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
+        let is_candidate =
+            |(_, peer): &(usize, &MeshPeer)| peer.reach == Reach::Direct && is_eligible(peer);
+        let count = self.peers.iter().enumerate().filter(is_candidate).count();
+        let position = self.tick_count.checked_rem(count)?;
+        self.peers.iter().enumerate().filter(is_candidate).nth(position).map(|(index, _)| index)
     }
 
-    /// Sends a heartbeat to the peer `target` through the peer `by`. Both are indexes into `peers`, and are equal for a direct heartbeat.
+    /// Sends a heartbeat to the peer `target` through the peer `next_hop`. Both are indexes into `peers`, and are equal for a direct heartbeat.
     fn probe(
         &mut self,
         target: usize,
-        by: usize,
+        next_hop: usize,
         heartbeat: Heartbeat,
         now: BootTime,
         out: &mut impl Out,
     ) {
-        let to = self.peers[target].mac;
-        self.next_id = self.next_id.wrapping_add(1);
-        let heartbeat = Heartbeat { id: self.next_id, ..heartbeat };
-        if self.send(by, to, Control::Heartbeat(heartbeat), out) {
-            self.peers[target].record_probe(heartbeat.id, now, by != target);
+        let destination = self.peers[target].mac;
+        self.last_probe_id = self.last_probe_id.wrapping_add(1);
+        let heartbeat = Heartbeat { id: self.last_probe_id, ..heartbeat };
+        if self.send(next_hop, destination, Control::Heartbeat(heartbeat), out) {
+            self.peers[target].record_probe(heartbeat.id, now, next_hop != target);
         }
     }
 
-    /// Sends a message addressed to `to` through the peer at index `by`. Returns `false` if it cannot be sent, for example because that
+    /// Sends a message addressed to `destination` through the peer at index `next_hop`. Returns `false` if it cannot be sent, for example because that
     /// peer has no address or shared secret yet.
-    fn send(&mut self, by: usize, to: MacAddr, control: Control, out: &mut impl Out) -> bool {
-        let me = self.config.me;
+    fn send(
+        &mut self,
+        next_hop: usize,
+        destination: MacAddr,
+        control: Control,
+        out: &mut impl Out,
+    ) -> bool {
+        let local_id = self.config.me;
         let mac = self.mac;
-        let peer = &mut self.peers[by];
+        let peer = &mut self.peers[next_hop];
         let (Some(addr), Some(keys)) = (peer.addr, peer.keys.last_mut()) else { return false };
         let mut datagram = Datagram::new();
-        let message = Message::new(mac, to, PacketType::Control(control));
-        let written = datagram.fill_with(|room| message.write_to(room)).ok();
-        if written.and_then(|_| keys.seal(&mut datagram, me)).is_none() {
+        let message = Message::new(mac, destination, PacketType::Control(control));
+        let written = datagram.fill_with(|buffer| message.write_to(buffer)).ok();
+        if written.and_then(|_| keys.seal(&mut datagram, local_id)).is_none() {
             return false;
         }
         out.datagram(addr, datagram);
         true
     }
 
-    /// Recomputes the reachability of the peer at index `place`, and reports a change as an event.
-    fn update_reachability(&mut self, place: usize, now: BootTime, out: &mut impl Out) {
-        let reach = self.peers[place].reachability(now, self.awake_since, self.silence_timeout());
-        let peer = &mut self.peers[place];
-        let before = std::mem::replace(&mut peer.reach, reach);
+    /// Recomputes the reachability of the peer at index `index`, and reports a change as an event.
+    fn update_reachability(&mut self, index: usize, now: BootTime, out: &mut impl Out) {
+        let reach = self.peers[index].reachability(now, self.awake_since, self.silence_timeout());
+        let peer = &mut self.peers[index];
+        let old_reach = std::mem::replace(&mut peer.reach, reach);
         let peer = peer.id;
-        match (before, reach) {
+        match (old_reach, reach) {
             (Reach::Suspect | Reach::Relayed { .. }, Reach::Direct) => {
                 out.event(Event::Recovered { peer });
             }
-            (Reach::Relayed { via: old, .. }, Reach::Relayed { via, .. }) if old == via => {}
+            (Reach::Relayed { via: old_via, .. }, Reach::Relayed { via, .. }) if old_via == via => {
+            }
             (_, Reach::Relayed { via, .. }) => out.event(Event::Relayed { peer, via }),
             (Reach::Direct | Reach::Unknown | Reach::Relayed { .. }, Reach::Suspect) => {
                 out.event(Event::Suspected { peer });

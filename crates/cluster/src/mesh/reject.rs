@@ -70,13 +70,13 @@ impl Reject {
 pub struct Rejected([u64; Reject::ALL.len()]);
 
 impl Rejected {
-    pub(super) fn count(&mut self, why: Reject) {
-        self.0[why as usize] += 1;
+    pub(super) fn count(&mut self, reason: Reject) {
+        self.0[reason as usize] += 1;
     }
 
     /// The count for one reason.
-    pub fn of(&self, why: Reject) -> u64 {
-        self.0[why as usize]
+    pub fn of(&self, reason: Reject) -> u64 {
+        self.0[reason as usize]
     }
 
     /// The count for all reasons.

@@ -23,22 +23,22 @@ const MAC_BYTES: usize = 16;
 #[derive(Clone)]
 pub(super) struct SealKeys {
     secret: [u8; 32],
-    send: [u8; 32],
-    receive: [u8; 32],
+    send_key: [u8; 32],
+    receive_key: [u8; 32],
     counter: u64,
-    window: ReplayWindow,
+    replay_window: ReplayWindow,
 }
 
 impl SealKeys {
-    pub(super) fn new(secret: [u8; 32], me: RaftId, peer: RaftId) -> Self {
-        let direction = |from: RaftId, to: RaftId| {
+    pub(super) fn new(secret: [u8; 32], local_id: RaftId, peer: RaftId) -> Self {
+        let derive_key = |from: RaftId, to: RaftId| {
             let mut hasher = blake3::Hasher::new_keyed(&secret);
             hasher.update(b"straightway mesh 1").update(&from.to_be_bytes());
             *hasher.update(&to.to_be_bytes()).finalize().as_bytes()
         };
-        let send = direction(me, peer);
-        let receive = direction(peer, me);
-        Self { secret, send, receive, counter: 0, window: ReplayWindow::default() }
+        let send_key = derive_key(local_id, peer);
+        let receive_key = derive_key(peer, local_id);
+        Self { secret, send_key, receive_key, counter: 0, replay_window: ReplayWindow::default() }
     }
 
     pub(super) fn has_secret(&self, secret: &[u8; 32]) -> bool {
@@ -46,28 +46,28 @@ impl SealKeys {
     }
 
     /// Appends the authentication trailer to `datagram`. Returns `None` if the buffer is full or the message counter is exhausted.
-    pub(super) fn seal(&mut self, datagram: &mut Datagram, me: RaftId) -> Option<()> {
+    pub(super) fn seal(&mut self, datagram: &mut Datagram, local_id: RaftId) -> Option<()> {
         self.counter = self.counter.checked_add(1)?;
         let mut trailer = [0; TRAILER_BYTES];
         trailer[0] = VERSION;
         trailer[1..9].copy_from_slice(&self.counter.to_be_bytes());
-        trailer[9..17].copy_from_slice(&me.to_be_bytes());
-        let mac = mac(&self.send, datagram, &trailer[..17]);
+        trailer[9..17].copy_from_slice(&local_id.to_be_bytes());
+        let mac = mac(&self.send_key, datagram, &trailer[..17]);
         trailer[17..].copy_from_slice(&mac);
         datagram.extend_from(&trailer).ok()
     }
 
     /// Whether the datagram's authentication code is valid for these keys.
-    pub(super) fn verify(&self, sealed: &SealedDatagram<'_>) -> bool {
-        let expected = mac(&self.receive, sealed.message, &sealed.trailer[..17]);
+    pub(super) fn verify(&self, datagram: &SealedDatagram<'_>) -> bool {
+        let expected_mac = mac(&self.receive_key, datagram.message, &datagram.trailer[..17]);
         // Compare in constant time, so that the timing does not reveal which byte differs first.
-        let pairs = expected.iter().zip(&sealed.trailer[17..]);
-        pairs.fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
+        let pairs = expected_mac.iter().zip(&datagram.trailer[17..]);
+        pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
     }
 
     /// Records a datagram's counter for replay protection. Returns `false` if the counter was already seen or is too old to check.
     pub(super) fn accept_counter(&mut self, counter: u64) -> bool {
-        self.window.accept(counter)
+        self.replay_window.accept(counter)
     }
 }
 
@@ -78,8 +78,8 @@ impl std::fmt::Debug for SealKeys {
     }
 }
 
-fn mac(key: &[u8; 32], message: &[u8], head: &[u8]) -> [u8; MAC_BYTES] {
-    let hash = blake3::Hasher::new_keyed(key).update(message).update(head).finalize();
+fn mac(key: &[u8; 32], message: &[u8], trailer_prefix: &[u8]) -> [u8; MAC_BYTES] {
+    let hash = blake3::Hasher::new_keyed(key).update(message).update(trailer_prefix).finalize();
     let mut mac = [0; MAC_BYTES];
     mac.copy_from_slice(&hash.as_bytes()[..MAC_BYTES]);
     mac
@@ -110,32 +110,35 @@ impl<'a> SealedDatagram<'a> {
         self.u64_at(9)
     }
 
-    fn u64_at(&self, at: usize) -> u64 {
-        self.trailer[at..at + 8].iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
+    fn u64_at(&self, offset: usize) -> u64 {
+        self.trailer[offset..offset + 8]
+            .iter()
+            .fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }
 
 /// A sliding window for replay protection. Tracks the highest accepted counter and the 63 counters below it.
 #[derive(Debug, Clone, Copy, Default)]
 struct ReplayWindow {
-    highest: u64,
+    highest_counter: u64,
     /// Bit n is set if the counter `highest - n` was accepted.
-    taken: u64,
+    seen_bitmap: u64,
 }
 
 impl ReplayWindow {
     fn accept(&mut self, counter: u64) -> bool {
-        if counter > self.highest {
-            let further = u32::try_from(counter - self.highest).unwrap_or(u32::MAX);
-            self.taken = self.taken.checked_shl(further).unwrap_or(0) | 1;
-            self.highest = counter;
+        if counter > self.highest_counter {
+            let shift = u32::try_from(counter - self.highest_counter).unwrap_or(u32::MAX);
+            self.seen_bitmap = self.seen_bitmap.checked_shl(shift).unwrap_or(0) | 1;
+            self.highest_counter = counter;
             return true;
         }
-        let bit = u32::try_from(self.highest - counter).ok().and_then(|n| 1u64.checked_shl(n));
+        let bit =
+            u32::try_from(self.highest_counter - counter).ok().and_then(|n| 1u64.checked_shl(n));
         // Reject counter 0, because senders start counting at 1.
         match bit {
-            Some(bit) if counter > 0 && self.taken & bit == 0 => {
-                self.taken |= bit;
+            Some(bit) if counter > 0 && self.seen_bitmap & bit == 0 => {
+                self.seen_bitmap |= bit;
                 true
             }
             _ => false,

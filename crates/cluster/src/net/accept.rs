@@ -22,18 +22,19 @@ const NO_APPLICATION_PROTOCOL: u8 = 120;
 /// Accepts incoming connections until the endpoint is closed.
 pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
-    let mut gate = RateLimiter::new(limits.connections, limits.connections_each);
+    let mut rate_limiter = RateLimiter::new(limits.connections, limits.connections_each);
     let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
-    let local_addressee = addressee_alpn(shared.endpoint.id());
+    let local_alpn = addressee_alpn(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
         let IncomingAddr::Ip(address) = incoming.remote_addr() else {
             incoming.ignore();
             continue;
         };
         let protocols = offered_protocols(&incoming);
-        if protocols.iter().any(|protocol| {
-            protocol.starts_with(ADDRESSEE_ALPN_PREFIX) && *protocol != local_addressee
-        }) {
+        if protocols
+            .iter()
+            .any(|protocol| protocol.starts_with(ADDRESSEE_ALPN_PREFIX) && *protocol != local_alpn)
+        {
             incoming.ignore();
             continue;
         }
@@ -44,44 +45,44 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
         // Spoofed source addresses could exhaust the global connection limits, or the limits for one member's address. Require address
         // validation (a QUIC Retry) once half of any limit is used, and before counting a join attempt.
         if !incoming.remote_addr_validated()
-            && (half_open.is_busy(ip) || gate.is_busy(ip, now) || may_join)
+            && (half_open.is_busy(ip) || rate_limiter.is_busy(ip, now) || may_join)
         {
             // The result can be ignored, because `retry` fails only if the address is already validated.
             drop(incoming.retry());
             continue;
         }
-        if !gate.admit(ip, now) {
+        if !rate_limiter.admit(ip, now) {
             shared.refusals.count(Refusal::RateLimited, format_args!("connections from {address}"));
             incoming.ignore();
             continue;
         }
-        let Some(shaking) = half_open.try_acquire(ip) else {
+        let Some(handshake_permit) = half_open.try_acquire(ip) else {
             shared.refusals.count(Refusal::HalfOpen, format_args!("a handshake with {address}"));
             incoming.refuse();
             continue;
         };
-        shared.spawn(handle_incoming(Arc::clone(&shared), incoming, address, shaking));
+        shared.spawn(handle_incoming(Arc::clone(&shared), incoming, address, handshake_permit));
     }
 }
 
 /// Returns the ALPN protocols that the client offers. The list is empty if the TLS handshake cannot be read yet.
 fn offered_protocols(incoming: &Incoming) -> Vec<Bytes> {
-    let asked = incoming.decrypt().and_then(|hello| hello.alpns());
-    asked.into_iter().flatten().map_while(Result::ok).collect()
+    let alpns = incoming.decrypt().and_then(|hello| hello.alpns());
+    alpns.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Completes the handshake, then serves the connection as a member connection or a join request. `shaking` counts the connection against
+/// Completes the handshake, then serves the connection as a member connection or a join request. `handshake_permit` counts the connection against
 /// the limit on concurrent handshakes.
 async fn handle_incoming(
     shared: Arc<NetworkState>,
     incoming: Incoming,
     address: SocketAddr,
-    shaking: HandshakePermit,
+    handshake_permit: HandshakePermit,
 ) {
-    let shaken =
+    let handshake_result =
         tokio::time::timeout(shared.limits.hello, complete_handshake(&shared, incoming, address))
             .await;
-    let connection = match shaken {
+    let connection = match handshake_result {
         Ok(Some(connection)) => connection,
         Ok(None) => return,
         Err(_) => {
@@ -90,8 +91,8 @@ async fn handle_incoming(
         }
     };
     match lane_of_alpn(connection.alpn()) {
-        Some(lane) => inbound::serve(shared, lane, connection, shaking).await,
-        None => join::serve(shared, connection, address, shaking).await,
+        Some(lane) => inbound::serve(shared, lane, connection, handshake_permit).await,
+        None => join::serve(shared, connection, address, handshake_permit).await,
     }
 }
 
@@ -100,34 +101,37 @@ async fn complete_handshake(
     incoming: Incoming,
     address: SocketAddr,
 ) -> Option<Connection> {
-    let refuse = |why, error: &dyn std::fmt::Display| {
-        shared.refusals.count(why, format_args!("{address}: {error}"));
+    let count_refusal = |reason, error: &dyn std::fmt::Display| {
+        shared.refusals.count(reason, format_args!("{address}: {error}"));
     };
-    let failed = |error: &ConnectionError| {
-        refuse(if is_wrong_alpn(error) { Refusal::WrongAlpn } else { Refusal::Handshake }, error);
+    let count_failure = |error: &ConnectionError| {
+        count_refusal(
+            if is_wrong_alpn(error) { Refusal::WrongAlpn } else { Refusal::Handshake },
+            error,
+        );
     };
-    let mut accepting = incoming.accept().inspect_err(failed).ok()?;
-    let joins = match accepting.alpn().await {
+    let mut accepting = incoming.accept().inspect_err(count_failure).ok()?;
+    let is_join = match accepting.alpn().await {
         Ok(alpn) => alpn == JOIN_ALPN,
         Err(AlpnError::ConnectionError { source, .. }) => {
-            failed(&source);
+            count_failure(&source);
             return None;
         }
         Err(error) => {
-            refuse(Refusal::Handshake, &error);
+            count_refusal(Refusal::Handshake, &error);
             return None;
         }
     };
-    if joins && !shared.joins.lock().admit(address.ip(), Instant::now()) {
-        refuse(Refusal::RateLimited, &"attempts to join");
+    if is_join && !shared.join_limiter.lock().admit(address.ip(), Instant::now()) {
+        count_refusal(Refusal::RateLimited, &"attempts to join");
         return None;
     }
     match accepting.await {
         Ok(connection) => return Some(connection),
         // The `MembersOnly` hook rejected the connection and has already counted the refusal.
         Err(ConnectingError::LocallyRejected { .. }) => {}
-        Err(ConnectingError::ConnectionError { source, .. }) => failed(&source),
-        Err(error) => refuse(Refusal::Handshake, &error),
+        Err(ConnectingError::ConnectionError { source, .. }) => count_failure(&source),
+        Err(error) => count_refusal(Refusal::Handshake, &error),
     }
     None
 }

@@ -4,31 +4,31 @@ use std::time::Duration;
 /// Exponential backoff between connection attempts, with jitter so that nodes do not retry in lockstep.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    first: Duration,
-    longest: Duration,
-    next: Duration,
+    initial_delay: Duration,
+    max_delay: Duration,
+    current_delay: Duration,
     seed: u64,
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, longest: Duration, seed: u64) -> Self {
-        Self { first, longest, next: first, seed: seed | 1 }
+    pub(crate) fn new(initial_delay: Duration, max_delay: Duration, seed: u64) -> Self {
+        Self { initial_delay, max_delay, current_delay: initial_delay, seed: seed | 1 }
     }
 
     pub(crate) fn reset(&mut self) {
-        self.next = self.first;
+        self.current_delay = self.initial_delay;
     }
 
     /// Returns the current delay with ±25% jitter, and doubles the delay for the next call.
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let wait = self.next;
-        self.next = (wait * 2).min(self.longest);
+        let delay = self.current_delay;
+        self.current_delay = (delay * 2).min(self.max_delay);
         // A xorshift generator is sufficient, because the jitter only has to differ between nodes.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;
         self.seed ^= self.seed << 17;
         let eighths = 6 + u32::try_from(self.seed % 5).unwrap_or(0);
-        wait * eighths / 8
+        delay * eighths / 8
     }
 }
 

@@ -105,7 +105,7 @@ impl CloseReason {
                 let reason = &reason[..reason.len().min(MAX_REASON_LEN)];
                 let reason = String::from_utf8_lossy(reason)
                     .chars()
-                    .filter(|letter| !letter.is_control())
+                    .filter(|character| !character.is_control())
                     .collect::<String>();
                 let reason = if reason.is_empty() { code.to_string() } else { reason };
                 Some(Self { code, reason })

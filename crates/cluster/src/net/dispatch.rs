@@ -25,38 +25,39 @@ pub(crate) struct Dispatcher {
     inbox: Arc<LaneInbox>,
     handler: RaftProtocolHandler<Arc<LaneInbox>, Calls>,
     /// A buffer for the encoded responses that `handler` produces synchronously. They are queued for sending as one unit.
-    out: Segments,
+    response_buffer: Segments,
 }
 
 impl Dispatcher {
     pub(crate) fn new(shared: &Arc<NetworkState>, peer: &Arc<Peer>, lane: Lane) -> Self {
-        let kept = AtomicUsize::new(0);
-        let inbox = LaneInbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, kept };
+        let buffer_bytes = AtomicUsize::new(0);
+        let inbox =
+            LaneInbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, buffer_bytes };
         let inbox = Arc::new(inbox);
         let calls = Calls(Arc::clone(shared), Arc::clone(peer));
         // Set this per-connection RPC limit one above the service's limit, so that the service rejects excess calls first. The service
         // counts the calls on all of the peer's connections, and gives a reason when it refuses one.
         let max_calls = shared.limits.calls_answered.saturating_add(1);
-        let pending = peer.calls.clone();
-        let metrics = Arc::clone(&shared.wire);
+        let pending_calls = peer.pending_calls.clone();
+        let metrics = Arc::clone(&shared.wire_metrics);
         let handler =
-            RaftProtocolHandler::new(Arc::clone(&inbox), calls, pending, max_calls, metrics);
-        Self { inbox, handler, out: Segments::new(usize::MAX) }
+            RaftProtocolHandler::new(Arc::clone(&inbox), calls, pending_calls, max_calls, metrics);
+        Self { inbox, handler, response_buffer: Segments::new(usize::MAX) }
     }
 
     /// Handles a received message. Waits while the node's queue is full, which applies backpressure to the peer.
     ///
-    /// `kept` is the size in bytes of the receive buffer behind the frame's payload. Any slice of the payload keeps that whole buffer
+    /// `buffer_bytes` is the size in bytes of the receive buffer behind the frame's payload. Any slice of the payload keeps that whole buffer
     /// alive.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame,
-        kept: usize,
+        buffer_bytes: usize,
     ) -> Result<(), ConnectionRefusal> {
-        let LaneInbox { shared, peer, lane, kept: of_frame } = &*self.inbox;
-        of_frame.store(kept, Ordering::Relaxed);
+        let LaneInbox { shared, peer, lane, buffer_bytes: inbox_buffer_bytes } = &*self.inbox;
+        inbox_buffer_bytes.store(buffer_bytes, Ordering::Relaxed);
         let kind = frame.header.msg_type;
-        let placed = match kind {
+        let is_allowed = match kind {
             MessageType::RaftMessage
             | MessageType::Heartbeat
             | MessageType::Close
@@ -64,21 +65,22 @@ impl Dispatcher {
             MessageType::Request | MessageType::Response => *lane == Lane::Control,
             _ => false,
         };
-        if !placed {
-            let text = format!("a {kind:?} is not allowed on the {lane:?} lane");
-            return Err(ConnectionRefusal::new(Refusal::Message, CloseCode::Protocol, text));
+        if !is_allowed {
+            let reason = format!("a {kind:?} is not allowed on the {lane:?} lane");
+            return Err(ConnectionRefusal::new(Refusal::Message, CloseCode::Protocol, reason));
         }
-        let event = self.handler.process_message_zero_copy(peer.id, frame, &mut self.out)?;
-        if !self.out.is_empty() {
-            let frames = self.out.finish().first_mut().map(std::mem::take);
-            self.out.clear();
-            if let (Some(frames), Some(out)) = (frames, peer.out_lane(*lane)) {
+        let event =
+            self.handler.process_message_zero_copy(peer.id, frame, &mut self.response_buffer)?;
+        if !self.response_buffer.is_empty() {
+            let frames = self.response_buffer.finish().first_mut().map(std::mem::take);
+            self.response_buffer.clear();
+            if let (Some(frames), Some(out_lane)) = (frames, peer.out_lane(*lane)) {
                 // Copy the response frames, because `self.out` reuses its buffer.
                 let frames = Bytes::copy_from_slice(&frames);
-                let alive = kind == MessageType::Heartbeat;
+                let is_heartbeat = kind == MessageType::Heartbeat;
                 // The response is dropped if the send queue is full. The drop is not reported, because it does not mean that the peer is
                 // unreachable.
-                out.put(if alive {
+                out_lane.put(if is_heartbeat {
                     OutgoingMessage::Echo(frames)
                 } else {
                     OutgoingMessage::Frames(frames)
@@ -87,10 +89,11 @@ impl Dispatcher {
         }
         match event {
             Some(Event::Busy(frame)) => {
-                let room = self.inbox.reserve(memory_of(&frame.payload)).await;
-                let room = room.ok_or_else(|| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
-                self.inbox.decode_and_queue(frame, room).map_err(|error| {
-                    shared.wire.refused();
+                let reservation = self.inbox.reserve(memory_of(&frame.payload)).await;
+                let reservation =
+                    reservation.ok_or_else(|| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
+                self.inbox.decode_and_queue(frame, reservation).map_err(|error| {
+                    shared.wire_metrics.refused();
                     protocol_refusal(&error)
                 })
             }
@@ -105,8 +108,8 @@ impl Dispatcher {
                 Ok(())
             }
             Some(Event::Pong(id)) => {
-                if let Some(out) = peer.out_lane(*lane) {
-                    out.record_echo(id);
+                if let Some(out_lane) = peer.out_lane(*lane) {
+                    out_lane.record_echo(id);
                 }
                 Ok(())
             }
@@ -128,13 +131,13 @@ struct LaneInbox {
     /// The size in bytes of the receive buffer behind the current frame. Any slice of the frame keeps that whole buffer alive. The size is
     /// passed on with the decoded message. It is not charged to the peer's memory budget, because most messages hold no slice and would be
     /// greatly overcharged.
-    kept: AtomicUsize,
+    buffer_bytes: AtomicUsize,
 }
 
 /// A reservation for one inbound message: a queue slot, and the message's size ([`memory_of`]) from the peer's memory budget.
 struct Room<'a> {
-    held: Held,
-    place: mpsc::Permit<'a, Inbound>,
+    memory_permit: Held,
+    queue_slot: mpsc::Permit<'a, Inbound>,
 }
 
 impl LaneInbox {
@@ -146,41 +149,50 @@ impl LaneInbox {
 
     /// Reserves memory and a queue slot for a message without waiting. Returns `None` if either is unavailable.
     fn try_reserve(&self, bytes: usize) -> Option<Room<'_>> {
-        let share = self.permits_for(bytes);
-        let held =
-            Arc::clone(self.peer.inbound_budget(self.lane)).try_acquire_many_owned(share).ok()?;
-        Some(Room { held: Held::new(held), place: self.shared.inbound.try_reserve().ok()? })
+        let permit_count = self.permits_for(bytes);
+        let memory_permit = Arc::clone(self.peer.inbound_budget(self.lane))
+            .try_acquire_many_owned(permit_count)
+            .ok()?;
+        Some(Room {
+            memory_permit: Held::new(memory_permit),
+            queue_slot: self.shared.inbound.try_reserve().ok()?,
+        })
     }
 
     /// Waits to reserve memory and a queue slot for a message. Returns `None` if the node is stopping.
     async fn reserve(&self, bytes: usize) -> Option<Room<'_>> {
-        let share = self.permits_for(bytes);
-        let held =
-            Arc::clone(self.peer.inbound_budget(self.lane)).acquire_many_owned(share).await.ok()?;
-        Some(Room { held: Held::new(held), place: self.shared.inbound.reserve().await.ok()? })
+        let permit_count = self.permits_for(bytes);
+        let memory_permit = Arc::clone(self.peer.inbound_budget(self.lane))
+            .acquire_many_owned(permit_count)
+            .await
+            .ok()?;
+        Some(Room {
+            memory_permit: Held::new(memory_permit),
+            queue_slot: self.shared.inbound.reserve().await.ok()?,
+        })
     }
 
     /// Decodes a Raft message and queues it for the node. Fails if its sender, recipient or type does not match this connection.
-    fn decode_and_queue(&self, frame: Frame, room: Room<'_>) -> Result<(), WireError> {
+    fn decode_and_queue(&self, frame: Frame, reservation: Room<'_>) -> Result<(), WireError> {
         let peer = self.peer.id;
         let lane = self.lane;
-        let me = self.shared.node.raft_id;
+        let local_id = self.shared.node.raft_id;
         let len = frame.payload.len();
-        let wrong = |reason| WireError::Invalid { what: "a Raft message", reason };
+        let invalid_error = |reason| WireError::Invalid { what: "a Raft message", reason };
         let mut message = deserialize_raft_message_fast(frame.payload)?;
-        if message.from != peer || message.to != me {
-            return Err(wrong(format!(
-                "it is from {} to {}, on the connection of {peer} to {me}",
+        if message.from != peer || message.to != local_id {
+            return Err(invalid_error(format!(
+                "it is from {} to {}, on the connection of {peer} to {local_id}",
                 message.from, message.to
             )));
         }
         let kind = message.get_msg_type();
         // `MsgSnapshot` only announces a snapshot in place of log entries, so it arrives on the connection for entries. The snapshot's data
         // is transferred separately.
-        let expected =
+        let expected_lane =
             if kind == RaftType::MsgSnapshot { Some(Lane::Append) } else { lane_of(kind) };
-        if expected != Some(lane) {
-            return Err(wrong(format!("a {kind:?} is not allowed on the {lane:?} lane")));
+        if expected_lane != Some(lane) {
+            return Err(invalid_error(format!("a {kind:?} is not allowed on the {lane:?} lane")));
         }
         // Copy the context (a short ID for a linearizable read), so that it does not keep the whole frame in memory.
         if !message.context.is_empty() {
@@ -188,28 +200,30 @@ impl LaneInbox {
             message.context = Bytes::copy_from_slice(&message.context);
         }
         // Only entries and snapshot data point into the receive buffer. A message with neither does not keep that buffer alive.
-        let snapshot = message.get_snapshot().data.len();
-        let slices = snapshot > 0 || !message.get_entries().is_empty();
-        let frame_bytes = if slices { self.kept.load(Ordering::Relaxed) } else { len };
+        let snapshot_len = message.get_snapshot().data.len();
+        let borrows_buffer = snapshot_len > 0 || !message.get_entries().is_empty();
+        let frame_bytes =
+            if borrows_buffer { self.buffer_bytes.load(Ordering::Relaxed) } else { len };
         let message = Box::new(message);
-        let Room { held, place } = room;
-        place.send(Inbound::Raft { peer, lane, message, frame_bytes, held });
+        let Room { memory_permit, queue_slot } = reservation;
+        queue_slot.send(Inbound::Raft { peer, lane, message, frame_bytes, held: memory_permit });
         Ok(())
     }
 }
 
 impl RaftSink for LaneInbox {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
-        let left = self.offer(from, message)?;
-        left.map_or(Ok(()), |_| Err(WireError::Full { what: "the node's queue of messages" }))
+        let rejected_frame = self.offer(from, message)?;
+        rejected_frame
+            .map_or(Ok(()), |_| Err(WireError::Full { what: "the node's queue of messages" }))
     }
 
     /// Tries to queue `message` without waiting. Capacity is reserved before decoding, so a message that does not fit is returned
     /// unchanged.
     fn offer(&self, _: u64, message: Frame) -> Result<Option<Frame>, WireError> {
-        let room = self.try_reserve(memory_of(&message.payload));
-        let Some(room) = room else { return Ok(Some(message)) };
-        self.decode_and_queue(message, room).map(|()| None)
+        let reservation = self.try_reserve(memory_of(&message.payload));
+        let Some(reservation) = reservation else { return Ok(Some(message)) };
+        self.decode_and_queue(message, reservation).map(|()| None)
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct EncodedMessage {
     /// The payload's length.
     pub(crate) len: usize,
     /// Whether the message is sent in chunks, which [`Encoder::next_chunk`] produces.
-    pub(crate) streamed: bool,
+    pub(crate) is_chunked: bool,
 }
 
 /// Encodes outgoing messages as frames in a reusable buffer.
@@ -27,36 +27,36 @@ pub(crate) struct EncodedMessage {
 pub(crate) struct Encoder {
     pub(crate) segments: Segments,
     /// The rest of a message that is sent in chunks.
-    long: Option<ChunkWriter>,
+    chunk_writer: Option<ChunkWriter>,
     /// A counter that gives each chunked message its own stream ID.
-    stream: u32,
+    stream_id: u32,
     /// The feature bits negotiated with the peer, or 0 if compression is off.
     features: u64,
     /// The compressor for the negotiated algorithm, if any.
     compressor: Option<Compressor>,
     /// Maximum message size in bytes that the peer accepts.
-    max_message: usize,
+    max_message_bytes: usize,
 }
 
 impl Encoder {
-    /// Creates an encoder without compression. `max_message` limits the message size until [`Self::apply_negotiated`] sets the negotiated
+    /// Creates an encoder without compression. `max_message_bytes` limits the message size until [`Self::apply_negotiated`] sets the negotiated
     /// limit.
-    pub(crate) fn new(max_message: u32) -> Self {
+    pub(crate) fn new(max_message_bytes: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
         Self {
             segments,
-            long: None,
-            stream: 0,
+            chunk_writer: None,
+            stream_id: 0,
             features: 0,
             compressor: None,
-            max_message: max_message as usize,
+            max_message_bytes: max_message_bytes as usize,
         }
     }
 
-    /// Applies the message size limit and features negotiated with the peer. Compression is used only if `compress` is true.
-    pub(crate) fn apply_negotiated(&mut self, agreed: Agreed, compress: bool) {
-        self.max_message = agreed.max_message as usize;
-        let features = if compress { agreed.features } else { 0 };
+    /// Applies the message size limit and features negotiated with the peer. Compression is used only if `should_compress` is true.
+    pub(crate) fn apply_negotiated(&mut self, negotiated: Agreed, should_compress: bool) {
+        self.max_message_bytes = negotiated.max_message as usize;
+        let features = if should_compress { negotiated.features } else { 0 };
         if self.features == features {
             return;
         }
@@ -71,8 +71,8 @@ impl Encoder {
     /// chunks with [`Self::next_chunk`] before encoding another large message.
     pub(crate) fn encode(&mut self, item: OutgoingMessage) -> Result<EncodedMessage, WireError> {
         let start = self.segments.mark();
-        let before = self.long.is_some();
-        let encoded = match item {
+        let was_chunking = self.chunk_writer.is_some();
+        let result = match item {
             OutgoingMessage::Raft(message) => self.encode_raft(&message),
             OutgoingMessage::Request { id, method, payload, deadline_ms } => {
                 let header = MessageHeader::new(MessageType::Request)
@@ -95,10 +95,13 @@ impl Encoder {
                 Ok(len)
             }
         };
-        if encoded.is_err() {
+        if result.is_err() {
             self.segments.truncate(start);
         }
-        encoded.map(|len| EncodedMessage { len, streamed: !before && self.long.is_some() })
+        result.map(|len| EncodedMessage {
+            len,
+            is_chunked: !was_chunking && self.chunk_writer.is_some(),
+        })
     }
 
     /// Appends a ping, which the peer echoes.
@@ -110,33 +113,35 @@ impl Encoder {
 
     /// Appends the next chunk of a long message. Returns whether more chunks follow.
     pub(crate) fn next_chunk(&mut self) -> Result<bool, WireError> {
-        let Some(long) = &mut self.long else { return Ok(false) };
-        let more = long.next_chunk(&mut self.segments);
-        if !matches!(more, Ok(true)) {
-            self.long = None;
+        let Some(chunk_writer) = &mut self.chunk_writer else { return Ok(false) };
+        let has_more = chunk_writer.next_chunk(&mut self.segments);
+        if !matches!(has_more, Ok(true)) {
+            self.chunk_writer = None;
         }
-        more
+        has_more
     }
 
     fn encode_raft(&mut self, message: &Message) -> Result<usize, WireError> {
         // Omit the frame checksum, because QUIC already authenticates every byte.
         let header = MessageHeader::new(MessageType::RaftMessage).without_sum();
-        self.stream = self.stream.wrapping_add(1);
+        self.stream_id = self.stream_id.wrapping_add(1);
         if self.compressor.is_some() {
             let len = encoded_len(message);
-            if (COMPRESS_FROM..=self.max_message).contains(&len) {
+            if (COMPRESS_FROM..=self.max_message_bytes).contains(&len) {
                 return self.encode_compressed(message, header);
             }
         }
-        let before = self.segments.mark();
+        let start = self.segments.mark();
         // Refuse a message that is longer than the peer accepts. The peer would close the connection, which would lose the other messages
         // on it.
         let out = &mut self.segments;
-        let max_message = self.max_message;
-        if let Some(long) = encode_raft_message(out, &header, message, max_message, self.stream)? {
-            return Ok(self.begin_chunked(long));
+        let max_message_bytes = self.max_message_bytes;
+        if let Some(chunk_writer) =
+            encode_raft_message(out, &header, message, max_message_bytes, self.stream_id)?
+        {
+            return Ok(self.begin_chunked(chunk_writer));
         }
-        Ok(self.segments.len_since(before).saturating_sub(MIN_HEADER_SIZE))
+        Ok(self.segments.len_since(start).saturating_sub(MIN_HEADER_SIZE))
     }
 
     /// Serializes a Raft message into one contiguous buffer, compresses it and frames it. The message stays uncompressed if compression
@@ -146,20 +151,20 @@ impl Encoder {
         message: &Message,
         mut header: MessageHeader,
     ) -> Result<usize, WireError> {
-        let plain = create_raft_rpc_request(message, None)?.into_shared().payload;
-        let smaller = self
+        let uncompressed = create_raft_rpc_request(message, None)?.into_shared().payload;
+        let compressed = self
             .compressor
             .as_mut()
-            .and_then(|compressor| compressor.compress(&mut header, &plain));
-        let payload = Payload::Shared(smaller.unwrap_or(plain));
+            .and_then(|compressor| compressor.compress(&mut header, &uncompressed));
+        let payload = Payload::Shared(compressed.unwrap_or(uncompressed));
         let len = payload.len();
-        let long = encode_message(&mut self.segments, &header, payload, self.stream)?;
-        Ok(long.map_or(len, |long| self.begin_chunked(long)))
+        let chunk_writer = encode_message(&mut self.segments, &header, payload, self.stream_id)?;
+        Ok(chunk_writer.map_or(len, |chunk_writer| self.begin_chunked(chunk_writer)))
     }
 
-    fn begin_chunked(&mut self, long: ChunkWriter) -> usize {
-        let len = long.remaining();
-        self.long = Some(long);
+    fn begin_chunked(&mut self, chunk_writer: ChunkWriter) -> usize {
+        let len = chunk_writer.remaining();
+        self.chunk_writer = Some(chunk_writer);
         len
     }
 }
@@ -190,7 +195,7 @@ mod tests {
         let mut encoder = Encoder::new(1 << 20);
         let mut parser = MessageParser::new(Limits::default());
         let encoded = encoder.encode(append(200_000)).expect("encoded");
-        assert!(encoded.streamed && encoded.len > 200_000);
+        assert!(encoded.is_chunked && encoded.len > 200_000);
         let mut order = Vec::new();
         let mut chunks = 0;
         while encoder.next_chunk().expect("written") {
@@ -223,6 +228,6 @@ mod tests {
         encoder.apply_negotiated(hello(1 << 20).agree(&hello(70_000)), true);
         assert!(matches!(encoder.encode(append(80_000)), Err(WireError::TooLarge { .. })));
         let encoded = encoder.encode(append(60_000)).expect("compressed");
-        assert!(encoded.len < 1000 && !encoded.streamed, "{encoded:?}");
+        assert!(encoded.len < 1000 && !encoded.is_chunked, "{encoded:?}");
     }
 }

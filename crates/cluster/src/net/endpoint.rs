@@ -65,25 +65,25 @@ const INITIAL_RTT: Duration = Duration::from_millis(50);
 fn build_transport_config(
     limits: &NetLimits,
     side: Side,
-    window: u32,
+    receive_window: u32,
     send_window: u32,
 ) -> QuicTransportConfig {
-    let idle = IdleTimeout::try_from(limits.idle).ok();
+    let idle_timeout = IdleTimeout::try_from(limits.idle).ok();
     // Delay QUIC's keep-alive until after the application's own ping, and by a different amount on each side. If these timers expired
     // together, each would send a packet.
     let delay = limits.keep_alive / if side == Side::Client { 8 } else { 4 };
     // Ask for immediate ACKs, except when sending objects. Responses use a separate connection, so a delayed ACK could not be piggybacked
     // on them and would only wake both sides again.
-    let mut at_once = AckFrequencyConfig::default();
-    at_once.ack_eliciting_threshold(VarInt::from_u32(0));
+    let mut immediate_acks = AckFrequencyConfig::default();
+    immediate_acks.ack_eliciting_threshold(VarInt::from_u32(0));
     let sends_objects = send_window == BULK_WINDOW;
     QuicTransportConfig::builder()
-        .ack_frequency_config((!sends_objects).then_some(at_once))
-        .max_idle_timeout(idle)
+        .ack_frequency_config((!sends_objects).then_some(immediate_acks))
+        .max_idle_timeout(idle_timeout)
         .keep_alive_interval(limits.keep_alive.saturating_add(delay))
         .initial_rtt(INITIAL_RTT)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        .receive_window(VarInt::from_u32(window))
+        .receive_window(VarInt::from_u32(receive_window))
         .send_window(u64::from(send_window))
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(1))
@@ -155,7 +155,7 @@ async fn bind_to(
     builder: iroh::endpoint::Builder,
     address: SocketAddr,
 ) -> Result<Endpoint, ClusterError> {
-    let cannot = |reason: String| ClusterError::Config {
+    let bind_error = |reason: String| ClusterError::Config {
         what: format!("cannot listen for the cluster on {address} (UDP): {reason}"),
     };
     let builder = builder
@@ -163,48 +163,51 @@ async fn bind_to(
         .clear_address_lookup()
         .clear_ip_transports()
         .bind_addr(address)
-        .map_err(|error| cannot(error.to_string()))?;
-    Box::pin(builder.bind()).await.map_err(|error| cannot(format!("{error:#}")))
+        .map_err(|error| bind_error(error.to_string()))?;
+    Box::pin(builder.bind()).await.map_err(|error| bind_error(format!("{error:#}")))
 }
 
 /// The reason why a connection attempt to a peer failed.
 #[derive(Debug)]
 pub(crate) struct NotDialled {
     /// The peer's reason for closing, if it was reached.
-    pub(crate) closed: Option<CloseReason>,
+    pub(crate) close_reason: Option<CloseReason>,
     /// Whether nothing answered at the peer's address, for example because the peer has not started yet.
-    pub(crate) silent: bool,
+    pub(crate) is_silent: bool,
     /// Whether the peer aborted the handshake, which it does when its limits on new connections are exceeded.
-    pub(crate) busy: bool,
+    pub(crate) is_busy: bool,
     pub(crate) reason: String,
 }
 
 impl NotDialled {
     pub(crate) fn lost(error: &ConnectionError) -> Self {
-        let closed = CloseReason::from_error(error);
-        let reason = match &closed {
-            Some(closed) => closed.reason.clone(),
+        let close_reason = CloseReason::from_error(error);
+        let reason = match &close_reason {
+            Some(close_reason) => close_reason.reason.clone(),
             None => error.to_string(),
         };
-        let silent = matches!(error, ConnectionError::TimedOut | ConnectionError::Reset);
-        let busy = matches!(error, ConnectionError::ConnectionClosed(close)
+        let is_silent = matches!(error, ConnectionError::TimedOut | ConnectionError::Reset);
+        let is_busy = matches!(error, ConnectionError::ConnectionClosed(close)
             if [TransportErrorCode::CONNECTION_REFUSED, TransportErrorCode::APPLICATION_ERROR].contains(&close.error_code));
-        Self { closed, silent, busy, reason }
+        Self { close_reason, is_silent, is_busy, reason }
     }
 
     /// Why the peer refused the connection, if it did.
     pub(crate) fn refusal(&self) -> Option<&CloseReason> {
-        self.closed.as_ref().filter(|closed| {
-            !matches!(closed.code, CloseCode::Done | CloseCode::Stopping | CloseCode::Superseded)
+        self.close_reason.as_ref().filter(|close_reason| {
+            !matches!(
+                close_reason.code,
+                CloseCode::Done | CloseCode::Stopping | CloseCode::Superseded
+            )
         })
     }
 
     fn silent(reason: String) -> Self {
-        Self { closed: None, silent: true, busy: false, reason }
+        Self { close_reason: None, is_silent: true, is_busy: false, reason }
     }
 
     pub(crate) fn other(reason: impl Into<String>) -> Self {
-        Self { closed: None, silent: false, busy: false, reason: reason.into() }
+        Self { close_reason: None, is_silent: false, is_busy: false, reason: reason.into() }
     }
 }
 
@@ -218,9 +221,11 @@ pub(crate) async fn dial(
 ) -> Result<Connection, NotDialled> {
     let key = PublicKey::from_bytes(&key.0)
         .map_err(|_| NotDialled::other("its key is no Ed25519 key"))?;
-    let address = addresses.iter().fold(EndpointAddr::new(key), |to, at| to.with_ip_addr(*at));
-    let bulk = protocol == alpn(Lane::Bulk);
-    let window = if bulk { BULK_WINDOW } else { LANE_WINDOW };
+    let address = addresses.iter().fold(EndpointAddr::new(key), |endpoint_addr, socket_addr| {
+        endpoint_addr.with_ip_addr(*socket_addr)
+    });
+    let is_bulk = protocol == alpn(Lane::Bulk);
+    let window = if is_bulk { BULK_WINDOW } else { LANE_WINDOW };
     let options = ConnectOptions::new().with_transport_config(build_transport_config(
         limits,
         Side::Client,
@@ -230,7 +235,7 @@ pub(crate) async fn dial(
     let options = options.with_additional_alpns(
         lane_of_alpn(protocol).map(|_| addressee_alpn(key)).into_iter().collect(),
     );
-    let dialled = async {
+    let attempt = async {
         let connecting = endpoint
             .connect_with_opts(address, protocol, options)
             .await
@@ -243,8 +248,8 @@ pub(crate) async fn dial(
         })
     };
     // Box the future, because the QUIC library's futures are large.
-    match tokio::time::timeout(limits.dial, Box::pin(dialled)).await {
-        Ok(dialled) => dialled,
+    match tokio::time::timeout(limits.dial, Box::pin(attempt)).await {
+        Ok(attempt) => attempt,
         Err(_) => Err(NotDialled::silent(format!("no answer within {:?}", limits.dial))),
     }
 }

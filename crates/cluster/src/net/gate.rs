@@ -22,74 +22,89 @@ const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
     tokens: f64,
-    at: Instant,
+    refilled_at: Instant,
 }
 
 impl Bucket {
     fn refill(&mut self, rate: Rate, now: Instant) {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
-        self.tokens = (self.tokens + passed * rate.per_second).min(rate.burst);
-        self.at = now;
+        let elapsed_secs = now.saturating_duration_since(self.refilled_at).as_secs_f64();
+        self.tokens = (self.tokens + elapsed_secs * rate.per_second).min(rate.burst);
+        self.refilled_at = now;
     }
 }
 
 /// Limits the rate of new connections, both globally and per IP address.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
-    all: Rate,
-    per_address: Rate,
-    total: Option<Bucket>,
-    addresses: HashMap<IpAddr, Bucket>,
+    global_rate: Rate,
+    per_address_rate: Rate,
+    global_bucket: Option<Bucket>,
+    address_buckets: HashMap<IpAddr, Bucket>,
     /// When the table was last scanned to evict idle addresses.
-    swept: Option<Instant>,
+    last_sweep: Option<Instant>,
 }
 
 impl RateLimiter {
-    pub(crate) fn new(all: Rate, per_address: Rate) -> Self {
-        Self { all, per_address, total: None, addresses: HashMap::new(), swept: None }
+    pub(crate) fn new(global_rate: Rate, per_address_rate: Rate) -> Self {
+        Self {
+            global_rate,
+            per_address_rate,
+            global_bucket: None,
+            address_buckets: HashMap::new(),
+            last_sweep: None,
+        }
     }
 
     /// Whether more than half of the global burst allowance, or of the allowance for `address`, is used up.
     pub(crate) fn is_busy(&mut self, address: IpAddr, now: Instant) -> bool {
-        let used = |bucket: Option<&mut Bucket>, rate: Rate| {
+        let is_half_used = |bucket: Option<&mut Bucket>, rate: Rate| {
             bucket.is_some_and(|bucket| {
                 bucket.refill(rate, now);
                 bucket.tokens < rate.burst / 2.0
             })
         };
-        used(self.total.as_mut(), self.all)
-            || used(self.addresses.get_mut(&address.to_canonical()), self.per_address)
+        is_half_used(self.global_bucket.as_mut(), self.global_rate)
+            || is_half_used(
+                self.address_buckets.get_mut(&address.to_canonical()),
+                self.per_address_rate,
+            )
     }
 
     /// Whether another connection from `address` is admitted at `now`.
     pub(crate) fn admit(&mut self, address: IpAddr, now: Instant) -> bool {
         let address = address.to_canonical();
-        if self.addresses.len() >= MAX_ADDRESSES && !self.addresses.contains_key(&address) {
-            if self.swept.is_some_and(|at| now.saturating_duration_since(at) < MIN_SWEEP_INTERVAL) {
+        if self.address_buckets.len() >= MAX_ADDRESSES
+            && !self.address_buckets.contains_key(&address)
+        {
+            if self.last_sweep.is_some_and(|last_sweep| {
+                now.saturating_duration_since(last_sweep) < MIN_SWEEP_INTERVAL
+            }) {
                 return false;
             }
-            self.swept = Some(now);
-            let per_address = self.per_address;
+            self.last_sweep = Some(now);
+            let per_address_rate = self.per_address_rate;
             // Evict the addresses whose token bucket has refilled. This loses nothing, because a new bucket also starts full.
-            self.addresses.retain(|_, bucket| {
-                bucket.refill(per_address, now);
-                bucket.tokens < per_address.burst
+            self.address_buckets.retain(|_, bucket| {
+                bucket.refill(per_address_rate, now);
+                bucket.tokens < per_address_rate.burst
             });
-            if self.addresses.len() >= MAX_ADDRESSES {
+            if self.address_buckets.len() >= MAX_ADDRESSES {
                 return false;
             }
         }
-        let full = |rate: Rate| Bucket { tokens: rate.burst, at: now };
-        let address_bucket =
-            self.addresses.entry(address).or_insert_with(|| full(self.per_address));
-        address_bucket.refill(self.per_address, now);
-        let total = self.total.get_or_insert_with(|| full(self.all));
-        total.refill(self.all, now);
-        if address_bucket.tokens < 1.0 || total.tokens < 1.0 {
+        let full_bucket = |rate: Rate| Bucket { tokens: rate.burst, refilled_at: now };
+        let address_bucket = self
+            .address_buckets
+            .entry(address)
+            .or_insert_with(|| full_bucket(self.per_address_rate));
+        address_bucket.refill(self.per_address_rate, now);
+        let global_bucket = self.global_bucket.get_or_insert_with(|| full_bucket(self.global_rate));
+        global_bucket.refill(self.global_rate, now);
+        if address_bucket.tokens < 1.0 || global_bucket.tokens < 1.0 {
             return false;
         }
         address_bucket.tokens -= 1.0;
-        total.tokens -= 1.0;
+        global_bucket.tokens -= 1.0;
         true
     }
 }
@@ -132,9 +147,9 @@ mod tests {
         let mut gate = RateLimiter::new(MANY, ONE);
         let now = Instant::now();
         let admitted = (0..10_000).filter(|number| gate.admit(address(*number), now)).count();
-        assert_eq!((admitted, gate.addresses.len()), (MAX_ADDRESSES, MAX_ADDRESSES));
+        assert_eq!((admitted, gate.address_buckets.len()), (MAX_ADDRESSES, MAX_ADDRESSES));
         assert!(gate.admit(address(20_000), now + Duration::from_secs(1)));
-        assert_eq!(gate.addresses.len(), 1);
+        assert_eq!(gate.address_buckets.len(), 1);
     }
 
     #[test]

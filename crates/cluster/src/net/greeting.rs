@@ -31,14 +31,14 @@ impl ClusterSecret {
     ///
     /// # Errors
     /// [`ClusterError::Config`] if it has fewer than 32 bytes.
-    pub fn new(text: &str) -> Result<Self, ClusterError> {
-        if text.len() < MIN_SECRET_BYTES {
-            let what = format!(
+    pub fn new(passphrase: &str) -> Result<Self, ClusterError> {
+        if passphrase.len() < MIN_SECRET_BYTES {
+            let message = format!(
                 "the cluster secret has fewer than {MIN_SECRET_BYTES} characters; make one with `openssl rand -hex 32`"
             );
-            return Err(ClusterError::Config { what });
+            return Err(ClusterError::Config { what: message });
         }
-        Ok(Self(blake3::derive_key("straightway cluster secret 1", text.as_bytes())))
+        Ok(Self(blake3::derive_key("straightway cluster secret 1", passphrase.as_bytes())))
     }
 
     /// Derives a join ticket's secret from the cluster secret, so that any node with the cluster secret can build its own ticket.
@@ -68,8 +68,8 @@ pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     secret: &ClusterSecret,
     local_message: &T,
 ) -> io::Result<GreetingOutcome<T>> {
-    let (client, server) = exchange_nonces(&mut stream).await?;
-    let keys = Keys::new(secret, &client, &server);
+    let (client_nonce, server_nonce) = exchange_nonces(&mut stream).await?;
+    let keys = Keys::new(secret, &client_nonce, &server_nonce);
     send(&mut stream, &keys.client, &serde_json::to_vec(local_message)?).await?;
     receive(&mut stream, &keys.server).await
 }
@@ -82,16 +82,16 @@ pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     local_message: &T,
     is_member: bool,
 ) -> io::Result<GreetingOutcome<T>> {
-    let (server, client) = exchange_nonces(&mut stream).await?;
-    let keys = Keys::new(secret, &client, &server);
-    let greeted = receive(&mut stream, &keys.client).await?;
-    if matches!(greeted, GreetingOutcome::Proved(_)) {
+    let (server_nonce, client_nonce) = exchange_nonces(&mut stream).await?;
+    let keys = Keys::new(secret, &client_nonce, &server_nonce);
+    let outcome = receive(&mut stream, &keys.client).await?;
+    if matches!(outcome, GreetingOutcome::Proved(_)) {
         send(&mut stream, &keys.server, &serde_json::to_vec(local_message)?).await?;
     } else {
         // Use an all-zero key for the refusal. A MAC made with the real key would let any client brute-force the secret offline.
         send(&mut stream, &[0; 32], if is_member { REFUSED_BY_MEMBER } else { b"" }).await?;
     }
-    Ok(greeted)
+    Ok(outcome)
 }
 
 type Nonce = [u8; 32];
@@ -103,8 +103,8 @@ struct Keys {
 }
 
 impl Keys {
-    fn new(secret: &ClusterSecret, client: &Nonce, server: &Nonce) -> Self {
-        let material = [secret.0, *client, *server].concat();
+    fn new(secret: &ClusterSecret, client_nonce: &Nonce, server_nonce: &Nonce) -> Self {
+        let material = [secret.0, *client_nonce, *server_nonce].concat();
         Self {
             client: blake3::derive_key("straightway greeting 1: client", &material),
             server: blake3::derive_key("straightway greeting 1: server", &material),
@@ -119,13 +119,13 @@ async fn exchange_nonces(
     let nonce: Nonce = random_bytes().map_err(io::Error::other)?;
     stream.write_all(&[&PROTOCOL[..], &nonce].concat()).await?;
     let mut protocol = [0; PROTOCOL.len()];
-    let mut other = Nonce::default();
+    let mut peer_nonce = Nonce::default();
     stream.read_exact(&mut protocol).await?;
     if protocol != PROTOCOL {
         return Err(io::Error::other("it is not the cluster listener of a node"));
     }
-    stream.read_exact(&mut other).await?;
-    Ok((nonce, other))
+    stream.read_exact(&mut peer_nonce).await?;
+    Ok((nonce, peer_nonce))
 }
 
 async fn send(

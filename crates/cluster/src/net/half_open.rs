@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 struct Counts {
-    all: usize,
+    total: usize,
     per_address: HashMap<IpAddr, usize>,
 }
 
 /// Counts the handshakes in progress, and limits them globally and per IP address.
 #[derive(Debug)]
 pub(crate) struct HalfOpen {
-    all: usize,
-    per_address: usize,
+    max_total: usize,
+    max_per_address: usize,
     counts: Mutex<Counts>,
 }
 
@@ -27,31 +27,31 @@ pub(crate) struct HandshakePermit {
 }
 
 impl HalfOpen {
-    pub(crate) fn new(all: usize, per_address: usize) -> Arc<Self> {
-        Arc::new(Self { all, per_address, counts: Mutex::default() })
+    pub(crate) fn new(max_total: usize, max_per_address: usize) -> Arc<Self> {
+        Arc::new(Self { max_total, max_per_address, counts: Mutex::default() })
     }
 
     /// Whether the pending handshakes exceed half of the global limit, or half of the limit for `address`.
     pub(crate) fn is_busy(&self, address: IpAddr) -> bool {
         let counts = self.counts.lock();
-        let per_address = counts.per_address.get(&address.to_canonical());
-        counts.all > self.all / 2
-            || per_address.is_some_and(|per_address| *per_address > self.per_address / 2)
+        let address_count = counts.per_address.get(&address.to_canonical());
+        counts.total > self.max_total / 2
+            || address_count.is_some_and(|address_count| *address_count > self.max_per_address / 2)
     }
 
     /// Reserves a handshake slot for `address`. Returns `None` if a limit is reached.
     pub(crate) fn try_acquire(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();
-        if counts.all >= self.all {
+        if counts.total >= self.max_total {
             return None;
         }
-        let per_address = counts.per_address.entry(address).or_default();
-        if *per_address >= self.per_address {
+        let address_count = counts.per_address.entry(address).or_default();
+        if *address_count >= self.max_per_address {
             return None;
         }
-        *per_address += 1;
-        counts.all += 1;
+        *address_count += 1;
+        counts.total += 1;
         Some(HandshakePermit { half_open: Arc::clone(self), address })
     }
 }
@@ -59,10 +59,10 @@ impl HalfOpen {
 impl Drop for HandshakePermit {
     fn drop(&mut self) {
         let mut counts = self.half_open.counts.lock();
-        counts.all = counts.all.saturating_sub(1);
-        if let Some(per_address) = counts.per_address.get_mut(&self.address) {
-            *per_address = per_address.saturating_sub(1);
-            if *per_address == 0 {
+        counts.total = counts.total.saturating_sub(1);
+        if let Some(address_count) = counts.per_address.get_mut(&self.address) {
+            *address_count = address_count.saturating_sub(1);
+            if *address_count == 0 {
                 counts.per_address.remove(&self.address);
             }
         }

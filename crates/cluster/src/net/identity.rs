@@ -74,9 +74,9 @@ impl Stored {
     }
 
     fn into_record(self) -> Result<NodeRecord, String> {
-        let bad = |what: &str| format!("`{what}` is no id");
-        let cluster = self.cluster.map(|text| text.parse().map_err(|_| bad("cluster")));
-        let storage = self.storage.map(|text| text.parse().map_err(|_| bad("storage")));
+        let invalid_id = |field: &str| format!("`{field}` is no id");
+        let cluster = self.cluster.map(|text| text.parse().map_err(|_| invalid_id("cluster")));
+        let storage = self.storage.map(|text| text.parse().map_err(|_| invalid_id("storage")));
         Ok(NodeRecord {
             cluster: cluster.transpose()?,
             raft_id: self.raft_id,
@@ -160,15 +160,15 @@ impl Identity {
     /// # Errors
     /// [`ClusterError::File`].
     pub fn update(&mut self, change: impl FnOnce(&mut NodeRecord)) -> Result<(), ClusterError> {
-        let mut changed = self.record.clone();
-        change(&mut changed);
+        let mut new_record = self.record.clone();
+        change(&mut new_record);
         let path = self.folder.join(RECORD_FILE);
-        let mut text = serde_json::to_vec_pretty(&Stored::from_record(&changed))
+        let mut text = serde_json::to_vec_pretty(&Stored::from_record(&new_record))
             .map_err(io::Error::from)
             .map_err(ClusterError::file("write", &path))?;
         text.push(b'\n');
         write_atomically(&self.folder, RECORD_FILE, &text)?;
-        self.record = changed;
+        self.record = new_record;
         Ok(())
     }
 }
@@ -213,8 +213,8 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ClusterError::file("open", path)(error)),
     };
-    let read = |error| ClusterError::file("read", path)(error);
-    let mode = file.metadata().map_err(read)?.permissions().mode() & 0o777;
+    let read_error = |error| ClusterError::file("read", path)(error);
+    let mode = file.metadata().map_err(read_error)?.permissions().mode() & 0o777;
     if has_fs_group_mode(path, mode) {
         // Try to undo the group access that Kubernetes added, and ignore a failure. The call fails if the pod's user has changed, in which
         // case the node needs group access to read its key.
@@ -229,7 +229,7 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
     }
     // Read slightly more than a valid key file holds, so that an oversized file is detected.
     let mut text = Vec::with_capacity(68);
-    Read::by_ref(&mut file).take(67).read_to_end(&mut text).map_err(read)?;
+    Read::by_ref(&mut file).take(67).read_to_end(&mut text).map_err(read_error)?;
     let key = HEXLOWER.decode(text.trim_ascii_end()).ok().and_then(|key| key.try_into().ok());
     let Some(key): Option<[u8; 32]> = key else {
         return Err(ClusterError::Corrupt {
@@ -278,18 +278,18 @@ fn read_record(path: &Path) -> Result<Option<NodeRecord>, ClusterError> {
 /// Replaces a file atomically: after a crash it has the old or the new content. Only its owner can read it.
 fn write_atomically(folder: &Path, name: &str, content: &[u8]) -> Result<(), ClusterError> {
     let path = folder.join(name);
-    let temporary = folder.join(format!("{name}.new"));
+    let temp_path = folder.join(format!("{name}.new"));
     let write = || -> io::Result<()> {
         // Remove any temporary file that an interrupted run left behind.
-        match fs::remove_file(&temporary) {
+        match fs::remove_file(&temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
         file.write_all(content)?;
         file.sync_all()?;
-        fs::rename(&temporary, &path)?;
+        fs::rename(&temp_path, &path)?;
         File::open(folder)?.sync_all()
     };
     write().map_err(ClusterError::file("write", &path))

@@ -29,49 +29,49 @@ const MAX_CHUNKS_PER_READ: usize = 64;
 /// and even a small slice retains that whole buffer.
 const MIN_RETAINED_BYTES: usize = 64 << 10;
 
-/// Validates a member's inbound connection, then handles its messages or transfers until it closes. `shaking` counts against the limit on
+/// Validates a member's inbound connection, then handles its messages or transfers until it closes. `handshake_permit` counts against the limit on
 /// concurrent handshakes, and is released after validation.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     lane: Lane,
     connection: Connection,
-    shaking: HandshakePermit,
+    handshake_permit: HandshakePermit,
 ) {
     let key = node_key(connection.remote_id());
-    let greeted =
+    let hello_outcome =
         match tokio::time::timeout(shared.limits.hello, accept_hello(&shared, lane, &connection))
             .await
         {
-            Ok(greeted) => greeted,
+            Ok(hello_outcome) => hello_outcome,
             Err(_) => Err(ConnectionRefusal::new(
                 Refusal::Hello,
                 CloseCode::NoHello,
                 CloseCode::NoHello.to_string(),
             )),
         };
-    drop(shaking);
-    let (peer, reader, features) = match greeted {
-        Ok(greeted) => greeted,
-        Err(refused) => return refused.close(&shared.refusals, &connection, &key),
+    drop(handshake_permit);
+    let (peer, reader, features) = match hello_outcome {
+        Ok(hello_outcome) => hello_outcome,
+        Err(refusal) => return refusal.close(&shared.refusals, &connection, &key),
     };
     let mut stop = peer.stopped();
-    let served = tokio::select! {
+    let result = tokio::select! {
         // Poll the branches in order, so that received messages are handled before a closed connection ends the task.
         biased;
         // The peer was removed, and its connections have been closed already.
         _ = stop.wait_for(|stop| *stop) => Ok(()),
-        served = async {
+        result = async {
             match lane {
                 Lane::Bulk => serve_bulk(&shared, &peer, &connection).await,
                 Lane::Control | Lane::Append => reader.run(&shared, &peer, lane, features).await,
             }
-        } => served,
+        } => result,
         // Watch for the close separately, because the future above does not notice it while waiting for a busy node.
         _ = connection.closed() => Ok(()),
     };
     peer.unregister_inbound(lane, &connection);
-    if let Err(refused) = served {
-        refused.close(&shared.refusals, &connection, &format_args!("member {}", peer.id));
+    if let Err(refusal) = result {
+        refusal.close(&shared.refusals, &connection, &format_args!("member {}", peer.id));
     }
 }
 
@@ -86,15 +86,16 @@ async fn accept_hello(
     let stream = stream.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Done))?;
     let mut reader =
         Reader::new(stream, Limits::for_messages(shared.limits.max_message_bytes(lane)));
-    let no_hello = |text: String| ConnectionRefusal::new(Refusal::Hello, CloseCode::NoHello, text);
+    let hello_refusal =
+        |reason: String| ConnectionRefusal::new(Refusal::Hello, CloseCode::NoHello, reason);
     let frame = match reader.messages.next().await? {
         Some(frame) if frame.header.msg_type == MessageType::Hello => frame,
         Some(frame) => {
-            return Err(no_hello(format!("the first frame is a {:?}", frame.header.msg_type)));
+            return Err(hello_refusal(format!("the first frame is a {:?}", frame.header.msg_type)));
         }
-        None => return Err(no_hello("the stream ended".to_owned())),
+        None => return Err(hello_refusal("the stream ended".to_owned())),
     };
-    let hello = Hello::decode(&frame.payload).map_err(|error| no_hello(error.to_string()))?;
+    let hello = Hello::decode(&frame.payload).map_err(|error| hello_refusal(error.to_string()))?;
     // Check membership again, because the member may have been removed since the handshake.
     let Some(member) = shared.members.by_key(node_key(connection.remote_id())) else {
         return Err(ConnectionRefusal::uncounted(CloseCode::NotAMember));
@@ -138,7 +139,7 @@ async fn serve_bulk(
         let (send, receive) = streams.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Done))?;
         // The stream limit keeps one connection within the available permits. This waits only if transfers from an older connection are
         // still running.
-        let permit = Arc::clone(&peer.served).acquire_owned().await;
+        let permit = Arc::clone(&peer.inbound_transfers).acquire_owned().await;
         let permit = permit.map_err(|_| ConnectionRefusal::uncounted(CloseCode::Stopping))?;
         let handler = Arc::clone(&shared.handlers.bulk);
         let peer = peer.id;
@@ -153,21 +154,21 @@ async fn serve_bulk(
 #[derive(Debug)]
 struct Pieces {
     stream: RecvStream,
-    read: Vec<Bytes>,
-    /// The indexes of the chunks in `read` that have not been passed to the parser yet.
-    ready: Range<usize>,
+    chunks: Vec<Bytes>,
+    /// The indexes of the chunks in `chunks` that have not been passed to the parser yet.
+    unparsed_range: Range<usize>,
 }
 
 impl Source for Pieces {
-    async fn read(&mut self, into: &mut MessageParser) -> io::Result<bool> {
-        if self.ready.is_empty() {
-            match self.stream.read_many_chunks(&mut self.read).await? {
-                Some(read) => self.ready = 0..read,
+    async fn read(&mut self, parser: &mut MessageParser) -> io::Result<bool> {
+        if self.unparsed_range.is_empty() {
+            match self.stream.read_many_chunks(&mut self.chunks).await? {
+                Some(chunk_count) => self.unparsed_range = 0..chunk_count,
                 None => return Ok(false),
             }
         }
-        if let Some(at) = self.ready.next() {
-            into.feed(std::mem::take(&mut self.read[at]));
+        if let Some(index) = self.unparsed_range.next() {
+            parser.feed(std::mem::take(&mut self.chunks[index]));
         }
         Ok(true)
     }
@@ -178,16 +179,20 @@ struct Reader {
     messages: MessageReader<Pieces>,
     limits: Limits,
     /// The parser's counters at the time when they were last added to the connection's statistics.
-    counted: ParserStats,
+    reported_stats: ParserStats,
 }
 
 impl Reader {
     fn new(stream: RecvStream, limits: Limits) -> Self {
-        let pieces = Pieces { stream, read: vec![Bytes::new(); MAX_CHUNKS_PER_READ], ready: 0..0 };
+        let source = Pieces {
+            stream,
+            chunks: vec![Bytes::new(); MAX_CHUNKS_PER_READ],
+            unparsed_range: 0..0,
+        };
         // The reader needs no idle timeout, because QUIC already closes idle connections.
         let config = IoConfig { limits, idle: None, ..IoConfig::default() };
-        let messages = MessageReader::of(pieces, config);
-        Self { messages, limits, counted: ParserStats::default() }
+        let messages = MessageReader::of(source, config);
+        Self { messages, limits, reported_stats: ParserStats::default() }
     }
 
     /// Dispatches messages until the connection ends. `features` holds the negotiated feature bits, which select the decompression
@@ -202,24 +207,26 @@ impl Reader {
         let mut dispatcher = Dispatcher::new(shared, peer, lane);
         let mut decompressor = Decompressor::new(features);
         while let Some(frame) = self.messages.next().await? {
-            let since = Instant::now();
-            let bytes = frame.payload.len();
+            let started_at = Instant::now();
+            let wire_len = frame.payload.len();
             let parser = self.messages.parser();
-            let parsed = parser.stats();
-            let sliced = parser.was_sliced();
-            let gathered = parsed.gathered_bytes.saturating_sub(self.counted.gathered_bytes);
+            let parser_stats = parser.stats();
+            let was_sliced = parser.was_sliced();
+            let gathered_bytes =
+                parser_stats.gathered_bytes.saturating_sub(self.reported_stats.gathered_bytes);
             if frame.header.msg_type != MessageType::Heartbeat {
-                NetworkState::count_received(peer, lane, bytes, gathered);
+                NetworkState::count_received(peer, lane, wire_len, gathered_bytes);
             }
-            shared.wire.parsed(&self.counted, &parsed);
-            self.counted = parsed;
-            let compressed = frame.header.compressed.is_some();
+            shared.wire_metrics.parsed(&self.reported_stats, &parser_stats);
+            self.reported_stats = parser_stats;
+            let is_compressed = frame.header.compressed.is_some();
             let frame = decompressor.open(frame, &self.limits)?;
             let len = frame.payload.len();
-            let kept = if sliced && !compressed { len.max(MIN_RETAINED_BYTES) } else { len };
-            dispatcher.dispatch(frame, kept).await?;
+            let buffer_bytes =
+                if was_sliced && !is_compressed { len.max(MIN_RETAINED_BYTES) } else { len };
+            dispatcher.dispatch(frame, buffer_bytes).await?;
             // The processing time includes any wait for space in the node's queue, because that wait also delays the peer.
-            shared.wire.processed(since.elapsed());
+            shared.wire_metrics.processed(started_at.elapsed());
         }
         Ok(())
     }

@@ -66,39 +66,39 @@ pub(crate) struct LaneCounters {
     pub(crate) gathered_bytes: AtomicU64,
 }
 
-pub(crate) fn add(counter: &AtomicU64, by: usize) {
-    counter.fetch_add(by as u64, Ordering::Relaxed);
+pub(crate) fn add(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
 }
 
 #[derive(Debug)]
 struct Waiting {
     queue: LaneQueue,
     /// Whether the queue accepts messages. True while connected and during the first connection attempt.
-    open: bool,
+    is_open: bool,
 }
 
 /// The send queue and connection state for one class of traffic (a lane) to one peer.
 #[derive(Debug)]
 pub(crate) struct OutLane {
     pub(crate) lane: Lane,
-    waiting: Mutex<Waiting>,
+    send_queue: Mutex<Waiting>,
     /// Whether this node should keep the connection open even if the peer has not opened its own connection for this lane.
-    required: AtomicBool,
+    is_required: AtomicBool,
     /// Wakes the sending task when a message is queued or the connection becomes needed.
     pub(crate) wake: Notify,
     /// Incremented to make the sending task close its connection and reconnect immediately.
     pub(crate) redial: watch::Sender<u64>,
     /// Notified when discovery finds a new address for the peer, so that the sending task skips its backoff and connects.
-    pub(crate) hinted: Notify,
+    pub(crate) address_discovered: Notify,
     /// Signals that the connection may be dead, so that the task sends a ping.
-    pub(crate) doubted: Notify,
+    pub(crate) ping_requested: Notify,
     connection: Mutex<Option<Connection>>,
     /// Whether the current outage was already reported as [`super::Inbound::Unreachable`]. Reset once the whole queue has been sent.
     reported_unreachable: AtomicBool,
     /// The close code with which the peer last rejected a connection. Kept to avoid reporting the same rejection twice.
-    refused: Mutex<Option<CloseCode>>,
+    last_refusal: Mutex<Option<CloseCode>>,
     /// The ping that waits for its echo, and when it was sent.
-    pinged: Mutex<Option<(RequestId, Instant)>>,
+    pending_ping: Mutex<Option<(RequestId, Instant)>>,
     round_trip: Mutex<Option<Duration>>,
     pub(crate) counters: LaneCounters,
 }
@@ -107,16 +107,16 @@ impl OutLane {
     pub(crate) fn new(lane: Lane, limits: QueueLimits) -> Self {
         Self {
             lane,
-            waiting: Mutex::new(Waiting { queue: LaneQueue::new(limits), open: true }),
-            required: AtomicBool::new(false),
+            send_queue: Mutex::new(Waiting { queue: LaneQueue::new(limits), is_open: true }),
+            is_required: AtomicBool::new(false),
             wake: Notify::new(),
             redial: watch::Sender::new(0),
-            hinted: Notify::new(),
-            doubted: Notify::new(),
+            address_discovered: Notify::new(),
+            ping_requested: Notify::new(),
             connection: Mutex::new(None),
             reported_unreachable: AtomicBool::new(false),
-            refused: Mutex::new(None),
-            pinged: Mutex::new(None),
+            last_refusal: Mutex::new(None),
+            pending_ping: Mutex::new(None),
             round_trip: Mutex::new(None),
             counters: LaneCounters::default(),
         }
@@ -124,25 +124,25 @@ impl OutLane {
 
     /// Marks the lane as required, so that the sending task opens its connection and keeps it open.
     pub(crate) fn require(&self) {
-        if !self.required.swap(true, Ordering::AcqRel) {
+        if !self.is_required.swap(true, Ordering::AcqRel) {
             self.wake.notify_one();
         }
     }
 
     pub(crate) fn is_required(&self) -> bool {
-        self.required.load(Ordering::Acquire)
+        self.is_required.load(Ordering::Acquire)
     }
 
     /// Puts a message into the queue. Returns `false` if it was dropped.
-    pub(crate) fn put(&self, item: OutgoingMessage) -> bool {
-        if matches!(item, OutgoingMessage::Raft(_)) {
+    pub(crate) fn put(&self, message: OutgoingMessage) -> bool {
+        if matches!(message, OutgoingMessage::Raft(_)) {
             self.require();
         }
-        let put = {
-            let mut waiting = self.waiting.lock();
-            if waiting.open { waiting.queue.put(item) } else { QueueOutcome::Full }
+        let outcome = {
+            let mut send_queue = self.send_queue.lock();
+            if send_queue.is_open { send_queue.queue.put(message) } else { QueueOutcome::Full }
         };
-        match put {
+        match outcome {
             QueueOutcome::Queued => {
                 self.wake.notify_one();
                 true
@@ -166,22 +166,22 @@ impl OutLane {
 
     /// Records the peer's refusal code. Returns `true` if it differs from the last reported code and so should be reported.
     pub(crate) fn record_refusal(&self, code: CloseCode) -> bool {
-        self.refused.lock().replace(code) != Some(code)
+        self.last_refusal.lock().replace(code) != Some(code)
     }
 
     /// Clears the recorded rejection, because the peer has now accepted a connection.
     pub(crate) fn clear_refusal(&self) {
-        *self.refused.lock() = None;
+        *self.last_refusal.lock() = None;
     }
 
     /// Whether the queue accepts messages, which it does while connected and during the first connection attempt.
     pub(crate) fn is_open(&self) -> bool {
-        self.waiting.lock().open
+        self.send_queue.lock().is_open
     }
 
     /// Makes the sending task close its connection, if any, and reconnect immediately.
     pub(crate) fn redial(&self) {
-        self.redial.send_modify(|times| *times = times.wrapping_add(1));
+        self.redial.send_modify(|count| *count = count.wrapping_add(1));
     }
 
     /// Reconnects immediately if there is no connection. This skips the backoff delay and restarts any attempt in progress, whose first
@@ -198,8 +198,8 @@ impl OutLane {
 
     pub(crate) fn stats(&self) -> LaneStats {
         let (queued, queued_bytes) = {
-            let waiting = self.waiting.lock();
-            (waiting.queue.messages(), waiting.queue.bytes())
+            let send_queue = self.send_queue.lock();
+            (send_queue.queue.messages(), send_queue.queue.bytes())
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.counters;
@@ -222,25 +222,25 @@ impl OutLane {
 
     /// Records that a ping is being sent. Returns `false` if the previous ping is still awaiting its echo.
     pub(crate) fn try_start_ping(&self, id: RequestId) -> bool {
-        let mut pinged = self.pinged.lock();
-        if pinged.is_some_and(|(_, since)| since.elapsed() < PING_TIMEOUT) {
+        let mut pending_ping = self.pending_ping.lock();
+        if pending_ping.is_some_and(|(_, sent_at)| sent_at.elapsed() < PING_TIMEOUT) {
             return false;
         }
-        *pinged = Some((id, Instant::now()));
+        *pending_ping = Some((id, Instant::now()));
         true
     }
 
     /// Records the round-trip time if `id` matches the outstanding ping.
     pub(crate) fn record_echo(&self, id: RequestId) {
-        let mut pinged = self.pinged.lock();
-        if let Some((_, since)) = pinged.take_if(|(waits, _)| *waits == id) {
-            *self.round_trip.lock() = Some(since.elapsed());
+        let mut pending_ping = self.pending_ping.lock();
+        if let Some((_, sent_at)) = pending_ping.take_if(|(pending_id, _)| *pending_id == id) {
+            *self.round_trip.lock() = Some(sent_at.elapsed());
         }
     }
 
     pub(crate) fn mark_connected(&self, connection: &Connection) {
         *self.connection.lock() = Some(connection.clone());
-        self.waiting.lock().open = true;
+        self.send_queue.lock().is_open = true;
         add(&self.counters.connections, 1);
     }
 
@@ -248,31 +248,31 @@ impl OutLane {
     pub(crate) fn mark_disconnected(&self) {
         *self.connection.lock() = None;
         // Discard the pending ping and the round-trip time, because they do not apply to the next connection.
-        *self.pinged.lock() = None;
+        *self.pending_ping.lock() = None;
         *self.round_trip.lock() = None;
-        let dropped = {
-            let mut waiting = self.waiting.lock();
-            waiting.open = false;
-            waiting.queue.clear()
+        let dropped_count = {
+            let mut send_queue = self.send_queue.lock();
+            send_queue.is_open = false;
+            send_queue.queue.clear()
         };
-        add(&self.counters.dropped, dropped);
+        add(&self.counters.dropped, dropped_count);
     }
 
     /// Clears the "reported unreachable" flag if the queue is empty, so that the next outage is reported.
     pub(crate) fn clear_outage_if_drained(&self) {
-        if self.waiting.lock().queue.messages() == 0 {
+        if self.send_queue.lock().queue.messages() == 0 {
             self.reported_unreachable.store(false, Ordering::Relaxed);
         }
     }
 
-    /// Moves queued messages into `batch`, up to about `bytes` in total, for sending between the chunks of a large message. Takes only
+    /// Moves queued messages into `batch`, up to about `max_bytes` in total, for sending between the chunks of a large message. Takes only
     /// messages that are allowed to overtake the large message.
-    pub(crate) fn drain_overtaking(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
-        self.waiting.lock().queue.drain_overtaking(batch, bytes);
+    pub(crate) fn drain_overtaking(&self, batch: &mut Vec<OutgoingMessage>, max_bytes: usize) {
+        self.send_queue.lock().queue.drain_overtaking(batch, max_bytes);
     }
 
-    pub(crate) fn drain_into(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
-        self.waiting.lock().queue.drain_into(batch, bytes);
+    pub(crate) fn drain_into(&self, batch: &mut Vec<OutgoingMessage>, max_bytes: usize) {
+        self.send_queue.lock().queue.drain_into(batch, max_bytes);
     }
 }
 

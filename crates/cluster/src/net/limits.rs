@@ -100,15 +100,15 @@ impl Default for NetLimits {
 impl NetLimits {
     /// Checks that the message size limits are large enough for the messages that other members send.
     pub(crate) fn check(&self) -> Result<(), ClusterError> {
-        for (lane, message, least) in [
+        for (lane, limit, min_limit) in [
             ("control", self.control_message, LARGE_MESSAGE_THRESHOLD as u64),
             ("append", self.append_message, MIN_APPEND_LIMIT_BYTES),
         ] {
-            if u64::from(message) < least {
-                let what = format!(
-                    "messages of {least} bytes have to be taken on the {lane} lane, not of {message} at most"
+            if u64::from(limit) < min_limit {
+                let reason = format!(
+                    "messages of {min_limit} bytes have to be taken on the {lane} lane, not of {limit} at most"
                 );
-                return Err(ClusterError::Config { what });
+                return Err(ClusterError::Config { what: reason });
             }
         }
         Ok(())

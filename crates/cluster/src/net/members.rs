@@ -45,11 +45,12 @@ impl TryFrom<WrittenMember> for MemberAddress {
     type Error = String;
 
     fn try_from(member: WrittenMember) -> Result<Self, String> {
-        let bad = |what: &str| format!("the {what} of member {} is none", member.id);
-        let storage = member.storage.as_ref().map(|id| id.parse().map_err(|_| bad("log")));
+        let invalid_field = |field: &str| format!("the {field} of member {} is none", member.id);
+        let storage =
+            member.storage.as_ref().map(|id| id.parse().map_err(|_| invalid_field("log")));
         Ok(Self {
             id: member.id,
-            key: member.key.parse().map_err(|_| bad("key"))?,
+            key: member.key.parse().map_err(|_| invalid_field("key"))?,
             storage: storage.transpose()?,
             addresses: member.addresses,
         })

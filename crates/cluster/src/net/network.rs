@@ -44,8 +44,8 @@ pub struct NetStats {
 
 impl NetStats {
     /// Number of refusals for this reason.
-    pub fn refused(&self, why: Refusal) -> u64 {
-        self.refused.iter().find(|(found, _)| *found == why).map_or(0, |(_, count)| *count)
+    pub fn refused(&self, reason: Refusal) -> u64 {
+        self.refused.iter().find(|(refusal, _)| *refusal == reason).map_or(0, |(_, count)| *count)
     }
 }
 
@@ -55,7 +55,7 @@ impl NetStats {
 pub struct Network {
     shared: Arc<NetworkState>,
     append_lanes: AppendLanes,
-    _open: Arc<Open>,
+    _close_guard: Arc<Open>,
 }
 
 /// Selects the peers to which this node opens an append lane (the connection that carries Raft log entries).
@@ -106,16 +106,30 @@ impl Network {
     ) -> Result<Self, ClusterError> {
         let NetConfig { bind, secret, node, limits } = config;
         limits.check()?;
-        let known = Arc::new(MemberTable::default());
+        let member_table = Arc::new(MemberTable::default());
         let refusals = Arc::new(RefusalCounters::default());
-        let endpoint =
-            endpoint::bind(bind, &secret, &limits, Arc::clone(&known), Arc::clone(&refusals))
-                .await?;
-        let ids = RequestIds::new()?;
-        let shared =
-            NetworkState::new(node, limits, endpoint, known, refusals, inbound, handlers, ids);
+        let endpoint = endpoint::bind(
+            bind,
+            &secret,
+            &limits,
+            Arc::clone(&member_table),
+            Arc::clone(&refusals),
+        )
+        .await?;
+        let request_ids = RequestIds::new()?;
+        let shared = NetworkState::new(
+            node,
+            limits,
+            endpoint,
+            member_table,
+            refusals,
+            inbound,
+            handlers,
+            request_ids,
+        );
         let shared = Arc::new(shared);
-        let network = Self { _open: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
+        let network =
+            Self { _close_guard: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
         let shared = &network.shared;
         shared.spawn(Arc::clone(shared).deliver_peer_events());
         // Set the members before accepting connections, so that a member that connects early is not refused as unknown.
@@ -148,31 +162,31 @@ impl Network {
     }
 
     /// Counts an invalid Raft message from `peer`, and closes the connection on which it arrived.
-    pub fn refuse(&self, peer: RaftId, lane: Lane, what: &dyn fmt::Display) {
-        self.shared.refusals.count(Refusal::RaftMessage, format_args!("member {peer}: {what}"));
+    pub fn refuse(&self, peer: RaftId, lane: Lane, reason: &dyn fmt::Display) {
+        self.shared.refusals.count(Refusal::RaftMessage, format_args!("member {peer}: {reason}"));
         if let Some(peer) = self.shared.peer(peer) {
-            peer.close_inbound(lane, CloseCode::Protocol, &what.to_string());
+            peer.close_inbound(lane, CloseCode::Protocol, &reason.to_string());
         }
     }
 
     /// Replaces the members. Former members are disconnected.
     pub fn set_members(&self, members: &[MemberAddress]) {
         let shared = &self.shared;
-        let mut gone = Vec::new();
-        let mut new = Vec::new();
+        let mut removed_peers = Vec::new();
+        let mut new_peers = Vec::new();
         {
             let mut peers = shared.peers.write();
             // Update the member table while holding the `peers` lock, so that every key in the table has a matching `Peer`.
             shared.members.replace(members);
-            let stays = |peer: &Peer| {
+            let is_member = |peer: &Peer| {
                 members.iter().any(|member| member.id == peer.id && member.key == peer.key)
             };
             peers.retain(|_, peer| {
-                let stays = stays(peer);
-                if !stays {
-                    gone.push(Arc::clone(peer));
+                let is_member = is_member(peer);
+                if !is_member {
+                    removed_peers.push(Arc::clone(peer));
                 }
-                stays
+                is_member
             });
             for member in members.iter().filter(|member| member.id != shared.node.raft_id) {
                 if let Some(peer) = peers.get(&member.id) {
@@ -180,14 +194,14 @@ impl Network {
                 } else {
                     let peer = Arc::new(Peer::new(member, &shared.limits));
                     peers.insert(member.id, Arc::clone(&peer));
-                    new.push(peer);
+                    new_peers.push(peer);
                 }
             }
         }
-        for peer in gone {
+        for peer in removed_peers {
             peer.close(CloseCode::Removed);
         }
-        for peer in new {
+        for peer in new_peers {
             if self.append_lanes == AppendLanes::All {
                 peer.append().require();
             }
@@ -225,7 +239,7 @@ impl Network {
 
     /// Counters of refusals and of traffic.
     pub fn stats(&self) -> NetStats {
-        NetStats { refused: self.shared.refusals.all(), wire: self.shared.wire.snapshot() }
+        NetStats { refused: self.shared.refusals.all(), wire: self.shared.wire_metrics.snapshot() }
     }
 
     /// Returns a secret that only this node and `peer` know, or `None` if they are not connected. Both sides export it from the same TLS
@@ -234,7 +248,7 @@ impl Network {
     pub fn exporter_key(&self, peer: RaftId) -> Option<[u8; 32]> {
         let node = &self.shared.node;
         let peer = self.shared.peer(peer)?;
-        let mut key = peer.exported.lock();
+        let mut key = peer.exported_key.lock();
         let connection = if node.raft_id < peer.id {
             peer.control().connection()
         } else {
@@ -260,37 +274,38 @@ impl Network {
     /// [`ClusterError::Unreachable`].
     pub async fn open_bulk(&self, peer: RaftId) -> Result<Connection, ClusterError> {
         let unreachable = |reason: String| ClusterError::Unreachable { peer, reason };
-        let known =
+        let peer_state =
             self.shared.peer(peer).ok_or_else(|| unreachable("it is no member".to_owned()))?;
-        if let Some(connection) = known.bulk_connection() {
+        if let Some(connection) = peer_state.bulk_connection() {
             return Ok(connection);
         }
-        let _dialling = known.bulk.lock().await;
-        if let Some(connection) = known.bulk_connection() {
+        let _dial_guard = peer_state.bulk_dial_lock.lock().await;
+        if let Some(connection) = peer_state.bulk_connection() {
             return Ok(connection);
         }
-        let dialled = dial_with_hello(&self.shared, &known, Lane::Bulk).await;
-        let (connection, mut hello) = dialled.map_err(|lost| unreachable(lost.reason))?;
+        let dial_result = dial_with_hello(&self.shared, &peer_state, Lane::Bulk).await;
+        let (connection, mut hello_stream) =
+            dial_result.map_err(|failure| unreachable(failure.reason))?;
         // Finish the stream, because it carries only the `Hello` frame. Each transfer opens a stream of its own.
-        hello.finish().map_err(|error| unreachable(error.to_string()))?;
-        known.set_bulk(&connection);
+        hello_stream.finish().map_err(|error| unreachable(error.to_string()))?;
+        peer_state.set_bulk(&connection);
         Ok(connection)
     }
 
-    /// Waits up to ten seconds for a permit to start a transfer of kind `sort` with `peer`.
+    /// Waits up to ten seconds for a permit to start a transfer of kind `kind` with `peer`.
     ///
     /// # Errors
     /// [`ClusterError::Busy`] when none is free for long; [`ClusterError::Unreachable`].
     pub async fn transfer_permit(
         &self,
         peer: RaftId,
-        sort: TransferSort,
+        kind: TransferSort,
     ) -> Result<OwnedSemaphorePermit, ClusterError> {
         let unreachable = || ClusterError::Unreachable { peer, reason: "it is no member".into() };
-        let known = self.shared.peer(peer).ok_or_else(unreachable)?;
+        let peer_state = self.shared.peer(peer).ok_or_else(unreachable)?;
         let permit = tokio::time::timeout(
             TRANSFER_PERMIT_TIMEOUT,
-            known.transfer_permits(sort).acquire_owned(),
+            peer_state.transfer_permits(kind).acquire_owned(),
         )
         .await;
         let permit = permit.map_err(|_| ClusterError::Busy { what: "a member's transfers" })?;

@@ -66,11 +66,11 @@ struct Inbound {
 #[derive(Debug, Default)]
 struct Addresses {
     /// The addresses that are registered for the peer in the cluster's member list.
-    known: Vec<SocketAddr>,
+    registered: Vec<SocketAddr>,
     /// Unverified addresses from discovery. The most recent hint replaces earlier ones.
-    hinted: Vec<SocketAddr>,
+    discovered: Vec<SocketAddr>,
     /// When newly discovered addresses last triggered a connection attempt.
-    followed: Option<Instant>,
+    last_hint_dial: Option<Instant>,
 }
 
 /// Another member, with its addresses, connections and permits.
@@ -82,22 +82,22 @@ pub(crate) struct Peer {
     control: OutLane,
     append: OutLane,
     /// Held while the connection for transfers is being opened, so that concurrent callers share one connection.
-    pub(crate) bulk: tokio::sync::Mutex<()>,
+    pub(crate) bulk_dial_lock: tokio::sync::Mutex<()>,
     bulk_connection: Mutex<Option<Connection>>,
     inbound: Mutex<Inbound>,
     /// The memory budgets for received but unprocessed messages, as `[control, append]`. One permit is one byte.
-    received: [Arc<Semaphore>; 2],
+    inbound_budgets: [Arc<Semaphore>; 2],
     /// Limits the number of concurrent RPCs from the peer.
-    pub(crate) answering: Arc<Semaphore>,
+    pub(crate) inbound_call_permits: Arc<Semaphore>,
     /// Limits the concurrent transfers that this node starts, indexed by [`TransferSort`].
-    transfers: [Arc<Semaphore>; 3],
+    outbound_transfers: [Arc<Semaphore>; 3],
     /// Permits for transfers that the peer began.
-    pub(crate) served: Arc<Semaphore>,
+    pub(crate) inbound_transfers: Arc<Semaphore>,
     /// Calls that wait for the peer's answer.
-    pub(crate) calls: Pending,
+    pub(crate) pending_calls: Pending,
     /// The cached secret that [`super::Network::exporter_key`] derives from the TLS session with this peer. Cleared by each new connection.
-    pub(crate) exported: Mutex<Option<[u8; 32]>>,
-    silence: Mutex<SilenceDetector>,
+    pub(crate) exported_key: Mutex<Option<[u8; 32]>>,
+    silence_detector: Mutex<SilenceDetector>,
     stop: watch::Sender<bool>,
 }
 
@@ -108,22 +108,22 @@ impl Peer {
             id: member.id,
             key: member.key,
             addresses: RwLock::new(Addresses {
-                known: member.addresses.clone(),
+                registered: member.addresses.clone(),
                 ..Addresses::default()
             }),
             control: OutLane::new(Lane::Control, limits.control_queue),
             append: OutLane::new(Lane::Append, limits.append_queue),
-            bulk: tokio::sync::Mutex::new(()),
+            bulk_dial_lock: tokio::sync::Mutex::new(()),
             bulk_connection: Mutex::new(None),
             inbound: Mutex::new(Inbound::default()),
-            received: [Lane::Control, Lane::Append]
+            inbound_budgets: [Lane::Control, Lane::Append]
                 .map(|lane| permits(limits.max_inbound_bytes(lane))),
-            answering: permits(limits.calls_answered),
-            transfers: [permits(limits.transfers), permits(limits.transfers), permits(1)],
-            served: permits(limits.max_streams()),
-            calls: Pending::new(limits.calls_pending),
-            exported: Mutex::default(),
-            silence: Mutex::default(),
+            inbound_call_permits: permits(limits.calls_answered),
+            outbound_transfers: [permits(limits.transfers), permits(limits.transfers), permits(1)],
+            inbound_transfers: permits(limits.max_streams()),
+            pending_calls: Pending::new(limits.calls_pending),
+            exported_key: Mutex::default(),
+            silence_detector: Mutex::default(),
             stop: watch::Sender::new(false),
         }
     }
@@ -131,35 +131,43 @@ impl Peer {
     /// Returns the semaphore that limits the peer's unprocessed bytes on `lane`. Each lane has a separate limit, so that deferred log
     /// entries cannot block votes and heartbeats.
     pub(crate) fn inbound_budget(&self, lane: Lane) -> &Arc<Semaphore> {
-        &self.received[usize::from(lane != Lane::Control)]
+        &self.inbound_budgets[usize::from(lane != Lane::Control)]
     }
 
-    /// Returns the semaphore that limits the concurrent transfers of kind `sort` that this node starts.
-    pub(crate) fn transfer_permits(&self, sort: TransferSort) -> Arc<Semaphore> {
-        Arc::clone(&self.transfers[sort as usize])
+    /// Returns the semaphore that limits the concurrent transfers of kind `kind` that this node starts.
+    pub(crate) fn transfer_permits(&self, kind: TransferSort) -> Arc<Semaphore> {
+        Arc::clone(&self.outbound_transfers[kind as usize])
     }
 
     /// Returns the peer's registered addresses, followed by any unverified addresses from discovery.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let Addresses { known, hinted, .. } = &*self.addresses.read();
-        let more = hinted.iter().filter(|address| !known.contains(address));
-        known.iter().chain(more).copied().collect()
+        let Addresses { registered, discovered, .. } = &*self.addresses.read();
+        let extra_addresses = discovered.iter().filter(|address| !registered.contains(address));
+        registered.iter().chain(extra_addresses).copied().collect()
     }
 
-    /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per `pause`, so
+    /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per `min_interval`, so
     /// that forged addresses cannot cause unlimited traffic.
-    pub(crate) fn hint_addresses(&self, addresses: &[SocketAddr], pause: Duration, now: Instant) {
+    pub(crate) fn hint_addresses(
+        &self,
+        addresses: &[SocketAddr],
+        min_interval: Duration,
+        now: Instant,
+    ) {
         {
-            let mut known = self.addresses.write();
-            known.hinted = addresses[..addresses.len().min(MAX_HINTED_ADDRESSES)].to_vec();
-            if known.followed.is_some_and(|at| now.saturating_duration_since(at) < pause) {
+            let mut state = self.addresses.write();
+            state.discovered = addresses[..addresses.len().min(MAX_HINTED_ADDRESSES)].to_vec();
+            if state
+                .last_hint_dial
+                .is_some_and(|last_dial| now.saturating_duration_since(last_dial) < min_interval)
+            {
                 return;
             }
-            known.followed = Some(now);
+            state.last_hint_dial = Some(now);
         }
         for lane in [&self.control, &self.append] {
             if lane.connection().is_none() {
-                lane.hinted.notify_one();
+                lane.address_discovered.notify_one();
             }
         }
     }
@@ -167,11 +175,11 @@ impl Peer {
     /// Replaces the peer's addresses, and reconnects immediately if they have changed.
     pub(crate) fn set_addresses(&self, addresses: &[SocketAddr]) {
         {
-            let known = &mut self.addresses.write().known;
-            if *known == addresses {
+            let registered = &mut self.addresses.write().registered;
+            if *registered == addresses {
                 return;
             }
-            *known = addresses.to_vec();
+            *registered = addresses.to_vec();
         }
         self.redial();
     }
@@ -208,7 +216,7 @@ impl Peer {
     /// Negotiates the features and limits for `lane` from this node's `hello` and the peer's. Returns `None` until the peer's hello has
     /// arrived.
     pub(crate) fn negotiate(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
-        self.inbound.lock().hellos[lane as usize].map(|theirs| hello.agree(&theirs))
+        self.inbound.lock().hellos[lane as usize].map(|peer_hello| hello.agree(&peer_hello))
     }
 
     /// Returns the outbound connection for object and snapshot transfers, if it is open.
@@ -229,32 +237,32 @@ impl Peer {
         connection: &Connection,
     ) -> Result<(), CloseCode> {
         let boot = hello.boot;
-        let restarted = {
+        let has_restarted = {
             let mut inbound = self.inbound.lock();
             if boot < inbound.boot {
                 return Err(CloseCode::StaleBoot);
             }
-            let restarted = inbound.boot != 0 && boot > inbound.boot;
+            let has_restarted = inbound.boot != 0 && boot > inbound.boot;
             if boot > inbound.boot {
                 inbound.boot = boot;
                 inbound.connections.iter_mut().for_each(|old| close_superseded(old.take()));
                 inbound.hellos = [None; 3];
             }
-            let earlier = inbound.connections[lane as usize].replace(connection.clone());
-            if let Some(out) = self.out_lane(lane).filter(|_| earlier.is_some()) {
+            let old_connection = inbound.connections[lane as usize].replace(connection.clone());
+            if let Some(out_lane) = self.out_lane(lane).filter(|_| old_connection.is_some()) {
                 // The peer abandoned its earlier connection without this node noticing. The outbound connection may be dead too, so ping
                 // it.
-                out.doubted.notify_one();
+                out_lane.ping_requested.notify_one();
             }
-            close_superseded(earlier);
+            close_superseded(old_connection);
             inbound.hellos[lane as usize] = Some(*hello);
-            restarted
+            has_restarted
         };
-        *self.exported.lock() = None;
+        *self.exported_key.lock() = None;
         if lane == Lane::Append {
             self.append.wake.notify_one();
         }
-        if restarted {
+        if has_restarted {
             // The peer has restarted, so reconnect now. Its old process cannot close this node's outbound connections, which would linger
             // until they time out.
             self.redial();
@@ -270,9 +278,9 @@ impl Peer {
     /// Forgets a connection that has ended.
     pub(crate) fn unregister_inbound(&self, lane: Lane, connection: &Connection) {
         let mut inbound = self.inbound.lock();
-        let place = &mut inbound.connections[lane as usize];
-        if place.as_ref().is_some_and(|held| held.stable_id() == connection.stable_id()) {
-            *place = None;
+        let slot = &mut inbound.connections[lane as usize];
+        if slot.as_ref().is_some_and(|current| current.stable_id() == connection.stable_id()) {
+            *slot = None;
             // Discard the old `Hello`, because the peer may restart with different settings. Its next connection sends a new one.
             inbound.hellos[lane as usize] = None;
         }
@@ -302,14 +310,18 @@ impl Peer {
         self.stop.subscribe()
     }
 
-    /// Pings or disconnects the peer if it is unresponsive. `answers` is true if the peer replies directly to UDP heartbeats.
-    pub(crate) fn check_silence(&self, answers: bool) {
+    /// Pings or disconnects the peer if it is unresponsive. `answers_heartbeats` is true if the peer replies directly to UDP heartbeats.
+    pub(crate) fn check_silence(&self, answers_heartbeats: bool) {
         let Some(connection) = self.control.connection() else { return };
         let writes = self.control.counters.batches.load(Ordering::Relaxed);
         let datagrams = connection.stats().udp_rx.datagrams;
-        let action = self.silence.lock().check(SignsOfLife { answers, writes, datagrams });
+        let action = self.silence_detector.lock().check(SignsOfLife {
+            answers_heartbeats,
+            writes,
+            datagrams,
+        });
         match action {
-            Some(SilenceAction::Ping) => self.control.doubted.notify_one(),
+            Some(SilenceAction::Ping) => self.control.ping_requested.notify_one(),
             Some(SilenceAction::Disconnect) => {
                 tracing::info!(peer = self.id, "closing the connections of a silent member");
                 // Use `Done` rather than a dedicated close code, because older releases treat an unknown code as a refusal.
@@ -326,7 +338,7 @@ impl Peer {
     pub(crate) fn close(&self, code: CloseCode) {
         self.disconnect(code, &code.to_string());
         self.stop.send_replace(true);
-        self.calls.fail_all("the connection was closed");
+        self.pending_calls.fail_all("the connection was closed");
     }
 
     fn disconnect(&self, code: CloseCode, reason: &str) {
@@ -401,7 +413,7 @@ mod tests {
         };
         let peer = Peer::new(&member, &NetLimits::default());
         let woken = |peer: &Peer| {
-            let mut waiting = std::pin::pin!(peer.control.hinted.notified());
+            let mut waiting = std::pin::pin!(peer.control.address_discovered.notified());
             waiting.as_mut().enable()
         };
         let start = Instant::now();

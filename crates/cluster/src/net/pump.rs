@@ -50,20 +50,20 @@ impl From<WriteError> for Lost {
 }
 
 /// Maintains the outbound connection for `lane` and sends its queued messages, until the node stops or the peer is removed.
-pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) {
-    let Some(out) = peer.out_lane(lane) else { return };
-    let limits = &shared.limits;
-    let seed = shared.node.raft_id.rotate_left(32) ^ peer.id ^ (shared.node.boot << 16);
+pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) {
+    let Some(out_lane) = peer.out_lane(lane) else { return };
+    let limits = &network.limits;
+    let seed = network.node.raft_id.rotate_left(32) ^ peer.id ^ (network.node.boot << 16);
     let mut backoff = Backoff::new(limits.redial_first, limits.redial_most, seed);
-    let mut redial = out.redial.subscribe();
+    let mut redial = out_lane.redial.subscribe();
     let mut stop = peer.stopped();
-    let mut unanswered = 0_u32;
+    let mut unanswered_dials = 0_u32;
     loop {
         let dial = async {
             peer.until_needed(lane).await;
-            dial_with_hello(&shared, &peer, lane).await
+            dial_with_hello(&network, &peer, lane).await
         };
-        let connected = tokio::select! {
+        let dial_result = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
             changed = redial.changed() => {
                 // The peer has just become reachable, or has moved. Earlier dials may have been lost, so the next one is not delayed.
@@ -73,38 +73,41 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 }
                 continue;
             }
-            connected = dial => connected.map_err(Lost::NotDialled),
+            dial_result = dial => dial_result.map_err(Lost::NotDialled),
         };
-        let lost = match connected {
+        let loss_reason = match dial_result {
             Ok((connection, stream)) => {
-                unanswered = 0;
-                let since = Instant::now();
-                out.mark_connected(&connection);
-                *peer.exported.lock() = None;
+                unanswered_dials = 0;
+                let connected_at = Instant::now();
+                out_lane.mark_connected(&connection);
+                *peer.exported_key.lock() = None;
                 // Discard earlier reconnect requests, because this new connection satisfies them.
                 redial.mark_unchanged();
-                shared.report_connected(&peer, lane);
-                let lost = tokio::select! {
+                network.report_connected(&peer, lane);
+                let loss_reason = tokio::select! {
                     _ = stop.wait_for(|stop| *stop) => {
                         connection.close(CloseCode::Stopping.to_var_int(), CloseCode::Stopping.to_string().as_bytes());
                         break;
                     }
-                    lost = pump(&shared, &peer, out, &connection, stream, &mut redial) => lost,
+                    loss_reason = pump(&network, &peer, out_lane, &connection, stream, &mut redial) => loss_reason,
                 };
                 connection.close(CloseCode::Superseded.to_var_int(), b"");
-                if since.elapsed() >= BACKOFF_RESET_AFTER {
+                if connected_at.elapsed() >= BACKOFF_RESET_AFTER {
                     backoff.reset();
-                    out.clear_refusal();
+                    out_lane.clear_refusal();
                 }
-                lost
+                loss_reason
             }
-            Err(lost) => {
-                let answered =
-                    matches!(&lost, Lost::NotDialled(NotDialled { closed: Some(_), .. }));
-                unanswered = if answered { 0 } else { unanswered.saturating_add(1) };
+            Err(loss_reason) => {
+                let peer_responded = matches!(
+                    &loss_reason,
+                    Lost::NotDialled(NotDialled { close_reason: Some(_), .. })
+                );
+                unanswered_dials =
+                    if peer_responded { 0 } else { unanswered_dials.saturating_add(1) };
                 if lane == Lane::Control
-                    && unanswered > 0
-                    && unanswered.is_multiple_of(MAX_UNANSWERED_DIALS)
+                    && unanswered_dials > 0
+                    && unanswered_dials.is_multiple_of(MAX_UNANSWERED_DIALS)
                 {
                     peer.close_inbound(
                         lane,
@@ -112,17 +115,19 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                         "it is not reached the other way",
                     );
                 }
-                lost
+                loss_reason
             }
         };
-        out.mark_disconnected();
-        match lost {
+        out_lane.mark_disconnected();
+        match loss_reason {
             Lost::Restarted => {
                 backoff.reset();
-                shared.report_lost(&peer, lane, out, &Lost::RESTARTED);
+                network.report_lost(&peer, lane, out_lane, &Lost::RESTARTED);
                 continue;
             }
-            Lost::NotDialled(lost) => shared.report_lost(&peer, lane, out, &lost),
+            Lost::NotDialled(loss_reason) => {
+                network.report_lost(&peer, lane, out_lane, &loss_reason)
+            }
         }
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
@@ -132,33 +137,33 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                     break;
                 }
             }
-            () = out.hinted.notified() => {}
+            () = out_lane.address_discovered.notified() => {}
             () = tokio::time::sleep(backoff.next_delay()) => {}
         }
     }
-    out.mark_disconnected();
+    out_lane.mark_disconnected();
 }
 
 impl Lost {
     const RESTARTED: NotDialled =
-        NotDialled { closed: None, silent: false, busy: false, reason: String::new() };
+        NotDialled { close_reason: None, is_silent: false, is_busy: false, reason: String::new() };
 }
 
 /// Connects to the peer for `lane` and sends the hello. Returns the connection and its send stream.
 pub(crate) async fn dial_with_hello(
-    shared: &NetworkState,
+    network: &NetworkState,
     peer: &Peer,
     lane: Lane,
 ) -> Result<(Connection, SendStream), NotDialled> {
-    let limits = &shared.limits;
+    let limits = &network.limits;
     let addresses = peer.addresses();
     let connection =
-        endpoint::dial(&shared.endpoint, peer.key, &addresses, endpoint::alpn(lane), limits)
+        endpoint::dial(&network.endpoint, peer.key, &addresses, endpoint::alpn(lane), limits)
             .await?;
-    let greet = async {
+    let send_hello = async {
         let mut stream = connection.open_uni().await.map_err(|error| NotDialled::lost(&error))?;
         let mut hello = Segments::new(QUIC_CUT);
-        encode_hello(&mut hello, &shared.hello(lane))
+        encode_hello(&mut hello, &network.hello(lane))
             .map_err(|error| NotDialled::other(error.to_string()))?;
         stream.write_all_chunks(hello.finish()).await.map_err(|error| match error {
             WriteError::ConnectionLost(error) => NotDialled::lost(&error),
@@ -166,8 +171,8 @@ pub(crate) async fn dial_with_hello(
         })?;
         Ok(stream)
     };
-    match tokio::time::timeout(limits.dial, greet).await {
-        Ok(greeted) => greeted.map(|stream| (connection, stream)),
+    match tokio::time::timeout(limits.dial, send_hello).await {
+        Ok(result) => result.map(|stream| (connection, stream)),
         Err(_) => Err(NotDialled::other(format!("it took no hello within {:?}", limits.dial))),
     }
 }
@@ -175,59 +180,59 @@ pub(crate) async fn dial_with_hello(
 /// Sends queued messages in batches until the connection is lost, and pings the peer while idle. Messages queued during a write form the
 /// next batch.
 async fn pump(
-    shared: &NetworkState,
+    network: &NetworkState,
     peer: &Peer,
-    out: &OutLane,
+    out_lane: &OutLane,
     connection: &Connection,
     stream: SendStream,
     redial: &mut watch::Receiver<u64>,
 ) -> Lost {
-    let limits = &shared.limits;
-    let hello = shared.hello(out.lane);
+    let limits = &network.limits;
+    let hello = network.hello(out_lane.lane);
     let encoder = Encoder::new(hello.max_message);
-    let mut writer = Writer { out, stream, redial, encoder, sent: Sent::default() };
+    let mut writer = Writer { out_lane, stream, redial, encoder, pending_stats: Sent::default() };
     let mut batch = Vec::with_capacity(64);
-    let mut passing = Vec::new();
-    let goes_first = shared.node.raft_id < peer.id;
+    let mut overtaking = Vec::new();
+    let goes_first = network.node.raft_id < peer.id;
     loop {
-        out.drain_into(&mut batch, limits.batch_bytes);
+        out_lane.drain_into(&mut batch, limits.batch_bytes);
         if batch.is_empty() {
             tokio::select! {
-                () = out.wake.notified() => {}
+                () = out_lane.wake.notified() => {}
                 error = connection.closed() => return error.into(),
                 _ = writer.redial.changed() => return Lost::Restarted,
-                () = wait_until_ping_due(out, limits.keep_alive, goes_first) => {
-                    let id = shared.ids.next_id();
+                () = wait_until_ping_due(out_lane, limits.keep_alive, goes_first) => {
+                    let id = network.request_ids.next_id();
                     // Send the ping even if an earlier one is still unanswered, because its QUIC acknowledgement shows that the peer is
                     // alive.
-                    out.try_start_ping(id);
+                    out_lane.try_start_ping(id);
                     if writer.encoder.ping(id).is_ok()
-                        && let Err(lost) = writer.write(shared).await
+                        && let Err(loss_reason) = writer.write(network).await
                     {
-                        return lost;
+                        return loss_reason;
                     }
                 }
             }
             continue;
         }
-        if let Some(agreed) = peer.negotiate(out.lane, &hello) {
-            writer.encoder.apply_negotiated(agreed, out.lane == Lane::Append);
+        if let Some(negotiated) = peer.negotiate(out_lane.lane, &hello) {
+            writer.encoder.apply_negotiated(negotiated, out_lane.lane == Lane::Append);
         }
-        let messages = batch.len();
-        if let Err(lost) = writer.send(shared, &mut batch, &mut passing).await {
+        let batch_len = batch.len();
+        if let Err(loss_reason) = writer.send(network, &mut batch, &mut overtaking).await {
             // Count all messages of the failed batch as dropped, although some may have reached the peer.
-            add(&out.counters.dropped, messages + passing.len());
-            return lost;
+            add(&out_lane.counters.dropped, batch_len + overtaking.len());
+            return loss_reason;
         }
-        out.clear_outage_if_drained();
+        out_lane.clear_outage_if_drained();
     }
 }
 
 /// Waits until the next keep-alive ping is due, or until the connection is suspected to be dead. The two sides take turns to ping, and
 /// `goes_first` is true for the member with the lower ID.
-async fn wait_until_ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
-    let quiet = next_ping_delay(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
-    let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
+async fn wait_until_ping_due(out_lane: &OutLane, keep_alive: Duration, goes_first: bool) {
+    let delay = next_ping_delay(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
+    let _ = tokio::time::timeout(delay, out_lane.ping_requested.notified()).await;
 }
 
 /// Statistics of the encoded messages, which are added to the counters once the write succeeds.
@@ -235,48 +240,48 @@ async fn wait_until_ping_due(out: &OutLane, keep_alive: Duration, goes_first: bo
 struct Sent {
     messages: usize,
     /// For each message, its payload's length and whether it is in chunks.
-    lens: Vec<(usize, bool)>,
+    payload_lens: Vec<(usize, bool)>,
 }
 
 /// Writes frames to an outbound connection.
 struct Writer<'a> {
-    out: &'a OutLane,
+    out_lane: &'a OutLane,
     stream: SendStream,
     redial: &'a mut watch::Receiver<u64>,
     encoder: Encoder,
-    sent: Sent,
+    pending_stats: Sent,
 }
 
 impl Writer<'_> {
     /// Sends `batch`, normally in one write. A large message takes one write per chunk. Between its chunks, this also sends the queued
-    /// messages that need not wait for it, such as Raft's append responses. `passing` is a scratch buffer for those messages.
+    /// messages that need not wait for it, such as Raft's append responses. `overtaking` is a scratch buffer for those messages.
     async fn send(
         &mut self,
-        shared: &NetworkState,
+        network: &NetworkState,
         batch: &mut Vec<OutgoingMessage>,
-        passing: &mut Vec<OutgoingMessage>,
+        overtaking: &mut Vec<OutgoingMessage>,
     ) -> Result<(), Lost> {
-        for item in batch.drain(..) {
-            self.encode(item);
+        for message in batch.drain(..) {
+            self.encode(message);
             while self.next_chunk() {
-                self.write(shared).await?;
-                self.out.drain_overtaking(passing, shared.limits.batch_bytes);
-                for item in passing.drain(..) {
-                    self.encode(item);
+                self.write(network).await?;
+                self.out_lane.drain_overtaking(overtaking, network.limits.batch_bytes);
+                for message in overtaking.drain(..) {
+                    self.encode(message);
                 }
             }
         }
-        self.write(shared).await
+        self.write(network).await
     }
 
-    fn encode(&mut self, item: OutgoingMessage) {
+    fn encode(&mut self, message: OutgoingMessage) {
         // Ping replies (echoes) are left out of the count of sent messages.
-        let echo = matches!(item, OutgoingMessage::Echo(_));
-        match self.encoder.encode(item) {
-            Ok(_) if echo => {}
-            Ok(EncodedMessage { len, streamed }) => {
-                self.sent.messages += 1;
-                self.sent.lens.push((len, streamed));
+        let is_ping_reply = matches!(message, OutgoingMessage::Echo(_));
+        match self.encoder.encode(message) {
+            Ok(_) if is_ping_reply => {}
+            Ok(EncodedMessage { len, is_chunked: streamed }) => {
+                self.pending_stats.messages += 1;
+                self.pending_stats.payload_lens.push((len, streamed));
             }
             Err(error) => self.record_dropped(&error),
         }
@@ -291,13 +296,13 @@ impl Writer<'_> {
     }
 
     fn record_dropped(&self, error: &WireError) {
-        add(&self.out.counters.dropped, 1);
-        tracing::warn!(%error, lane = ?self.out.lane, "a message could not be sent");
+        add(&self.out_lane.counters.dropped, 1);
+        tracing::warn!(%error, lane = ?self.out_lane.lane, "a message could not be sent");
     }
 
-    async fn write(&mut self, shared: &NetworkState) -> Result<(), Lost> {
+    async fn write(&mut self, network: &NetworkState) -> Result<(), Lost> {
         let segments = &mut self.encoder.segments;
-        let counters = &self.out.counters;
+        let counters = &self.out_lane.counters;
         let bytes = segments.len_bytes();
         if bytes == 0 {
             return Ok(());
@@ -307,9 +312,9 @@ impl Writer<'_> {
             _ = self.redial.changed() => return Err(Lost::Restarted),
         }
         segments.clear();
-        let Sent { messages, lens } = &mut self.sent;
+        let Sent { messages, payload_lens: lens } = &mut self.pending_stats;
         for (len, streamed) in lens.drain(..) {
-            shared.wire.sent(len, streamed);
+            network.wire_metrics.sent(len, streamed);
         }
         add(&counters.sent, std::mem::take(messages));
         add(&counters.sent_bytes, bytes);

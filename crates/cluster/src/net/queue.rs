@@ -79,21 +79,21 @@ impl Bounded {
     }
 
     /// Queues a message. Returns `false` if there is no room. A single message may exceed the limit of bytes if it is alone in the queue.
-    fn push(&mut self, item: OutgoingMessage) -> bool {
-        let weight = item.weight();
+    fn push(&mut self, message: OutgoingMessage) -> bool {
+        let weight = message.weight();
         let fits = self.bytes.saturating_add(weight) <= self.limits.bytes || self.items.is_empty();
         if !fits || self.items.len() >= self.limits.messages {
             return false;
         }
         self.bytes += weight;
-        self.items.push_back((weight, item));
+        self.items.push_back((weight, message));
         true
     }
 
     fn pop(&mut self) -> Option<(usize, OutgoingMessage)> {
-        let (weight, item) = self.items.pop_front()?;
+        let (weight, message) = self.items.pop_front()?;
         self.bytes -= weight;
-        Some((weight, item))
+        Some((weight, message))
     }
 }
 
@@ -140,51 +140,51 @@ impl LaneQueue {
         }
     }
 
-    /// Moves messages into `batch`, Raft messages first, until their total size reaches `bytes` or the queue is empty.
-    pub(crate) fn drain_into(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
-        let mut taken = 0_usize;
-        while taken < bytes
-            && let Some((weight, item)) = self.raft.pop().or_else(|| self.calls.pop())
+    /// Moves messages into `batch`, Raft messages first, until their total size reaches `max_bytes` or the queue is empty.
+    pub(crate) fn drain_into(&mut self, batch: &mut Vec<OutgoingMessage>, max_bytes: usize) {
+        let mut batch_bytes = 0_usize;
+        while batch_bytes < max_bytes
+            && let Some((weight, message)) = self.raft.pop().or_else(|| self.calls.pop())
         {
-            taken = taken.saturating_add(weight);
-            batch.push(item);
+            batch_bytes = batch_bytes.saturating_add(weight);
+            batch.push(message);
         }
     }
 
-    /// Fills `batch` with messages that may overtake a partly sent large message, up to a total size of about `bytes`. Only Raft's append
+    /// Fills `batch` with messages that may overtake a partly sent large message, up to a total size of about `max_bytes`. Only Raft's append
     /// responses and non-Raft messages may overtake.
-    pub(crate) fn drain_overtaking(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
-        let mut taken = 0_usize;
-        let mut at = 0;
-        while let Some((weight, item)) = self.raft.items.get(at) {
-            let passes = matches!(item, OutgoingMessage::Raft(message)
+    pub(crate) fn drain_overtaking(&mut self, batch: &mut Vec<OutgoingMessage>, max_bytes: usize) {
+        let mut batch_bytes = 0_usize;
+        let mut index = 0;
+        while let Some((weight, item)) = self.raft.items.get(index) {
+            let may_overtake = matches!(item, OutgoingMessage::Raft(message)
                 if message.get_msg_type() == MessageType::MsgAppendResponse);
-            if !passes || taken.saturating_add(*weight) > bytes {
-                at += 1;
+            if !may_overtake || batch_bytes.saturating_add(*weight) > max_bytes {
+                index += 1;
                 continue;
             }
-            if let Some((weight, item)) = self.raft.items.remove(at) {
+            if let Some((weight, item)) = self.raft.items.remove(index) {
                 self.raft.bytes -= weight;
-                taken += weight;
+                batch_bytes += weight;
                 batch.push(item);
             }
         }
-        while taken < bytes
+        while batch_bytes < max_bytes
             && let Some((weight, item)) = self.calls.pop()
         {
-            taken = taken.saturating_add(weight);
+            batch_bytes = batch_bytes.saturating_add(weight);
             batch.push(item);
         }
     }
 
     /// Empties the queue and returns the number of dropped messages.
     pub(crate) fn clear(&mut self) -> usize {
-        let messages = self.messages();
-        let raft = self.raft.limits;
-        let calls = self.calls.limits;
-        self.raft = Bounded::new(raft);
-        self.calls = Bounded::new(calls);
-        messages
+        let dropped_count = self.messages();
+        let raft_limits = self.raft.limits;
+        let call_limits = self.calls.limits;
+        self.raft = Bounded::new(raft_limits);
+        self.calls = Bounded::new(call_limits);
+        dropped_count
     }
 
     pub(crate) fn messages(&self) -> usize {

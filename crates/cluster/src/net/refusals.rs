@@ -57,7 +57,7 @@ impl Refusal {
 
 #[derive(Debug, Default, Clone, Copy)]
 struct LastLogged {
-    at: Option<Instant>,
+    time: Option<Instant>,
     count: u64,
 }
 
@@ -70,28 +70,32 @@ pub(crate) struct RefusalCounters {
 
 impl RefusalCounters {
     /// Counts a refusal and logs it. Each kind of refusal is logged at most once per second.
-    pub(crate) fn count(&self, why: Refusal, detail: impl fmt::Display) {
-        if let Some(more) = self.count_at(why, Instant::now()) {
-            tracing::warn!(reason = why.name(), count = more, "refused: {detail}");
+    pub(crate) fn count(&self, reason: Refusal, detail: impl fmt::Display) {
+        if let Some(unlogged_count) = self.count_at(reason, Instant::now()) {
+            tracing::warn!(reason = reason.name(), count = unlogged_count, "refused: {detail}");
         }
     }
 
     /// Counts a refusal. Returns the number of such refusals since the last log line, or `None` if it is too soon to log again.
-    fn count_at(&self, why: Refusal, now: Instant) -> Option<u64> {
-        let total = self.counts[why as usize].fetch_add(1, Ordering::Relaxed) + 1;
-        let last_logged = &mut self.last_logged.lock()[why as usize];
-        if last_logged.at.is_some_and(|at| now.saturating_duration_since(at) < MIN_LOG_INTERVAL) {
+    fn count_at(&self, reason: Refusal, now: Instant) -> Option<u64> {
+        let total = self.counts[reason as usize].fetch_add(1, Ordering::Relaxed) + 1;
+        let last_logged = &mut self.last_logged.lock()[reason as usize];
+        if last_logged
+            .time
+            .is_some_and(|logged_at| now.saturating_duration_since(logged_at) < MIN_LOG_INTERVAL)
+        {
             return None;
         }
-        let more = total.saturating_sub(last_logged.count);
-        *last_logged = LastLogged { at: Some(now), count: total };
-        Some(more)
+        let unlogged_count = total.saturating_sub(last_logged.count);
+        *last_logged = LastLogged { time: Some(now), count: total };
+        Some(unlogged_count)
     }
 
     /// All counts with their reasons.
     pub(crate) fn all(&self) -> Vec<(Refusal, u64)> {
-        let read =
-            |(why, _): (Refusal, _)| (why, self.counts[why as usize].load(Ordering::Relaxed));
+        let read = |(reason, _): (Refusal, _)| {
+            (reason, self.counts[reason as usize].load(Ordering::Relaxed))
+        };
         REASONS.map(read).to_vec()
     }
 }

@@ -8,31 +8,31 @@ use super::refusals::{Refusal, RefusalCounters};
 /// Why this node closes a connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionRefusal {
-    why: Option<Refusal>,
+    reason: Option<Refusal>,
     code: CloseCode,
-    text: String,
+    message: String,
 }
 
 impl ConnectionRefusal {
-    pub(crate) fn new(why: Refusal, code: CloseCode, text: impl Into<String>) -> Self {
-        Self { why: Some(why), code, text: text.into() }
+    pub(crate) fn new(reason: Refusal, code: CloseCode, message: impl Into<String>) -> Self {
+        Self { reason: Some(reason), code, message: message.into() }
     }
 
     /// Creates a refusal that is left out of the refusal counters, because the peer did nothing wrong.
     pub(crate) fn uncounted(code: CloseCode) -> Self {
-        Self { why: None, code, text: code.to_string() }
+        Self { reason: None, code, message: code.to_string() }
     }
 
     pub(crate) fn close(
         &self,
         refusals: &RefusalCounters,
         connection: &Connection,
-        who: &dyn std::fmt::Display,
+        peer: &dyn std::fmt::Display,
     ) {
-        if let Some(why) = self.why {
-            refusals.count(why, format_args!("{who}: {}", self.text));
+        if let Some(reason) = self.reason {
+            refusals.count(reason, format_args!("{peer}: {}", self.message));
         }
-        connection.close(self.code.to_var_int(), self.text.as_bytes());
+        connection.close(self.code.to_var_int(), self.message.as_bytes());
     }
 }
 

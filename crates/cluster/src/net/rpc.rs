@@ -23,7 +23,7 @@ const BUSY_MESSAGE: &str = "busy: too many calls at once";
 
 /// Calls `method` of a peer.
 pub(crate) async fn call(
-    shared: &NetworkState,
+    network: &NetworkState,
     peer: RaftId,
     method: &str,
     payload: Bytes,
@@ -34,9 +34,9 @@ pub(crate) async fn call(
         let reason = format!("{} bytes where {MAX_CALL_BYTES} are allowed", payload.len());
         return Err(ClusterError::Invalid { what: "a call's argument", reason });
     }
-    let Some(known) = shared.peer(peer) else { return Err(unreachable("it is no member")) };
-    let id = shared.ids.next_id();
-    let reply = match known.calls.register(id) {
+    let Some(peer_state) = network.peer(peer) else { return Err(unreachable("it is no member")) };
+    let id = network.request_ids.next_id();
+    let reply = match peer_state.pending_calls.register(id) {
         Ok(reply) => reply,
         Err(WireError::Full { .. }) => {
             return Err(ClusterError::Busy { what: "the table of calls that wait for an answer" });
@@ -45,21 +45,21 @@ pub(crate) async fn call(
     };
     let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     let method = method.into();
-    if !shared.send(
-        &known,
+    if !network.send(
+        &peer_state,
         Lane::Control,
         OutgoingMessage::Request { id, method, payload, deadline_ms },
     ) {
-        return Err(if known.control().is_open() {
+        return Err(if peer_state.control().is_open() {
             ClusterError::Busy { what: "the queue of calls" }
         } else {
             unreachable("there is no connection")
         });
     }
     match tokio::time::timeout(timeout, reply).await {
-        Ok(Ok(answer)) if answer.success() => Ok(answer.payload().unwrap_or_default()),
-        Ok(Ok(answer)) => {
-            let reason = answer.error().unwrap_or("it did not say why").to_owned();
+        Ok(Ok(response)) if response.success() => Ok(response.payload().unwrap_or_default()),
+        Ok(Ok(response)) => {
+            let reason = response.error().unwrap_or("it did not say why").to_owned();
             if reason == BUSY_MESSAGE {
                 return Err(ClusterError::Busy { what: "the peer" });
             }
@@ -74,30 +74,30 @@ pub(crate) async fn call(
 /// Handles an RPC on a new task, so that the connection is not blocked. Returns `None` if the task was spawned and will send the response.
 /// If the RPC is rejected, returns an error response for the caller to send.
 pub(crate) fn spawn_handler(
-    shared: &Arc<NetworkState>,
+    network: &Arc<NetworkState>,
     peer: &Arc<Peer>,
     request: RpcRequestView,
     ticket: Ticket,
 ) -> Option<RpcReply> {
-    let Ok(permit) = Arc::clone(&peer.answering).try_acquire_owned() else {
-        shared.refusals.count(Refusal::Calls, format_args!("member {} calls too much", peer.id));
+    let Ok(permit) = Arc::clone(&peer.inbound_call_permits).try_acquire_owned() else {
+        network.refusals.count(Refusal::Calls, format_args!("member {} calls too much", peer.id));
         return Some(RpcReply::Err(BUSY_MESSAGE.to_owned()));
     };
     if request.service() != SERVICE {
         let error = format!("there is no service `{}` here", request.service());
         return Some(RpcReply::Err(error));
     }
-    let waits =
+    let timeout =
         ticket.deadline_ms().map_or(MAX_HANDLER_TIMEOUT, |ms| Duration::from_millis(ms.into()));
-    let task_shared = Arc::clone(shared);
+    let task_network = Arc::clone(network);
     let peer = Arc::clone(peer);
-    shared.spawn(async move {
-        let shared = task_shared;
+    network.spawn(async move {
+        let network = task_network;
         let mut stop = peer.stopped();
-        let work = shared.handlers.service.call(peer.id, request.method(), request.payload());
+        let handler = network.handlers.service.call(peer.id, request.method(), request.payload());
         let reply = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            worked = tokio::time::timeout(waits.min(MAX_HANDLER_TIMEOUT), work) => match worked {
+            outcome = tokio::time::timeout(timeout.min(MAX_HANDLER_TIMEOUT), handler) => match outcome {
                 Ok(Ok(result)) if result.len() > MAX_CALL_BYTES => RpcReply::Err(format!(
                     "the answer has {} bytes where {MAX_CALL_BYTES} are allowed",
                     result.len()
@@ -110,7 +110,7 @@ pub(crate) fn spawn_handler(
         };
         let id = ticket.id();
         drop((permit, ticket));
-        shared.send(&peer, Lane::Control, OutgoingMessage::Response { id, reply });
+        network.send(&peer, Lane::Control, OutgoingMessage::Response { id, reply });
     });
     None
 }

@@ -26,19 +26,19 @@ const MAX_MISSED_CHECKS: u32 = 12;
 /// process wakes up less often. The two peers take turns, because one ping and its reply keep both directions alive. `goes_first` selects
 /// which of the two turns is this node's. If the pings leave too long a gap, QUIC sends its own keep-alive.
 pub(super) fn next_ping_delay(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
-    let least = keep_alive / 4;
+    let min_delay = keep_alive / 4;
     // Offset the pings from the UDP heartbeats. In a large cluster, sending both at once would lengthen the heartbeats' round trips.
-    let shift = keep_alive / 16;
-    let turn = if goes_first { shift } else { shift.saturating_add(keep_alive) };
-    let shifted = time.saturating_add(least).saturating_add(turn);
-    least.saturating_add(rest_of_period(shifted, keep_alive.saturating_mul(2)))
+    let offset = keep_alive / 16;
+    let turn_offset = if goes_first { offset } else { offset.saturating_add(keep_alive) };
+    let shifted_time = time.saturating_add(min_delay).saturating_add(turn_offset);
+    min_delay.saturating_add(rest_of_period(shifted_time, keep_alive.saturating_mul(2)))
 }
 
 /// The signs of life of a peer at one check.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SignsOfLife {
     /// Whether the peer replies to UDP heartbeats without a relay.
-    pub(super) answers: bool,
+    pub(super) answers_heartbeats: bool,
     /// Total number of writes on the control connection to the peer.
     pub(super) writes: u64,
     /// Total number of datagrams received on the control connection to the peer.
@@ -55,27 +55,29 @@ pub(super) enum SilenceAction {
 /// Counts the consecutive liveness checks that a peer has missed, to decide when to ping or disconnect it.
 #[derive(Debug, Default)]
 pub(super) struct SilenceDetector {
-    last: SignsOfLife,
-    checks: u32,
+    last_signs: SignsOfLife,
+    missed_checks: u32,
 }
 
 impl SilenceDetector {
     pub(super) fn check(&mut self, signs: SignsOfLife) -> Option<SilenceAction> {
-        let last = std::mem::replace(&mut self.last, signs);
-        let is_doubtful = self.checks > 0 || !signs.answers || signs.writes != last.writes;
-        if signs.datagrams != last.datagrams || !is_doubtful {
-            self.checks = 0;
+        let last_signs = std::mem::replace(&mut self.last_signs, signs);
+        let may_be_down = self.missed_checks > 0
+            || !signs.answers_heartbeats
+            || signs.writes != last_signs.writes;
+        if signs.datagrams != last_signs.datagrams || !may_be_down {
+            self.missed_checks = 0;
             return None;
         }
-        self.checks += 1;
-        if last.answers && !signs.answers {
-            self.checks = self.checks.max(MESH_TIMEOUT_CHECKS);
+        self.missed_checks += 1;
+        if last_signs.answers_heartbeats && !signs.answers_heartbeats {
+            self.missed_checks = self.missed_checks.max(MESH_TIMEOUT_CHECKS);
         }
-        if self.checks >= MAX_MISSED_CHECKS {
+        if self.missed_checks >= MAX_MISSED_CHECKS {
             *self = Self::default();
             return Some(SilenceAction::Disconnect);
         }
-        self.checks.is_multiple_of(CHECKS_PER_PING).then_some(SilenceAction::Ping)
+        self.missed_checks.is_multiple_of(CHECKS_PER_PING).then_some(SilenceAction::Ping)
     }
 }
 
@@ -104,12 +106,15 @@ mod tests {
             ("killed", false, 0, false, (4, Some(9))),
         ] {
             let mut silence = SilenceDetector::default();
-            silence.check(SignsOfLife { answers: true, writes: 0, datagrams: 1 });
+            silence.check(SignsOfLife { answers_heartbeats: true, writes: 0, datagrams: 1 });
             let mut pings = 0;
             let disconnected = (1..=30).find(|_| {
                 let datagrams = if acknowledges { 1 + pings } else { 1 };
-                let action =
-                    silence.check(SignsOfLife { answers, writes: writes + pings, datagrams });
+                let action = silence.check(SignsOfLife {
+                    answers_heartbeats: answers,
+                    writes: writes + pings,
+                    datagrams,
+                });
                 pings += u64::from(action == Some(SilenceAction::Ping));
                 action == Some(SilenceAction::Disconnect)
             });

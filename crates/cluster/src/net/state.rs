@@ -66,19 +66,19 @@ pub enum Inbound {
 /// A permit that charges a received message to its sender's memory budget until it is dropped.
 #[derive(Debug, Default)]
 pub struct Held {
-    _share: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Held {
-    pub(crate) fn new(share: OwnedSemaphorePermit) -> Self {
-        Self { _share: Some(share) }
+    pub(crate) fn new(permit: OwnedSemaphorePermit) -> Self {
+        Self { _permit: Some(permit) }
     }
 }
 
 /// The connectivity events of one peer that are not yet delivered to the node. Only the latest event of each kind is kept.
 #[derive(Debug, Default)]
 struct News {
-    refused: Option<(CloseCode, String)>,
+    refusal: Option<(CloseCode, String)>,
     unreachable: bool,
     reachable: bool,
 }
@@ -94,12 +94,12 @@ pub(crate) struct NetworkState {
     pub(crate) peers: RwLock<BTreeMap<RaftId, Arc<Peer>>>,
     pub(crate) inbound: mpsc::Sender<Inbound>,
     pub(crate) handlers: Handlers,
-    pub(crate) ids: RequestIds,
+    pub(crate) request_ids: RequestIds,
     /// Framing statistics for Raft messages and RPCs, summed over all peers.
-    pub(crate) wire: Arc<WireMetrics>,
-    pub(crate) joins: Mutex<RateLimiter>,
-    news: Mutex<BTreeMap<RaftId, News>>,
-    wake: Notify,
+    pub(crate) wire_metrics: Arc<WireMetrics>,
+    pub(crate) join_limiter: Mutex<RateLimiter>,
+    peer_events: Mutex<BTreeMap<RaftId, News>>,
+    events_queued: Notify,
     tasks: Mutex<Option<JoinSet<()>>>,
     /// The runtime on which tasks are spawned. The handle is stored because membership changes spawn tasks from a thread outside the
     /// runtime.
@@ -117,9 +117,9 @@ impl NetworkState {
         refusals: Arc<RefusalCounters>,
         inbound: mpsc::Sender<Inbound>,
         handlers: Handlers,
-        ids: RequestIds,
+        request_ids: RequestIds,
     ) -> Self {
-        let joins = Mutex::new(RateLimiter::new(limits.joins, limits.joins_each));
+        let join_limiter = Mutex::new(RateLimiter::new(limits.joins, limits.joins_each));
         Self {
             node,
             limits,
@@ -129,11 +129,11 @@ impl NetworkState {
             peers: RwLock::default(),
             inbound,
             handlers,
-            ids,
-            wire: Arc::default(),
-            joins,
-            news: Mutex::default(),
-            wake: Notify::new(),
+            request_ids,
+            wire_metrics: Arc::default(),
+            join_limiter,
+            peer_events: Mutex::default(),
+            events_queued: Notify::new(),
             tasks: Mutex::new(Some(JoinSet::new())),
             runtime: Handle::current(),
         }
@@ -172,14 +172,14 @@ impl NetworkState {
     }
 
     /// Queues a message for `peer`. Returns `false` if it was dropped. The first drop of an outage is reported as [`Inbound::Unreachable`].
-    pub(crate) fn send(&self, peer: &Peer, lane: Lane, item: OutgoingMessage) -> bool {
-        let Some(out) = peer.out_lane(lane) else { return false };
-        let queued = out.put(item);
+    pub(crate) fn send(&self, peer: &Peer, lane: Lane, message: OutgoingMessage) -> bool {
+        let Some(out_lane) = peer.out_lane(lane) else { return false };
+        let queued = out_lane.put(message);
         if !queued {
-            self.wire.dropped();
+            self.wire_metrics.dropped();
         }
-        if !queued && out.mark_outage_reported() {
-            self.queue_peer_event(peer.id, |news| news.unreachable = true);
+        if !queued && out_lane.mark_outage_reported() {
+            self.queue_peer_event(peer.id, |events| events.unreachable = true);
         }
         queued
     }
@@ -188,49 +188,55 @@ impl NetworkState {
     pub(crate) fn report_connected(&self, peer: &Peer, lane: Lane) {
         tracing::debug!(peer = peer.id, ?lane, "connected");
         if lane == Lane::Control {
-            self.queue_peer_event(peer.id, |news| news.reachable = true);
+            self.queue_peer_event(peer.id, |events| events.reachable = true);
         }
     }
 
     /// Reports a lost or failed outbound connection to the node, once per outage. For a control connection, also fails the pending RPCs.
-    pub(crate) fn report_lost(&self, peer: &Peer, lane: Lane, out: &OutLane, lost: &NotDialled) {
+    pub(crate) fn report_lost(
+        &self,
+        peer: &Peer,
+        lane: Lane,
+        out_lane: &OutLane,
+        failure: &NotDialled,
+    ) {
         if lane == Lane::Control {
-            peer.calls.fail_all("the connection was lost");
+            peer.pending_calls.fail_all("the connection was lost");
             // Cancel any undelivered "reachable" event, because it is now out of date.
-            if let Some(news) = self.news.lock().get_mut(&peer.id) {
-                news.reachable = false;
+            if let Some(events) = self.peer_events.lock().get_mut(&peer.id) {
+                events.reachable = false;
             }
         }
-        let refused = lost.refusal().filter(|closed| out.record_refusal(closed.code));
-        let unreachable = out.mark_outage_reported();
-        if refused.is_none() && !unreachable {
+        let refusal = failure.refusal().filter(|closed| out_lane.record_refusal(closed.code));
+        let is_new_outage = out_lane.mark_outage_reported();
+        if refusal.is_none() && !is_new_outage {
             return;
         }
-        tracing::info!(peer = peer.id, ?lane, reason = lost.reason, "not connected");
-        self.queue_peer_event(peer.id, |news| {
-            news.unreachable |= unreachable;
-            if let Some(closed) = refused {
-                news.refused = Some((closed.code, closed.reason.clone()));
+        tracing::info!(peer = peer.id, ?lane, reason = failure.reason, "not connected");
+        self.queue_peer_event(peer.id, |events| {
+            events.unreachable |= is_new_outage;
+            if let Some(closed) = refusal {
+                events.refusal = Some((closed.code, closed.reason.clone()));
             }
         });
     }
 
-    fn queue_peer_event(&self, peer: RaftId, what: impl FnOnce(&mut News)) {
-        what(self.news.lock().entry(peer).or_default());
-        self.wake.notify_one();
+    fn queue_peer_event(&self, peer: RaftId, update: impl FnOnce(&mut News)) {
+        update(self.peer_events.lock().entry(peer).or_default());
+        self.events_queued.notify_one();
     }
 
     /// Delivers peer connectivity events to the node as fast as it accepts them. Pending events are coalesced per peer, so memory is
     /// bounded.
     pub(crate) async fn deliver_peer_events(self: Arc<Self>) {
         loop {
-            self.wake.notified().await;
-            let news = std::mem::take(&mut *self.news.lock());
-            for (peer, news) in news {
+            self.events_queued.notified().await;
+            let events = std::mem::take(&mut *self.peer_events.lock());
+            for (peer, events) in events {
                 let refused =
-                    news.refused.map(|(code, reason)| Inbound::Refused { peer, code, reason });
-                let unreachable = news.unreachable.then_some(Inbound::Unreachable { peer });
-                let reachable = news.reachable.then_some(Inbound::Reachable { peer });
+                    events.refusal.map(|(code, reason)| Inbound::Refused { peer, code, reason });
+                let unreachable = events.unreachable.then_some(Inbound::Unreachable { peer });
+                let reachable = events.reachable.then_some(Inbound::Reachable { peer });
                 for event in [refused, unreachable, reachable].into_iter().flatten() {
                     if self.inbound.send(event).await.is_err() {
                         return;
@@ -240,13 +246,13 @@ impl NetworkState {
         }
     }
 
-    /// Adds one received message to the peer's counters for `lane`. `bytes` is the message's size, and `gathered` is the number of bytes
+    /// Adds one received message to the peer's counters for `lane`. `bytes` is the message's size, and `gathered_bytes` is the number of bytes
     /// copied to reassemble it.
-    pub(crate) fn count_received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
-        if let Some(out) = peer.out_lane(lane) {
-            super::lane::add(&out.counters.received, 1);
-            super::lane::add(&out.counters.received_bytes, bytes);
-            out.counters.gathered_bytes.fetch_add(gathered, Ordering::Relaxed);
+    pub(crate) fn count_received(peer: &Peer, lane: Lane, bytes: usize, gathered_bytes: u64) {
+        if let Some(out_lane) = peer.out_lane(lane) {
+            super::lane::add(&out_lane.counters.received, 1);
+            super::lane::add(&out_lane.counters.received_bytes, bytes);
+            out_lane.counters.gathered_bytes.fetch_add(gathered_bytes, Ordering::Relaxed);
         }
     }
 }

@@ -144,7 +144,7 @@ impl Ticket {
     pub fn check(&self, now_ms: u64) -> Result<(), TicketError> {
         self.validate()?;
         match now_ms.checked_sub(self.expires_ms) {
-            Some(late) => Err(TicketError::Expired { ago_seconds: late / 1000 }),
+            Some(overdue_ms) => Err(TicketError::Expired { ago_seconds: overdue_ms / 1000 }),
             None => Ok(()),
         }
     }
@@ -197,10 +197,10 @@ impl Ticket {
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, TicketError> {
         let damaged = |reason| TicketError::Damaged { reason };
-        let Some((body, sum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
+        let Some((body, stored_checksum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
             return Err(damaged("it is too short"));
         };
-        if checksum(body) != *sum {
+        if checksum(body) != *stored_checksum {
             return Err(damaged("its checksum does not match"));
         }
         let mut rest = Rest(body);

@@ -43,7 +43,7 @@ async fn handle_call(
     method: &str,
     payload: Bytes,
 ) -> Result<Bytes, ClusterError> {
-    let done = |()| Bytes::new();
+    let empty_response = |()| Bytes::new();
     let leader = &node.leader;
     match method {
         PROPOSE => {
@@ -56,22 +56,33 @@ async fn handle_call(
             // Copy the payload, because the log retains it. A slice would keep QUIC's whole receive buffer in memory.
             count_copied(payload.len(), Reason::Gather);
             let payload = Bytes::copy_from_slice(&payload);
-            leader.ask_driver(|answer| DriverInput::Propose(payload, answer)).await.map(done)
+            leader
+                .ask_driver(|reply_tx| DriverInput::Propose(payload, reply_tx))
+                .await
+                .map(empty_response)
         }
         READ => leader.ask_driver(DriverInput::Read).await.map(encode_index),
         LEASE => {
-            let ask = Ask::decode(&payload)?;
-            let grant = leader.ask_driver(|answer| DriverInput::Ask(peer, ask, answer)).await?;
+            let lease_request = Ask::decode(&payload)?;
+            let grant = leader
+                .ask_driver(|reply_tx| DriverInput::Ask(peer, lease_request, reply_tx))
+                .await?;
             Ok(Bytes::copy_from_slice(&grant.encode()))
         }
-        APPLIED => {
-            leader.letterbox.put(DriverInput::Applied(peer, decode_index(&payload)?)).map(done)
-        }
+        APPLIED => leader
+            .raft_inbox
+            .put(DriverInput::Applied(peer, decode_index(&payload)?))
+            .map(empty_response),
         RELEASE => {
             let index = decode_index(&payload)?;
-            leader.ask_driver(|answer| DriverInput::Release(index, answer)).await.map(done)
+            leader
+                .ask_driver(|reply_tx| DriverInput::Release(index, reply_tx))
+                .await
+                .map(empty_response)
         }
-        SNAPSHOT_FAILED => leader.letterbox.put(DriverInput::SnapshotFailed(peer)).map(done),
+        SNAPSHOT_FAILED => {
+            leader.raft_inbox.put(DriverInput::SnapshotFailed(peer)).map(empty_response)
+        }
         UNANNOUNCED => node.unannounced.answer_put_query(&payload),
         ATTRIBUTES => node.attributes.handle_request(&payload).await,
         KEEPS => node.unlogged.answer_key_query(&payload).await,

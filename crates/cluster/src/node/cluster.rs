@@ -51,13 +51,13 @@ pub(crate) struct Node {
     pub(crate) admission: Arc<Admission>,
     pub(crate) removal: Arc<RemovalWatch>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) writes: ObjectWriter,
-    pub(crate) fetches: Arc<ObjectFetcher>,
+    pub(crate) writer: ObjectWriter,
+    pub(crate) fetcher: Arc<ObjectFetcher>,
     pub(crate) attributes: Arc<AttributeExchange>,
     pub(crate) unannounced: Arc<UnannouncedObjects>,
     pub(crate) unlogged: UnloggedData,
     pub(crate) repairer: Arc<Repairer>,
-    pub(crate) served: Arc<TransferServer>,
+    pub(crate) transfer_server: Arc<TransferServer>,
     /// Keeps the snapshot fetcher alive, because the Raft thread holds only a weak reference.
     pub(crate) _snapshots: Arc<SnapshotFetcher>,
     /// The multicast discovery task, if it is running.
@@ -95,9 +95,9 @@ impl Cluster {
         self.0.lease.gate.may_serve(boot_clock()).is_ok()
     }
 
-    /// Waits until this node has heard from a majority and can serve. Returns `false` if the timeout `patience` expires first.
-    pub async fn ready(&self, patience: Duration) -> bool {
-        self.0.leader.read_barrier(patience).await.is_ok()
+    /// Waits until this node has heard from a majority and can serve. Returns `false` if the timeout `timeout` expires first.
+    pub async fn ready(&self, timeout: Duration) -> bool {
+        self.0.leader.read_barrier(timeout).await.is_ok()
     }
 
     /// Waits until the node cannot go on, because its disk failed, it has been removed, or it was stopped. Returns the reason.
@@ -126,8 +126,8 @@ impl Cluster {
     }
 
     /// Hands leadership to a voter.
-    pub async fn transfer(&self, to: RaftId) -> Result<(), ClusterError> {
-        self.0.membership.transfer_leadership(to).await
+    pub async fn transfer(&self, new_leader: RaftId) -> Result<(), ClusterError> {
+        self.0.membership.transfer_leadership(new_leader).await
     }
 }
 
@@ -147,7 +147,7 @@ impl Cluster {
     /// Sets the memory limit of the object catalogue ([`Catalogue::memory`]), which is unlimited by default. While it is exceeded, each put
     /// on this member first evicts the oldest objects cluster-wide.
     pub fn set_catalogue_limit(&self, bytes: u64) {
-        self.0.writes.room.set_limit(bytes);
+        self.0.writer.catalogue_limiter.set_limit(bytes);
     }
 
     /// Checks that the metadata in `info` is within the catalogue's limits.
@@ -155,7 +155,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Config`] with the field that is over its limit.
     pub fn check(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
-        self.0.writes.check_limits(info)
+        self.0.writer.check_limits(info)
     }
 
     /// Publishes `object` under its key across the cluster. The local store must already hold the whole body, and `info` must include the
@@ -168,7 +168,7 @@ impl Cluster {
         info: ObjectInfo,
         condition: Condition,
     ) -> Result<PutOutcome, ClusterError> {
-        self.0.writes.put(object, info, condition).await
+        self.0.writer.put(object, info, condition).await
     }
 
     /// Removes the object under `key` from all members, and waits until no member serves it. Returns whether the object existed, or `None`
@@ -178,12 +178,12 @@ impl Cluster {
         key: &str,
         condition: Condition,
     ) -> Result<Option<bool>, ClusterError> {
-        self.0.writes.remove(key, condition).await
+        self.0.writer.remove(key, condition).await
     }
 
     /// Purges objects on all members. Returns their number once no member can serve them any longer, even a partitioned or suspended one.
     pub async fn purge(&self, scope: PurgeScope, value: &str) -> Result<u64, ClusterError> {
-        self.0.writes.purge(scope, value).await
+        self.0.writer.purge(scope, value).await
     }
 }
 
@@ -204,7 +204,7 @@ impl Cluster {
     /// does not read it.
     #[expect(clippy::unused_async, reason = "programs await it")]
     pub async fn fetch(&self, entry: &Arc<ObjectEntry>) -> Result<Fetched, ClusterError> {
-        self.0.fetches.fetch(entry)
+        self.0.fetcher.fetch(entry)
     }
 
     /// Prefetches an object from another member into the local store. Returns `false` if the object cannot be stored locally.
@@ -212,7 +212,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Refused`]: no member could send it; [`ClusterError::Busy`].
     pub async fn bring(&self, entry: &Arc<ObjectEntry>) -> Result<bool, ClusterError> {
-        self.0.fetches.prefetch(entry).await
+        self.0.fetcher.prefetch(entry).await
     }
 
     /// Streams a byte range of an object from another member, without storing the bytes locally.
@@ -221,7 +221,7 @@ impl Cluster {
         entry: &Arc<ObjectEntry>,
         range: Range<u64>,
     ) -> Result<Arriving, ClusterError> {
-        self.0.fetches.fetch_range(entry, range)
+        self.0.fetcher.fetch_range(entry, range)
     }
 
     /// Fetches an object's attributes (metadata stored with the body) from the nearest other member that has them. The result is empty if
@@ -239,14 +239,14 @@ impl Cluster {
     /// Reports that this node has no copy of the object any more, because it was evicted or has expired.
     pub fn lost(&self, object: ObjectId) {
         if self.catalogue().by_object(object).is_some() {
-            self.0.replicas.holdings.report_lost(self.id(), object);
+            self.0.replicas.copy_reporter.report_lost(self.id(), object);
         }
     }
 
     /// Reports that this node's copy of the object is damaged. It is not served, and the cluster makes another copy.
     pub fn damaged(&self, object: ObjectId) {
         if self.catalogue().by_object(object).is_some() {
-            self.0.replicas.holdings.report_damaged(self.id(), object);
+            self.0.replicas.copy_reporter.report_damaged(self.id(), object);
         }
     }
 
@@ -283,7 +283,7 @@ impl Cluster {
     /// are unaffected.
     #[doc(hidden)]
     pub async fn purge_softly(&self, scope: PurgeScope, value: &str) -> Result<(), ClusterError> {
-        self.0.writes.purge_softly(scope, value).await
+        self.0.writer.purge_softly(scope, value).await
     }
 
     /// Appends up to 56 KiB of application data to the Raft log, optionally with a purge in the same entry. Each member passes the data to
@@ -295,19 +295,19 @@ impl Cluster {
         attachment: &[u8],
         purge: Option<(PurgeScope, &str)>,
     ) -> Result<u64, ClusterError> {
-        self.0.writes.append(attachment, purge).await
+        self.0.writer.append(attachment, purge).await
     }
 
     /// Sends an application request to a member, possibly this one, where [`crate::Observer::answer`] handles it. Times out after
-    /// `patience`, and fails at once if the member's heartbeats are missing.
+    /// `timeout`, and fails at once if the member's heartbeats are missing.
     #[doc(hidden)]
     pub async fn ask(
         &self,
         member: RaftId,
-        question: Bytes,
-        patience: Duration,
+        request: Bytes,
+        timeout: Duration,
     ) -> Result<Bytes, ClusterError> {
-        self.0.unlogged.ask(member, question, patience).await
+        self.0.unlogged.ask(member, request, timeout).await
     }
 
     /// Sends an application request to another member and streams the response, which may have any length.
@@ -316,9 +316,9 @@ impl Cluster {
     pub async fn pull_unlogged(
         &self,
         member: RaftId,
-        question: Vec<u8>,
+        request: Vec<u8>,
     ) -> Result<Pull<()>, ClusterError> {
-        self.0.replicas.transfers.pull_unlogged(member, question).await
+        self.0.replicas.transfers.pull_unlogged(member, request).await
     }
 
     /// Returns `[voters, outgoing voters]`. The second list is empty unless Raft is in a joint configuration.
@@ -355,21 +355,21 @@ impl Cluster {
         Some(format!("{}:{}", self.id(), self.proof(peer, self.id())?.to_hex()))
     }
 
-    /// Whether `text` is a valid token that another member created for this member with [`Self::proof_for`].
+    /// Whether `token` is a valid token that another member created for this member with [`Self::proof_for`].
     #[doc(hidden)]
-    pub fn is_proof(&self, text: &str) -> bool {
+    pub fn is_proof(&self, token: &str) -> bool {
         let check = || {
-            let (peer, shown) = text.split_once(':')?;
+            let (peer, proof_hex) = token.split_once(':')?;
             let peer = peer.parse().ok()?;
             // `blake3::Hash` compares in constant time, so timing does not reveal the expected token.
-            Some(self.proof(peer, peer)? == blake3::Hash::from_hex(shown).ok()?)
+            Some(self.proof(peer, peer)? == blake3::Hash::from_hex(proof_hex).ok()?)
         };
         check() == Some(true)
     }
 
     fn proof(&self, peer: RaftId, prover: RaftId) -> Option<blake3::Hash> {
-        let shared = self.0.peers.network.exporter_key(peer)?;
-        let key = blake3::derive_key("straightway member 1: proof", &shared);
+        let exporter_key = self.0.peers.network.exporter_key(peer)?;
+        let key = blake3::derive_key("straightway member 1: proof", &exporter_key);
         Some(blake3::keyed_hash(&key, &prover.to_le_bytes()))
     }
 }

@@ -7,8 +7,8 @@ pub(crate) struct DeferredWeak<T>(Arc<OnceLock<Weak<T>>>);
 
 impl<T> DeferredWeak<T> {
     /// Sets the reference; only the first call counts.
-    pub(crate) fn set(&self, part: &Arc<T>) {
-        let _ = self.0.set(Arc::downgrade(part));
+    pub(crate) fn set(&self, component: &Arc<T>) {
+        let _ = self.0.set(Arc::downgrade(component));
     }
 
     /// Returns the component, or `None` if it is not built yet or the node is stopping.

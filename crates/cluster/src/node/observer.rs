@@ -44,15 +44,15 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     /// Handles an application request from [`crate::Cluster::ask`]. The response is limited to [`crate::net::MAX_CALL_BYTES`]. The future
     /// is dropped when the request times out.
     #[doc(hidden)]
-    fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
-        let _ = question;
+    fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        let _ = request;
         Box::pin(std::future::ready(Err("this member answers no questions".to_owned())))
     }
     /// Opens the response stream for a request from [`crate::Cluster::pull_unlogged`]. Must finish within ten seconds. Returns `None` if
     /// this node lacks the data.
     #[doc(hidden)]
-    fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
-        let _ = question;
+    fn open_unlogged(&self, request: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+        let _ = request;
         Box::pin(std::future::ready(None))
     }
 
@@ -66,7 +66,7 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
 }
 
 impl UnloggedSource for std::sync::Weak<dyn Observer> {
-    fn open(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
-        Box::pin(async move { self.upgrade()?.open_unlogged(question).await })
+    fn open(&self, request: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+        Box::pin(async move { self.upgrade()?.open_unlogged(request).await })
     }
 }

@@ -55,15 +55,15 @@ impl Transfers {
         info: &ObjectInfo,
         source: &mut dyn ChunkSource,
     ) -> Result<[u8; 32], ClusterError> {
-        let opening = TransferRequest::Push { id: id.to_bytes(), info: info.clone() };
-        let (trailer, digest) = self.send(peer, opening, source).await?;
-        if trailer.digest.is_some_and(|sent| sent != digest) {
+        let request = TransferRequest::Push { id: id.to_bytes(), info: info.clone() };
+        let (trailer, digest) = self.send(peer, request, source).await?;
+        if trailer.digest.is_some_and(|sent_digest| sent_digest != digest) {
             return Err(StoreError::Digest.into());
         }
         Ok(digest)
     }
 
-    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `sort` is the kind of transfer; each kind has its own
+    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `kind` is the kind of transfer; each kind has its own
     /// concurrency limit.
     ///
     /// # Errors
@@ -73,18 +73,18 @@ impl Transfers {
         peer: RaftId,
         id: ObjectId,
         (offset, len): (u64, Option<u64>),
-        sort: TransferSort,
+        kind: TransferSort,
     ) -> Result<Pull<ObjectInfo>, ClusterError> {
-        let opening = TransferRequest::Pull { id: id.to_bytes(), offset, len };
-        match self.fetch(peer, &opening, sort).await? {
-            (TransferAnswer::Found { info: about }, body, permit) => {
-                let rest = about.len.map(|whole| whole.saturating_sub(offset));
+        let request = TransferRequest::Pull { id: id.to_bytes(), offset, len };
+        match self.fetch(peer, &request, kind).await? {
+            (TransferAnswer::Found { info }, body, permit) => {
+                let remaining = info.len.map(|whole| whole.saturating_sub(offset));
                 let whole = offset == 0 && len.is_none();
-                let promised = Promised {
-                    len: rest.map(|rest| len.map_or(rest, |len| len.min(rest))),
-                    digest: about.digest.filter(|_| whole),
+                let expected = Promised {
+                    len: remaining.map(|remaining| len.map_or(remaining, |len| len.min(remaining))),
+                    digest: info.digest.filter(|_| whole),
                 };
-                Ok(Pull::new(peer, about, promised, whole, body, permit))
+                Ok(Pull::new(peer, info, expected, whole, body, permit))
             }
             (other, ..) => Err(other.into_error()),
         }
@@ -95,10 +95,10 @@ impl Transfers {
     pub(crate) async fn pull_unlogged(
         &self,
         peer: RaftId,
-        question: Vec<u8>,
+        request: Vec<u8>,
     ) -> Result<Pull<()>, ClusterError> {
         match self
-            .fetch(peer, &TransferRequest::PullUnlogged { question }, TransferSort::Store)
+            .fetch(peer, &TransferRequest::PullUnlogged { question: request }, TransferSort::Store)
             .await?
         {
             (TransferAnswer::Found { .. }, body, permit) => {
@@ -117,11 +117,11 @@ impl Transfers {
         peer: RaftId,
         index: u64,
     ) -> Result<Pull<SnapshotMark>, ClusterError> {
-        let opening = TransferRequest::PullSnapshot { index };
-        match self.fetch(peer, &opening, TransferSort::Snapshot).await? {
+        let request = TransferRequest::PullSnapshot { index };
+        match self.fetch(peer, &request, TransferSort::Snapshot).await? {
             (TransferAnswer::FoundSnapshot { mark }, body, permit) => {
-                let promised = Promised { len: mark.len, digest: None };
-                Ok(Pull::new(peer, mark, promised, true, body, permit))
+                let expected = Promised { len: mark.len, digest: None };
+                Ok(Pull::new(peer, mark, expected, true, body, permit))
             }
             (other, ..) => Err(other.into_error()),
         }
@@ -130,20 +130,20 @@ impl Transfers {
     async fn open(
         &self,
         peer: RaftId,
-        opening: &TransferRequest,
-        sort: TransferSort,
+        request: &TransferRequest,
+        kind: TransferSort,
     ) -> Result<Open, ClusterError> {
-        let permit = self.network.transfer_permit(peer, sort).await?;
+        let permit = self.network.transfer_permit(peer, kind).await?;
         let connection = Box::pin(self.network.open_bulk(peer)).await?;
         let unreachable = |reason: String| ClusterError::Unreachable { peer, reason };
         // Opening a stream can wait while the peer is still serving earlier transfers, so it needs a timeout.
-        let opened = tokio::time::timeout(PROGRESS_TIMEOUT, connection.open_bi()).await;
-        let opened =
-            opened.map_err(|_| unreachable(format!("no stream within {PROGRESS_TIMEOUT:?}")))?;
-        let (send, receive) = opened.map_err(|error| unreachable(error.to_string()))?;
+        let streams = tokio::time::timeout(PROGRESS_TIMEOUT, connection.open_bi()).await;
+        let streams =
+            streams.map_err(|_| unreachable(format!("no stream within {PROGRESS_TIMEOUT:?}")))?;
+        let (send, receive) = streams.map_err(|error| unreachable(error.to_string()))?;
         let mut sender = TransferSender::new(send);
         let receiver = TransferReceiver::new(receive, self.pool.clone());
-        encode_opening(&mut sender.out, opening)?;
+        encode_opening(&mut sender.out, request)?;
         Ok(Open { sender, receiver, permit })
     }
 
@@ -151,44 +151,44 @@ impl Transfers {
     async fn send(
         &self,
         peer: RaftId,
-        opening: TransferRequest,
+        request: TransferRequest,
         source: &mut dyn ChunkSource,
     ) -> Result<(Trailer, [u8; 32]), ClusterError> {
         let Open { mut sender, mut receiver, permit } =
-            self.open(peer, &opening, TransferSort::Store).await?;
-        let sent = {
-            let answer = receiver.next(NO_TIMEOUT);
-            tokio::pin!(answer);
+            self.open(peer, &request, TransferSort::Store).await?;
+        let send_result = {
+            let response = receiver.next(NO_TIMEOUT);
+            tokio::pin!(response);
             tokio::select! {
                 biased;
                 // An answer before the body is fully sent means that the peer has no room or found an error.
-                answer = &mut answer => Err(Some(answer)),
-                sent = sender.send_body(source) => match sent {
+                early_response = &mut response => Err(Some(early_response)),
+                send_result = sender.send_body(source) => match send_result {
                     Ok(trailer) => Ok(trailer),
                     Err(error @ ClusterError::Store(_)) => return Err(error),
                     // The write failed because the peer has stopped reading. Wait for its answer, which may give the reason.
-                    Err(error) => match tokio::time::timeout(PROGRESS_TIMEOUT, answer).await {
-                        Ok(Ok(part)) => Err(Some(Ok(part))),
+                    Err(error) => match tokio::time::timeout(PROGRESS_TIMEOUT, response).await {
+                        Ok(Ok(frame)) => Err(Some(Ok(frame))),
                         _ => return Err(attribute_to_peer(peer, error)),
                     },
                 },
             }
         };
-        let (trailer, answer) = match sent {
+        let (trailer, response) = match send_result {
             Ok(trailer) => {
                 sender.finish();
                 // Allow a longer timeout, because the peer must make the object durable before it answers.
                 (Some(trailer), receiver.next(PROGRESS_TIMEOUT * 3).await)
             }
-            Err(answer) => (None, answer.unwrap_or_else(|| Err(invalid(&"no answer")))),
+            Err(response) => (None, response.unwrap_or_else(|| Err(invalid(&"no answer")))),
         };
         drop(permit);
-        let TransferFrame::Response(answer) =
-            answer.map_err(|error| attribute_to_peer(peer, error))?
+        let TransferFrame::Response(response) =
+            response.map_err(|error| attribute_to_peer(peer, error))?
         else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
-        match (decode_answer(&answer)?, trailer) {
+        match (decode_answer(&response)?, trailer) {
             (TransferAnswer::Stored { digest }, Some(trailer)) => Ok((trailer, digest)),
             (other, _) => Err(other.into_error()),
         }
@@ -197,20 +197,20 @@ impl Transfers {
     async fn fetch(
         &self,
         peer: RaftId,
-        opening: &TransferRequest,
-        sort: TransferSort,
+        request: &TransferRequest,
+        kind: TransferSort,
     ) -> Result<(TransferAnswer, BodyReader, OwnedSemaphorePermit), ClusterError> {
-        let Open { mut sender, mut receiver, permit } = self.open(peer, opening, sort).await?;
+        let Open { mut sender, mut receiver, permit } = self.open(peer, request, kind).await?;
         sender.flush().await.map_err(|error| attribute_to_peer(peer, error))?;
         sender.finish();
-        let answer = receiver
+        let response = receiver
             .next(PROGRESS_TIMEOUT)
             .await
             .map_err(|error| attribute_to_peer(peer, error))?;
-        let TransferFrame::Response(answer) = answer else {
+        let TransferFrame::Response(response) = response else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
-        Ok((decode_answer(&answer)?, BodyReader::new(receiver), permit))
+        Ok((decode_answer(&response)?, BodyReader::new(receiver), permit))
     }
 }
 
@@ -237,8 +237,8 @@ struct Promised {
 /// arrived.
 pub struct Pull<About> {
     peer: RaftId,
-    about: About,
-    promised: Promised,
+    description: About,
+    expected: Promised,
     body: BodyReader,
     /// Hashes the body. `None` if only a part of it is fetched.
     hasher: Option<BackgroundHasher<Sha256>>,
@@ -252,7 +252,7 @@ impl<About: fmt::Debug> fmt::Debug for Pull<About> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pull")
             .field("peer", &self.peer)
-            .field("about", &self.about)
+            .field("about", &self.description)
             .finish_non_exhaustive()
     }
 }
@@ -260,19 +260,19 @@ impl<About: fmt::Debug> fmt::Debug for Pull<About> {
 impl<About> Pull<About> {
     fn new(
         peer: RaftId,
-        about: About,
-        promised: Promised,
-        whole: bool,
+        description: About,
+        expected: Promised,
+        is_whole_body: bool,
         body: BodyReader,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        let hasher = whole.then(new_hasher);
-        Self { peer, about, promised, body, hasher, trailer: None, permit: Some(permit) }
+        let hasher = is_whole_body.then(new_hasher);
+        Self { peer, description, expected, body, hasher, trailer: None, permit: Some(permit) }
     }
 
     /// The description of the object or snapshot. For an object, length and digest are set.
     pub fn about(&self) -> &About {
-        &self.about
+        &self.description
     }
 
     /// Returns the next verified chunk, or `None` at the end of the body. For a whole body, `None` also means that its length and digest
@@ -285,13 +285,13 @@ impl<About> Pull<About> {
         if self.permit.is_none() {
             return Ok(None);
         }
-        let promised = self.promised.len;
+        let expected = self.expected.len;
         if let Some(hasher) = &mut self.hasher {
             hasher.make_room().await.map_err(hash_error)?;
         }
         if self.trailer.is_none() {
             match self.body.next().await.map_err(|error| attribute_to_peer(self.peer, error))? {
-                BodyPiece::Chunk(_) if promised.is_some_and(|len| self.body.len() > len) => {
+                BodyPiece::Chunk(_) if expected.is_some_and(|len| self.body.len() > len) => {
                     return Err(StoreError::Digest.into());
                 }
                 BodyPiece::Chunk(chunk) => {
@@ -303,13 +303,14 @@ impl<About> Pull<About> {
                 BodyPiece::End(trailer) => self.trailer = Some(trailer),
             }
         }
-        let mut is_wrong = promised.is_some_and(|len| self.body.len() != len);
+        let mut is_mismatch = expected.is_some_and(|len| self.body.len() != len);
         if let Some(hasher) = &mut self.hasher {
-            let found: [u8; 32] = hasher.finish().await.map_err(hash_error)?.finalize().into();
-            let promised = self.promised.digest.or_else(|| self.trailer.as_ref()?.digest);
-            is_wrong |= promised.is_some_and(|digest| digest != found);
+            let actual_digest: [u8; 32] =
+                hasher.finish().await.map_err(hash_error)?.finalize().into();
+            let expected = self.expected.digest.or_else(|| self.trailer.as_ref()?.digest);
+            is_mismatch |= expected.is_some_and(|digest| digest != actual_digest);
         }
         self.permit = None;
-        if is_wrong { Err(StoreError::Digest.into()) } else { Ok(None) }
+        if is_mismatch { Err(StoreError::Digest.into()) } else { Ok(None) }
     }
 }

@@ -72,15 +72,15 @@ enum Gather {
 }
 
 impl Gather {
-    /// Copies bytes from `piece` until the payload is complete or `piece` ends. Returns the number of bytes copied.
-    fn write(&mut self, piece: &[u8]) -> usize {
+    /// Copies bytes from `input` until the payload is complete or `input` ends. Returns the number of bytes copied.
+    fn write(&mut self, input: &[u8]) -> usize {
         match self {
-            Self::Body(buffer) => buffer.write(piece),
+            Self::Body(buffer) => buffer.write(input),
             Self::Talk { bytes, len } => {
-                let taken = piece.len().min(*len - bytes.len());
-                bytes.extend_from_slice(&piece[..taken]);
-                count_copied(taken, Reason::Gather);
-                taken
+                let copied_len = input.len().min(*len - bytes.len());
+                bytes.extend_from_slice(&input[..copied_len]);
+                count_copied(copied_len, Reason::Gather);
+                copied_len
             }
         }
     }
@@ -109,65 +109,72 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct TransferParser {
     pool: MemoryPool,
-    current: Bytes,
-    queue: VecDeque<Bytes>,
+    current_input: Bytes,
+    queued_inputs: VecDeque<Bytes>,
     state: State,
     /// The sequence number of the last chunk or end frame received.
-    seq: u32,
+    last_seq: u32,
 }
 
 impl TransferParser {
     pub(crate) fn new(pool: MemoryPool) -> Self {
-        Self { pool, current: Bytes::new(), queue: VecDeque::new(), state: State::START, seq: 0 }
+        Self {
+            pool,
+            current_input: Bytes::new(),
+            queued_inputs: VecDeque::new(),
+            state: State::START,
+            last_seq: 0,
+        }
     }
 
     /// Supplies the next received bytes. Drain all frames with [`Self::next_part`] before calling this again.
-    pub(crate) fn feed(&mut self, piece: Bytes) {
-        if self.current.is_empty() {
-            self.current = piece;
-        } else if !piece.is_empty() {
-            self.queue.push_back(piece);
+    pub(crate) fn feed(&mut self, input: Bytes) {
+        if self.current_input.is_empty() {
+            self.current_input = input;
+        } else if !input.is_empty() {
+            self.queued_inputs.push_back(input);
         }
     }
 
     /// Whether the input so far ends on a frame boundary.
     pub(crate) fn is_idle(&self) -> bool {
-        self.current.is_empty() && matches!(self.state, State::Header { have: 0, .. })
+        self.current_input.is_empty() && matches!(self.state, State::Header { have: 0, .. })
     }
 
     /// Returns the next frame, or `None` if more input is needed. After an error, the rest of the stream cannot be parsed.
     pub(crate) fn next_part(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             match &mut self.state {
-                State::Header { bytes, have } => {
-                    let wanted = MessageHeader::peek_len(&bytes[..*have])?.unwrap_or(2);
-                    if *have == wanted && *have > 2 {
-                        let header = MessageHeader::decode(&bytes[..wanted])?;
+                State::Header { bytes, have: filled_len } => {
+                    let header_len = MessageHeader::peek_len(&bytes[..*filled_len])?.unwrap_or(2);
+                    if *filled_len == header_len && *filled_len > 2 {
+                        let header = MessageHeader::decode(&bytes[..header_len])?;
                         self.state = State::START;
-                        if let Some(part) = self.begin_frame(header)? {
-                            return Ok(Some(part));
+                        if let Some(frame) = self.begin_frame(header)? {
+                            return Ok(Some(frame));
                         }
                         continue;
                     }
-                    let taken = self.current.len().min(wanted - *have);
-                    if taken == 0 {
+                    let copied_len = self.current_input.len().min(header_len - *filled_len);
+                    if copied_len == 0 {
                         return Ok(None);
                     }
-                    bytes[*have..*have + taken].copy_from_slice(&self.current[..taken]);
-                    *have += taken;
-                    self.advance(taken);
+                    bytes[*filled_len..*filled_len + copied_len]
+                        .copy_from_slice(&self.current_input[..copied_len]);
+                    *filled_len += copied_len;
+                    self.advance(copied_len);
                 }
-                State::Payload { gather, .. } => {
-                    let taken = gather.write(&self.current);
-                    let missing = gather.missing_bytes();
-                    self.advance(taken);
-                    if missing == 0 {
+                State::Payload { gather: buffer, .. } => {
+                    let copied_len = buffer.write(&self.current_input);
+                    let missing_bytes = buffer.missing_bytes();
+                    self.advance(copied_len);
+                    if missing_bytes == 0 {
                         let state = std::mem::replace(&mut self.state, State::START);
-                        if let State::Payload { header, gather } = state {
-                            return self.complete(&header, gather.finish()).map(Some);
+                        if let State::Payload { header, gather: buffer } = state {
+                            return self.complete(&header, buffer.finish()).map(Some);
                         }
                     }
-                    if taken == 0 {
+                    if copied_len == 0 {
                         return Ok(None);
                     }
                 }
@@ -175,10 +182,10 @@ impl TransferParser {
         }
     }
 
-    fn advance(&mut self, taken: usize) {
-        self.current.advance(taken);
-        if self.current.is_empty() {
-            self.current = self.queue.pop_front().unwrap_or_default();
+    fn advance(&mut self, len: usize) {
+        self.current_input.advance(len);
+        if self.current_input.is_empty() {
+            self.current_input = self.queued_inputs.pop_front().unwrap_or_default();
         }
     }
 
@@ -204,17 +211,17 @@ impl TransferParser {
         if header.compressed.is_some() {
             return Err(invalid(&"parts of a transfer are not compressed"));
         }
-        if len <= self.current.len() {
-            let payload = self.current.slice(..len);
+        if len <= self.current_input.len() {
+            let payload = self.current_input.slice(..len);
             self.advance(len);
             return self.complete(&header, payload).map(Some);
         }
-        let gather = if header.msg_type == MessageType::StreamChunk {
+        let buffer = if header.msg_type == MessageType::StreamChunk {
             Gather::Body(self.pool.allocate(len).map_err(|error| invalid(&error))?)
         } else {
             Gather::Talk { bytes: Vec::new(), len }
         };
-        self.state = State::Payload { header, gather };
+        self.state = State::Payload { header, gather: buffer };
         Ok(None)
     }
 
@@ -229,9 +236,12 @@ impl TransferParser {
             return Err(WireError::PayloadChecksum { expected, found }.into());
         }
         if let Some(part) = header.stream {
-            self.seq = self.seq.wrapping_add(1);
-            if part.seq != self.seq {
-                return Err(invalid(&format_args!("chunk {} instead of {}", part.seq, self.seq)));
+            self.last_seq = self.last_seq.wrapping_add(1);
+            if part.seq != self.last_seq {
+                return Err(invalid(&format_args!(
+                    "chunk {} instead of {}",
+                    part.seq, self.last_seq
+                )));
             }
         }
         Ok(match (header.msg_type, header.stream.map(|part| part.role)) {

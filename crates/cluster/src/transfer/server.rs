@@ -37,7 +37,7 @@ pub trait AttributeSource: fmt::Debug + Send + Sync + 'static {
 
 /// Provides application data that is stored outside the Raft log, for transfer to other members.
 pub(crate) trait UnloggedSource: fmt::Debug + Send + Sync + 'static {
-    fn open(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>>;
+    fn open(&self, request: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>>;
 }
 
 /// Counters of the transfers that other members began.
@@ -61,10 +61,10 @@ pub struct TransferStats {
 
 #[derive(Debug, Default)]
 struct Counters {
-    stored: AtomicU64,
-    sent: AtomicU64,
-    parts: AtomicU64,
-    snapshots: AtomicU64,
+    objects_stored: AtomicU64,
+    objects_sent: AtomicU64,
+    ranges_sent: AtomicU64,
+    snapshots_sent: AtomicU64,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     failed: AtomicU64,
@@ -105,13 +105,20 @@ impl TransferServer {
     /// Counters of the transfers that other members began.
     pub fn stats(&self) -> TransferStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let Counters { stored, sent, parts, snapshots, bytes_in, bytes_out, failed } =
-            &self.counters;
+        let Counters {
+            objects_stored,
+            objects_sent,
+            ranges_sent,
+            snapshots_sent,
+            bytes_in,
+            bytes_out,
+            failed,
+        } = &self.counters;
         TransferStats {
-            stored: read(stored),
-            sent: read(sent),
-            parts: read(parts),
-            snapshots: read(snapshots),
+            stored: read(objects_stored),
+            sent: read(objects_sent),
+            parts: read(ranges_sent),
+            snapshots: read(snapshots_sent),
             bytes_in: read(bytes_in),
             bytes_out: read(bytes_out),
             failed: read(failed),
@@ -124,16 +131,16 @@ impl TransferServer {
         mut sender: TransferSender,
         mut receiver: TransferReceiver,
     ) -> Result<(), ClusterError> {
-        let TransferFrame::Request(opening) = receiver.next(PROGRESS_TIMEOUT).await? else {
+        let TransferFrame::Request(request_bytes) = receiver.next(PROGRESS_TIMEOUT).await? else {
             return Err(invalid(&"it does not begin with a request"));
         };
-        match decode_opening(&opening)? {
+        match decode_opening(&request_bytes)? {
             TransferRequest::Push { id, info } => {
-                let stored = self
+                let outcome = self
                     .receive_object(peer, decode_object_id(id), info, BodyReader::new(receiver))
                     .await;
-                let stored = stored.map(|digest| TransferAnswer::Stored { digest });
-                self.send_outcome(&mut sender, stored, &self.counters.stored).await
+                let outcome = outcome.map(|digest| TransferAnswer::Stored { digest });
+                self.send_outcome(&mut sender, outcome, &self.counters.objects_stored).await
             }
             TransferRequest::Pull { id, offset, len } => {
                 let reader: Arc<dyn ObjectReader> =
@@ -144,46 +151,61 @@ impl TransferServer {
                         }
                         Err(error) => return send_answer(&mut sender, &error.into()).await,
                     };
-                let answer = TransferAnswer::Found { info: reader.info().clone() };
-                let count = if len.is_some() { &self.counters.parts } else { &self.counters.sent };
+                let response = TransferAnswer::Found { info: reader.info().clone() };
+                let counter = if len.is_some() {
+                    &self.counters.ranges_sent
+                } else {
+                    &self.counters.objects_sent
+                };
                 let mut source = ReaderSource::part(reader, offset, len);
-                self.send_with_body(&mut sender, &answer, &mut source, count).await
+                self.send_with_body(&mut sender, &response, &mut source, counter).await
             }
-            TransferRequest::PullUnlogged { question } => {
-                let opened = async { self.unlogged.as_ref()?.open(question).await };
-                let Some(mut source) = opened.await else {
+            TransferRequest::PullUnlogged { question: request } => {
+                let open_source = async { self.unlogged.as_ref()?.open(request).await };
+                let Some(mut source) = open_source.await else {
                     return send_answer(&mut sender, &TransferAnswer::Missing).await;
                 };
-                let answer = TransferAnswer::Found { info: ObjectInfo::default() };
-                self.send_with_body(&mut sender, &answer, &mut *source, &self.counters.parts).await
+                let response = TransferAnswer::Found { info: ObjectInfo::default() };
+                self.send_with_body(
+                    &mut sender,
+                    &response,
+                    &mut *source,
+                    &self.counters.ranges_sent,
+                )
+                .await
             }
             TransferRequest::PullSnapshot { index } => {
                 let (mark, mut source) = match self.snapshots.open(index).await {
-                    Ok(Some(found)) => found,
+                    Ok(Some(snapshot)) => snapshot,
                     Ok(None) => return send_answer(&mut sender, &TransferAnswer::Missing).await,
                     Err(error) => return send_answer(&mut sender, &error.into()).await,
                 };
-                let answer = TransferAnswer::FoundSnapshot { mark };
-                self.send_with_body(&mut sender, &answer, &mut *source, &self.counters.snapshots)
-                    .await
+                let response = TransferAnswer::FoundSnapshot { mark };
+                self.send_with_body(
+                    &mut sender,
+                    &response,
+                    &mut *source,
+                    &self.counters.snapshots_sent,
+                )
+                .await
             }
         }
     }
 
-    /// Sends `answer`, followed by the body from `source`. Increments `count` on success.
+    /// Sends `response`, followed by the body from `source`. Increments `counter` on success.
     async fn send_with_body(
         &self,
         sender: &mut TransferSender,
-        answer: &TransferAnswer,
+        response: &TransferAnswer,
         source: &mut dyn ChunkSource,
-        count: &AtomicU64,
+        counter: &AtomicU64,
     ) -> Result<(), ClusterError> {
-        encode_answer(&mut sender.out, answer)?;
+        encode_answer(&mut sender.out, response)?;
         sender.flush().await?;
         let trailer = sender.send_body(source).await?;
         sender.finish();
         self.counters.bytes_out.fetch_add(trailer.len, Ordering::Relaxed);
-        count.fetch_add(1, Ordering::Relaxed);
+        counter.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
@@ -195,8 +217,8 @@ impl TransferServer {
         body: BodyReader,
     ) -> Result<[u8; 32], ClusterError> {
         let mut sink = self.store.create(id, &info).await?;
-        let taken = self.receive_body(&info, body, &mut *sink);
-        let (digest, attributes) = tokio::try_join!(taken, self.attributes_of(peer, id))?;
+        let body_future = self.receive_body(&info, body, &mut *sink);
+        let (digest, attributes) = tokio::try_join!(body_future, self.attributes_of(peer, id))?;
         if !attributes.is_empty() {
             sink.set_attributes(attributes)?;
         }
@@ -236,17 +258,17 @@ impl TransferServer {
         }
     }
 
-    /// Tells the peer whether its object was stored. Increments `count` on success.
+    /// Tells the peer whether its object was stored. Increments `counter` on success.
     async fn send_outcome(
         &self,
         sender: &mut TransferSender,
         outcome: Result<TransferAnswer, ClusterError>,
-        count: &AtomicU64,
+        counter: &AtomicU64,
     ) -> Result<(), ClusterError> {
         match outcome {
-            Ok(answer) => {
-                count.fetch_add(1, Ordering::Relaxed);
-                send_answer(sender, &answer).await
+            Ok(response) => {
+                counter.fetch_add(1, Ordering::Relaxed);
+                send_answer(sender, &response).await
             }
             Err(ClusterError::Store(error)) => {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
@@ -263,9 +285,9 @@ impl TransferServer {
 
 async fn send_answer(
     sender: &mut TransferSender,
-    answer: &TransferAnswer,
+    response: &TransferAnswer,
 ) -> Result<(), ClusterError> {
-    encode_answer(&mut sender.out, answer)?;
+    encode_answer(&mut sender.out, response)?;
     sender.flush().await?;
     sender.finish();
     Ok(())

@@ -30,7 +30,7 @@ pub struct ReaderSource {
     reader: Arc<dyn ObjectReader>,
     offset: u64,
     end: u64,
-    whole: bool,
+    is_whole_object: bool,
 }
 
 impl fmt::Debug for ReaderSource {
@@ -48,29 +48,30 @@ impl ReaderSource {
     /// A source that reads at most `len` bytes from `offset` on.
     pub fn part(reader: Arc<dyn ObjectReader>, offset: u64, len: Option<u64>) -> Self {
         let end = len.map_or(u64::MAX, |len| offset.saturating_add(len));
-        Self { reader, offset, end, whole: offset == 0 && len.is_none() }
+        Self { reader, offset, end, is_whole_object: offset == 0 && len.is_none() }
     }
 }
 
 impl ChunkSource for ReaderSource {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
         Box::pin(async {
-            let left = usize::try_from(self.end.saturating_sub(self.offset)).unwrap_or(CHUNK_BYTES);
-            if left == 0 {
+            let remaining =
+                usize::try_from(self.end.saturating_sub(self.offset)).unwrap_or(CHUNK_BYTES);
+            if remaining == 0 {
                 return Ok(None);
             }
-            let chunk = self.reader.read(self.offset, left.min(CHUNK_BYTES)).await?;
+            let chunk = self.reader.read(self.offset, remaining.min(CHUNK_BYTES)).await?;
             self.offset = self.offset.saturating_add(chunk.len() as u64);
             Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
         })
     }
 
     fn knows_digest(&self) -> bool {
-        !self.whole || self.reader.info().digest.is_some()
+        !self.is_whole_object || self.reader.info().digest.is_some()
     }
 
     fn digest(&self) -> Option<[u8; 32]> {
-        self.reader.info().digest.filter(|_| self.whole)
+        self.reader.info().digest.filter(|_| self.is_whole_object)
     }
 }
 
@@ -80,27 +81,28 @@ pub struct StoredSource {
     store: Arc<dyn ObjectStore>,
     object: ObjectId,
     digest: Option<[u8; 32]>,
-    open: Option<ReaderSource>,
+    reader: Option<ReaderSource>,
 }
 
 impl StoredSource {
     /// Creates a source that reads all of `object` from `store`. `digest` is the object's SHA-256, if known.
     pub fn new(store: Arc<dyn ObjectStore>, object: ObjectId, digest: Option<[u8; 32]>) -> Self {
-        Self { store, object, digest, open: None }
+        Self { store, object, digest, reader: None }
     }
 }
 
 impl ChunkSource for StoredSource {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
         Box::pin(async {
-            let open = match &mut self.open {
-                Some(open) => open,
-                none => {
-                    let found = self.store.open(self.object).await?;
-                    none.insert(ReaderSource::new(Arc::from(found.ok_or_else(evicted_error)?)))
+            let reader = match &mut self.reader {
+                Some(reader) => reader,
+                empty_slot => {
+                    let object = self.store.open(self.object).await?;
+                    empty_slot
+                        .insert(ReaderSource::new(Arc::from(object.ok_or_else(evicted_error)?)))
                 }
             };
-            open.next().await
+            reader.next().await
         })
     }
 

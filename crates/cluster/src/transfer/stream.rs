@@ -31,52 +31,52 @@ const ABORT_CODE: VarInt = VarInt::from_u32(1);
 #[derive(Debug)]
 pub(crate) struct TransferReceiver {
     stream: RecvStream,
-    parts: TransferParser,
-    pieces: Vec<Bytes>,
-    ready: std::ops::Range<usize>,
+    parser: TransferParser,
+    chunks: Vec<Bytes>,
+    unparsed_range: std::ops::Range<usize>,
 }
 
 impl TransferReceiver {
     pub(crate) fn new(stream: RecvStream, pool: MemoryPool) -> Self {
-        let pieces = vec![Bytes::new(); MAX_CHUNKS_PER_READ];
-        Self { stream, parts: TransferParser::new(pool), pieces, ready: 0..0 }
+        let chunks = vec![Bytes::new(); MAX_CHUNKS_PER_READ];
+        Self { stream, parser: TransferParser::new(pool), chunks, unparsed_range: 0..0 }
     }
 
     /// Reads the next frame, which may be a heartbeat. Returns `None` at the end of the stream.
     async fn read_frame(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
-            if let Some(part) = self.parts.next_part()? {
-                return Ok(Some(part));
+            if let Some(frame) = self.parser.next_part()? {
+                return Ok(Some(frame));
             }
-            if let Some(at) = self.ready.next() {
-                self.parts.feed(std::mem::take(&mut self.pieces[at]));
+            if let Some(index) = self.unparsed_range.next() {
+                self.parser.feed(std::mem::take(&mut self.chunks[index]));
                 continue;
             }
             match self
                 .stream
-                .read_many_chunks(&mut self.pieces)
+                .read_many_chunks(&mut self.chunks)
                 .await
                 .map_err(|error| stream_error(&error))?
             {
-                Some(read) => self.ready = 0..read,
-                None if self.parts.is_idle() => return Ok(None),
+                Some(chunk_count) => self.unparsed_range = 0..chunk_count,
+                None if self.parser.is_idle() => return Ok(None),
                 None => return Err(invalid(&"it was cut off")),
             }
         }
     }
 
-    /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for the duration `within`.
-    pub(crate) async fn next(&mut self, within: Duration) -> Result<TransferFrame, ClusterError> {
+    /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for the duration `timeout`.
+    pub(crate) async fn next(&mut self, timeout: Duration) -> Result<TransferFrame, ClusterError> {
         loop {
-            let Ok(part) = tokio::time::timeout(within, self.read_frame()).await else {
+            let Ok(frame) = tokio::time::timeout(timeout, self.read_frame()).await else {
                 return Err(ClusterError::Timeout {
                     what: "a transfer's next part",
-                    waited: within,
+                    waited: timeout,
                 });
             };
-            match part? {
+            match frame? {
                 Some(TransferFrame::Alive) => {}
-                Some(part) => return Ok(part),
+                Some(frame) => return Ok(frame),
                 None => return Err(invalid(&"it was cut off")),
             }
         }
@@ -87,28 +87,28 @@ impl TransferReceiver {
 #[derive(Debug)]
 pub(crate) struct BodyReader {
     receiver: TransferReceiver,
-    len: u64,
-    done: bool,
+    received_len: u64,
+    is_finished: bool,
 }
 
 impl BodyReader {
     pub(crate) fn new(receiver: TransferReceiver) -> Self {
-        Self { receiver, len: 0, done: false }
+        Self { receiver, received_len: 0, is_finished: false }
     }
 
     /// Bytes that were received.
     pub(crate) fn len(&self) -> u64 {
-        self.len
+        self.received_len
     }
 
     /// Returns the next chunk of the body or, after the last chunk, the trailer. Further calls return an error.
     pub(crate) async fn next(&mut self) -> Result<BodyPiece, ClusterError> {
-        if self.done {
+        if self.is_finished {
             return Err(invalid(&"it has ended"));
         }
         match self.receiver.next(PROGRESS_TIMEOUT).await? {
             TransferFrame::Chunk(chunk) => {
-                self.len = self.len.saturating_add(chunk.len() as u64);
+                self.received_len = self.received_len.saturating_add(chunk.len() as u64);
                 Ok(BodyPiece::Chunk(chunk))
             }
             TransferFrame::End { aborted: true } => {
@@ -120,14 +120,14 @@ impl BodyReader {
                     return Err(invalid(&"another frame came in place of its trailer"));
                 };
                 let trailer = decode_trailer(&trailer)?;
-                if trailer.len != self.len {
-                    let found = self.len;
-                    let expected = trailer.len;
+                if trailer.len != self.received_len {
+                    let received_len = self.received_len;
+                    let expected_len = trailer.len;
                     return Err(invalid(&format_args!(
-                        "{found} bytes came where {expected} were sent"
+                        "{received_len} bytes came where {expected_len} were sent"
                     )));
                 }
-                self.done = true;
+                self.is_finished = true;
                 Ok(BodyPiece::End(trailer))
             }
             TransferFrame::Request(_) | TransferFrame::Response(_) | TransferFrame::Alive => {
@@ -149,13 +149,13 @@ pub(crate) enum BodyPiece {
 pub(crate) struct TransferSender {
     stream: SendStream,
     pub(crate) out: Segments,
-    seq: u32,
-    finished: bool,
+    last_seq: u32,
+    is_finished: bool,
 }
 
 impl Drop for TransferSender {
     fn drop(&mut self) {
-        if !self.finished {
+        if !self.is_finished {
             // The reset fails only if the connection is lost, which the receiver notices anyway.
             let _ = self.stream.reset(ABORT_CODE);
         }
@@ -164,7 +164,7 @@ impl Drop for TransferSender {
 
 impl TransferSender {
     pub(crate) fn new(stream: SendStream) -> Self {
-        Self { stream, out: Segments::new(QUIC_CUT), seq: 0, finished: false }
+        Self { stream, out: Segments::new(QUIC_CUT), last_seq: 0, is_finished: false }
     }
 
     /// Writes the buffered frames to the stream. Times out after [`PROGRESS_TIMEOUT`].
@@ -182,14 +182,15 @@ impl TransferSender {
 
     /// Ends the stream.
     pub(crate) fn finish(&mut self) {
-        self.finished = true;
+        self.is_finished = true;
         // If this fails, the connection is lost or the peer has stopped reading. Both are noticed elsewhere.
         let _ = self.stream.finish();
     }
 
     fn next_seq(&mut self) -> Result<u32, ClusterError> {
-        self.seq = self.seq.checked_add(1).ok_or_else(|| invalid(&"it has too many chunks"))?;
-        Ok(self.seq)
+        self.last_seq =
+            self.last_seq.checked_add(1).ok_or_else(|| invalid(&"it has too many chunks"))?;
+        Ok(self.last_seq)
     }
 
     /// Awaits `future`, and sends heartbeats meanwhile so that the receiver does not time out. If `future` is not ready at once, the
@@ -198,15 +199,15 @@ impl TransferSender {
         &mut self,
         mut future: BoxFuture<'_, T>,
     ) -> Result<T, ClusterError> {
-        if let Poll::Ready(done) =
+        if let Poll::Ready(output) =
             poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await
         {
-            return Ok(done);
+            return Ok(output);
         }
         self.flush().await?;
         loop {
-            if let Ok(done) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut future).await {
-                return Ok(done);
+            if let Ok(output) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut future).await {
+                return Ok(output);
             }
             encode_heartbeat(&mut self.out)?;
             self.flush().await?;

@@ -65,10 +65,10 @@ impl From<StoreError> for TransferAnswer {
 }
 
 impl TransferAnswer {
-    pub(crate) fn failed(why: &dyn std::fmt::Display) -> Self {
-        let mut words = why.to_string();
-        words.truncate(words.floor_char_boundary(MAX_ERROR_LEN));
-        Self::Failed { words }
+    pub(crate) fn failed(reason: &dyn std::fmt::Display) -> Self {
+        let mut message = reason.to_string();
+        message.truncate(message.floor_char_boundary(MAX_ERROR_LEN));
+        Self::Failed { words: message }
     }
 
     /// Converts a failure response, or an unexpected response, to an error.

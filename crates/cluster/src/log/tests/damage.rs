@@ -146,8 +146,13 @@ fn salt(segment: &[u8]) -> u64 {
 
 /// Valid segments with arbitrary changes.
 fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
-    let header =
-        SegmentHeader { generation: 1, storage: STORAGE, salt: 77, len: 4096, recycled: false };
+    let header = SegmentHeader {
+        generation: 1,
+        storage_id: STORAGE,
+        salt: 77,
+        len: 4096,
+        is_recycled: false,
+    };
     let mut bytes = header.encode().to_vec();
     let mut frame = EncodedBatch::default();
     let mut chain = 0;
@@ -166,7 +171,7 @@ fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
         let flags = [0, 0x01, 0x02, 0x08, 0x0c, 0x10][usize::from(term.to_le_bytes()[0] % 6)];
         frame.push_metadata(kind, FLAG_LAST | flags, *term, *index, payload);
         chain = frame.chain();
-        bytes.extend_from_slice(&frame.heads);
+        bytes.extend_from_slice(&frame.headers);
     }
     bytes.resize(bytes.len().max(4096), 0);
     bytes.truncate(4096);
@@ -184,7 +189,7 @@ proptest! {
         let mut bytes = bytes;
         if headed {
             let len = (bytes.len() + HEADER_BYTES) as u64;
-            let header = SegmentHeader { generation: 1, storage: STORAGE, salt: 0, len, recycled: false };
+            let header = SegmentHeader { generation: 1, storage_id: STORAGE, salt: 0, len, is_recycled: false };
             bytes.splice(0..0, header.encode());
         }
         let disk = SimulatedDisk::default();

@@ -37,7 +37,7 @@ pub async fn join(
     bind: SocketAddr,
     secret: &SecretKey,
     ticket: &Ticket,
-    me: &Joiner,
+    joiner: &Joiner,
     now_ms: u64,
 ) -> Result<JoinAnswer, ClusterError> {
     ticket.check(now_ms).map_err(|error| ClusterError::Invalid {
@@ -46,27 +46,29 @@ pub async fn join(
     })?;
     let limits = NetLimits::default();
     let endpoint = endpoint::bind_client(bind, secret, &limits).await?;
-    let began = Instant::now();
-    let mut insist = Duration::ZERO;
-    let mut last =
+    let started_at = Instant::now();
+    let mut max_retry_timeout = Duration::ZERO;
+    let mut last_error =
         ClusterError::Unreachable { peer: 0, reason: "the ticket names no members".into() };
     loop {
-        let NotJoined { again, error } =
-            match request_join_from_any(&endpoint, secret, ticket, me, &limits, last).await {
-                Ok(answered) => {
+        let NotJoined { retry_timeout, error } =
+            match request_join_from_any(&endpoint, secret, ticket, joiner, &limits, last_error)
+                .await
+            {
+                Ok(response) => {
                     // Close in the background, so that joining does not wait until the peer has received the close.
                     tokio::spawn(async move { close_endpoint(&endpoint).await });
-                    return answer_from_wire(answered);
+                    return answer_from_wire(response);
                 }
-                Err(not_joined) => not_joined,
+                Err(failure) => failure,
             };
-        insist = insist.max(again);
-        if again.is_zero() || began.elapsed() >= insist {
+        max_retry_timeout = max_retry_timeout.max(retry_timeout);
+        if retry_timeout.is_zero() || started_at.elapsed() >= max_retry_timeout {
             close_endpoint(&endpoint).await;
             return Err(error);
         }
         tracing::debug!(%error, "no member of the ticket has admitted this node yet; asking again");
-        last = error;
+        last_error = error;
         sleep(RETRY_DELAY).await;
     }
 }
@@ -74,47 +76,55 @@ pub async fn join(
 /// A failed attempt to join the cluster, and how long to keep retrying.
 struct NotJoined {
     /// How long to keep retrying after this error, measured from the first attempt. Zero means that the error is permanent.
-    again: Duration,
+    retry_timeout: Duration,
     error: ClusterError,
 }
 
 impl From<ClusterError> for NotJoined {
     fn from(error: ClusterError) -> Self {
-        Self { again: Duration::ZERO, error }
+        Self { retry_timeout: Duration::ZERO, error }
     }
 }
 
 impl From<NotDialled> for NotJoined {
-    fn from(NotDialled { silent, busy, reason, .. }: NotDialled) -> Self {
+    fn from(NotDialled { is_silent, is_busy, reason, .. }: NotDialled) -> Self {
         // Retry if the member is overloaded, or is silent and so may still be starting. Any other refusal would only be repeated.
-        let again = match (busy, silent) {
+        let retry_timeout = match (is_busy, is_silent) {
             (true, _) => OVERLOADED_TIMEOUT,
             (false, true) => UNAVAILABLE_TIMEOUT,
             (false, false) => Duration::ZERO,
         };
-        Self { again, error: ClusterError::Unreachable { peer: 0, reason } }
+        Self { retry_timeout, error: ClusterError::Unreachable { peer: 0, reason } }
     }
 }
 
-/// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last` is the error from the
+/// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last_error` is the error from the
 /// previous round, and is returned again if it is more informative than the new errors.
 async fn request_join_from_any(
     endpoint: &Endpoint,
     secret: &SecretKey,
     ticket: &Ticket,
-    me: &Joiner,
+    joiner: &Joiner,
     limits: &NetLimits,
-    mut last: ClusterError,
+    mut last_error: ClusterError,
 ) -> Result<WireJoinAnswer, NotJoined> {
-    let key = node_key(secret.public());
-    let mut again = Duration::ZERO;
+    let local_key = node_key(secret.public());
+    let mut retry_timeout = Duration::ZERO;
     for member in &ticket.members {
-        let asked = request_join(endpoint, member.key, &member.addresses, ticket, me, key, limits);
-        let waited = JOIN_COMMIT_TIMEOUT + limits.hello * 2;
-        let not_joined = match timeout(waited, asked).await {
-            Ok(Ok(JoinReply::Joined(answered))) => return Ok(answered),
+        let attempt = request_join(
+            endpoint,
+            member.key,
+            &member.addresses,
+            ticket,
+            joiner,
+            local_key,
+            limits,
+        );
+        let attempt_timeout = JOIN_COMMIT_TIMEOUT + limits.hello * 2;
+        let failure = match timeout(attempt_timeout, attempt).await {
+            Ok(Ok(JoinReply::Joined(response))) => return Ok(response),
             Ok(Ok(JoinReply::Refused(refusal))) => {
-                let again = if matches!(refusal, JoinRefusal::NotNow(_)) {
+                let retry_timeout = if matches!(refusal, JoinRefusal::NotNow(_)) {
                     UNAVAILABLE_TIMEOUT
                 } else {
                     Duration::ZERO
@@ -122,25 +132,25 @@ async fn request_join_from_any(
                 let error = ClusterError::Refused { reason: refusal.to_string() };
                 // Give up only on a permanent refusal. After `Unknown` or `NotNow`, try the next member, which may know the ticket or be
                 // able to reach the leader.
-                if again.is_zero() && refusal != JoinRefusal::Unknown {
-                    return Err(NotJoined { again, error });
+                if retry_timeout.is_zero() && refusal != JoinRefusal::Unknown {
+                    return Err(NotJoined { retry_timeout, error });
                 }
-                NotJoined { again, error }
+                NotJoined { retry_timeout, error }
             }
-            Ok(Err(not_joined)) => not_joined,
+            Ok(Err(failure)) => failure,
             Err(_) => NotJoined {
-                again: UNAVAILABLE_TIMEOUT,
-                error: ClusterError::Timeout { what: "joining", waited },
+                retry_timeout: UNAVAILABLE_TIMEOUT,
+                error: ClusterError::Timeout { what: "joining", waited: attempt_timeout },
             },
         };
-        again = again.max(not_joined.again);
+        retry_timeout = retry_timeout.max(failure.retry_timeout);
         // Prefer to report an explicit refusal, because it tells the user more than a timeout or a connection error.
-        let says = |error: &ClusterError| matches!(error, ClusterError::Refused { .. });
-        if says(&not_joined.error) || !says(&last) {
-            last = not_joined.error;
+        let is_refusal = |error: &ClusterError| matches!(error, ClusterError::Refused { .. });
+        if is_refusal(&failure.error) || !is_refusal(&last_error) {
+            last_error = failure.error;
         }
     }
-    Err(NotJoined { again, error: last })
+    Err(NotJoined { retry_timeout, error: last_error })
 }
 
 async fn close_endpoint(endpoint: &Endpoint) {
@@ -149,43 +159,44 @@ async fn close_endpoint(endpoint: &Endpoint) {
 
 async fn request_join(
     endpoint: &Endpoint,
-    member: NodeKey,
+    member_key: NodeKey,
     addresses: &[SocketAddr],
     ticket: &Ticket,
-    me: &Joiner,
-    key: NodeKey,
+    joiner: &Joiner,
+    local_key: NodeKey,
     limits: &NetLimits,
 ) -> Result<JoinReply, NotJoined> {
-    let dialled = endpoint::dial(endpoint, member, addresses, JOIN_ALPN, limits).await;
-    let connection = dialled.map_err(|error| {
-        let NotDialled { silent, reason, .. } = &error;
-        let asked = format!("{reason} from {addresses:?} (UDP); is it running there?");
-        if *silent { NotDialled { reason: asked, ..error } } else { error }
+    let dial_result = endpoint::dial(endpoint, member_key, addresses, JOIN_ALPN, limits).await;
+    let connection = dial_result.map_err(|error| {
+        let NotDialled { is_silent, reason, .. } = &error;
+        let message = format!("{reason} from {addresses:?} (UDP); is it running there?");
+        if *is_silent { NotDialled { reason: message, ..error } } else { error }
     })?;
     let id = ticket.secret.id();
-    let proof = proof(&connection, &ticket.secret.verifier(), id, ticket.role, key);
+    let proof = proof(&connection, &ticket.secret.verifier(), id, ticket.role, local_key);
     let proof = proof.ok_or_else(|| invalid(&"TLS exports no key material"))?;
-    let asked = WireJoinRequest {
+    let message = WireJoinRequest {
         cluster: ticket.cluster.to_string(),
         ticket: HEXLOWER.encode(&id.0),
         voter: ticket.role == JoinRole::Voter,
         proof: proof.to_hex().to_string(),
-        storage: me.storage.to_string(),
-        name: me.name.clone(),
-        addresses: me.addresses.clone(),
-        mesh: me.mesh,
-        http: me.http.clone(),
+        storage: joiner.storage.to_string(),
+        name: joiner.name.clone(),
+        addresses: joiner.addresses.clone(),
+        mesh: joiner.mesh,
+        http: joiner.http.clone(),
     };
-    let lost = |error: &dyn fmt::Display| {
-        let closed = connection.close_reason().map(|error| NotDialled::lost(&error));
-        closed.unwrap_or_else(|| NotDialled::other(error.to_string()))
+    let connection_error = |error: &dyn fmt::Display| {
+        let close_error = connection.close_reason().map(|error| NotDialled::lost(&error));
+        close_error.unwrap_or_else(|| NotDialled::other(error.to_string()))
     };
-    let (mut send, mut receive) = connection.open_bi().await.map_err(|error| lost(&error))?;
+    let (mut send, mut receive) =
+        connection.open_bi().await.map_err(|error| connection_error(&error))?;
     let id = RequestIds::new().map_err(ClusterError::from)?.next_id();
-    wire::send_request(&mut send, id, &asked).await.map_err(|error| lost(&error))?;
-    send.finish().map_err(|error| lost(&error))?;
-    let answer = wire::receive_reply(&mut receive, id, limits.hello).await;
-    let answer = answer.map_err(|error| lost(&error))?;
+    wire::send_request(&mut send, id, &message).await.map_err(|error| connection_error(&error))?;
+    send.finish().map_err(|error| connection_error(&error))?;
+    let reply = wire::receive_reply(&mut receive, id, limits.hello).await;
+    let reply = reply.map_err(|error| connection_error(&error))?;
     connection.close(CloseCode::Done.to_var_int(), b"");
-    Ok(answer)
+    Ok(reply)
 }

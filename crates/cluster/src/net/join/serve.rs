@@ -20,20 +20,21 @@ use crate::net::refusals::Refusal;
 use crate::net::state::NetworkState;
 use crate::net::ticket::{JoinRole, TicketId};
 
-/// Reads one join request from `connection` and answers it. `shaking` counts against the limit on concurrent handshakes, and is released
+/// Reads one join request from `connection` and answers it. `handshake_permit` counts against the limit on concurrent handshakes, and is released
 /// once the request has arrived.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     connection: Connection,
     address: SocketAddr,
-    shaking: HandshakePermit,
+    handshake_permit: HandshakePermit,
 ) {
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(1));
-    let step = shared.limits.hello;
-    let asked = tokio::time::timeout(step, accept_request(&connection, step)).await;
+    let read_timeout = shared.limits.hello;
+    let request =
+        tokio::time::timeout(read_timeout, accept_request(&connection, read_timeout)).await;
     let close = |code: CloseCode| connection.close(code.to_var_int(), code.to_string().as_bytes());
-    let (mut send, id, asked) = match asked {
-        Ok(Ok(asked)) => asked,
+    let (mut send, id, request) = match request {
+        Ok(Ok(request)) => request,
         Ok(Err(error)) => {
             shared.refusals.count(Refusal::Ticket, format_args!("{address}: {error}"));
             return close(CloseCode::Protocol);
@@ -45,89 +46,91 @@ pub(crate) async fn serve(
     };
     // Release the handshake permit now, because committing the join through Raft can be slow. The rate limiter in `gate.rs` still bounds
     // the attempts per address.
-    drop(shaking);
-    let answer = match tokio::time::timeout(
+    drop(handshake_permit);
+    let reply = match tokio::time::timeout(
         JOIN_COMMIT_TIMEOUT,
-        handle_request(&shared, &connection, asked),
+        handle_request(&shared, &connection, request),
     )
     .await
     {
-        Ok(answer) => answer,
+        Ok(reply) => reply,
         Err(_) => Err(JoinRefusal::NotNow("the cluster took too long to agree".to_owned())),
     };
-    let answer = match answer {
-        Ok(answer) => JoinReply::Joined(answer_to_wire(&answer)),
+    let reply = match reply {
+        Ok(reply) => JoinReply::Joined(answer_to_wire(&reply)),
         Err(refusal) => {
             shared.refusals.count(Refusal::Ticket, format_args!("{address}: {refusal}"));
             JoinReply::Refused(refusal)
         }
     };
-    let send_answer = async {
-        wire::send_reply(&mut send, id, &answer).await?;
+    let send_response = async {
+        wire::send_reply(&mut send, id, &reply).await?;
         send.finish().map_err(|error| invalid(&error))?;
         // Wait for the joining node to close the connection. If this side closed it first, the response could be lost.
         connection.closed().await;
         Ok::<_, ClusterError>(())
     };
-    if tokio::time::timeout(shared.limits.hello, send_answer).await.is_err() {
+    if tokio::time::timeout(shared.limits.hello, send_response).await.is_err() {
         close(CloseCode::TooSlow);
     }
 }
 
 async fn accept_request(
     connection: &Connection,
-    step: Duration,
+    read_timeout: Duration,
 ) -> Result<(SendStream, RequestId, WireJoinRequest), ClusterError> {
     let (send, mut receive) = connection.accept_bi().await.map_err(|error| invalid(&error))?;
-    let (id, asked) = wire::receive_request(&mut receive, step).await?;
-    Ok((send, id, asked))
+    let (id, request) = wire::receive_request(&mut receive, read_timeout).await?;
+    Ok((send, id, request))
 }
 
 /// Validates a join request and its proof of holding a ticket, then passes the request to the join service.
 async fn handle_request(
     shared: &NetworkState,
     connection: &Connection,
-    asked: WireJoinRequest,
+    request: WireJoinRequest,
 ) -> Result<JoinAnswer, JoinRefusal> {
-    if asked.cluster.parse() != Ok(shared.node.cluster) {
+    if request.cluster.parse() != Ok(shared.node.cluster) {
         return Err(JoinRefusal::WrongCluster);
     }
-    let unhex = |text: &str| HEXLOWER.decode(text.as_bytes()).ok();
-    let ticket = unhex(&asked.ticket).and_then(|id| id.try_into().ok()).map(TicketId);
+    let decode_hex = |text: &str| HEXLOWER.decode(text.as_bytes()).ok();
+    let ticket = decode_hex(&request.ticket).and_then(|id| id.try_into().ok()).map(TicketId);
     let ticket = ticket.ok_or(JoinRefusal::Unknown)?;
-    let shown: Option<[u8; 32]> = unhex(&asked.proof).and_then(|proof| proof.try_into().ok());
-    let role = if asked.voter { JoinRole::Voter } else { JoinRole::Learner };
+    let received_proof: Option<[u8; 32]> =
+        decode_hex(&request.proof).and_then(|proof| proof.try_into().ok());
+    let role = if request.voter { JoinRole::Voter } else { JoinRole::Learner };
     let key = node_key(connection.remote_id());
     let service = &shared.handlers.join;
     let grant = service.ticket(ticket).await?;
-    let expected = proof(connection, &grant.verifier, ticket, role, key);
+    let expected_proof = proof(connection, &grant.verifier, ticket, role, key);
     // The proofs are compared as `blake3::Hash` values, whose equality check runs in constant time.
-    let (Some(expected), Some(shown)) = (expected, shown) else {
+    let (Some(expected_proof), Some(received_proof)) = (expected_proof, received_proof) else {
         return Err(JoinRefusal::BadProof);
     };
-    if expected != blake3::Hash::from_bytes(shown) || role != grant.role {
+    if expected_proof != blake3::Hash::from_bytes(received_proof) || role != grant.role {
         return Err(JoinRefusal::BadProof);
     }
     if service.now_ms() >= grant.expires_ms {
         return Err(JoinRefusal::Expired);
     }
-    let node = parse_joiner(asked)?;
+    let node = parse_joiner(request)?;
     service.join(JoinRequest { ticket, role, key, node }).await
 }
 
-fn parse_joiner(asked: WireJoinRequest) -> Result<Joiner, JoinRefusal> {
-    let WireJoinRequest { storage, name, addresses, mesh, http, .. } = asked;
-    let bad = |what: &str| JoinRefusal::Invalid(what.to_owned());
-    let plain = |text: &str| text.len() <= MAX_TEXT_BYTES && !text.chars().any(char::is_control);
-    if !plain(&name) || !plain(&http) {
-        return Err(bad("its name or URL is too long, or holds control characters"));
+fn parse_joiner(request: WireJoinRequest) -> Result<Joiner, JoinRefusal> {
+    let WireJoinRequest { storage, name, addresses, mesh, http, .. } = request;
+    let invalid_request = |reason: &str| JoinRefusal::Invalid(reason.to_owned());
+    let is_valid_text =
+        |text: &str| text.len() <= MAX_TEXT_BYTES && !text.chars().any(char::is_control);
+    if !is_valid_text(&name) || !is_valid_text(&http) {
+        return Err(invalid_request("its name or URL is too long, or holds control characters"));
     }
     if addresses.is_empty() || addresses.len() > MAX_ADDRESSES {
-        return Err(bad("it has no address, or too many"));
+        return Err(invalid_request("it has no address, or too many"));
     }
     if addresses.iter().any(|address| address.port() == 0 || address.ip().is_unspecified()) {
-        return Err(bad("an address that cannot be dialled"));
+        return Err(invalid_request("an address that cannot be dialled"));
     }
-    let storage = storage.parse().map_err(|_| bad("its storage id"))?;
+    let storage = storage.parse().map_err(|_| invalid_request("its storage id"))?;
     Ok(Joiner { storage, name, addresses, mesh, http })
 }

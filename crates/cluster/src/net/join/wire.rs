@@ -74,13 +74,13 @@ pub(super) fn invalid(reason: &dyn fmt::Display) -> ClusterError {
     ClusterError::Invalid { what: "a request to join, or its answer", reason: reason.to_string() }
 }
 
-/// Sends the join request `asked`. The response must carry the same request `id`.
+/// Sends the join request `join_request`. The response must carry the same request `id`.
 pub(super) async fn send_request(
     stream: &mut SendStream,
     id: RequestId,
-    asked: &WireJoinRequest,
+    join_request: &WireJoinRequest,
 ) -> Result<(), ClusterError> {
-    let payload = serde_json::to_vec(asked).map_err(|error| invalid(&error))?;
+    let payload = serde_json::to_vec(join_request).map_err(|error| invalid(&error))?;
     let request = RpcRequest { service: SERVICE.to_owned(), method: METHOD.to_owned(), payload };
     let mut body = Segments::default();
     request.encode(&mut body)?;
@@ -91,10 +91,10 @@ pub(super) async fn send_request(
 pub(super) async fn send_reply(
     stream: &mut SendStream,
     id: RequestId,
-    answer: &JoinReply,
+    reply: &JoinReply,
 ) -> Result<(), ClusterError> {
-    let payload = serde_json::to_vec(answer).map_err(|error| invalid(&error))?;
-    let error = match answer {
+    let payload = serde_json::to_vec(reply).map_err(|error| invalid(&error))?;
+    let error = match reply {
         JoinReply::Joined(_) => None,
         JoinReply::Refused(refusal) => Some(refusal.to_string()),
     };
@@ -114,12 +114,12 @@ async fn write(
     write_message_zero_copy(stream, &message).await.map_err(|error| invalid(&error))
 }
 
-/// Receives a join request and its request ID. `step` is the timeout for each read from the stream.
+/// Receives a join request and its request ID. `read_timeout` is the timeout for each read from the stream.
 pub(super) async fn receive_request(
     stream: &mut RecvStream,
-    step: Duration,
+    read_timeout: Duration,
 ) -> Result<(RequestId, WireJoinRequest), ClusterError> {
-    let (id, payload) = read(stream, MessageType::Request, step, step).await?;
+    let (id, payload) = read(stream, MessageType::Request, read_timeout, read_timeout).await?;
     let request = RpcRequest::decode(&payload).map_err(|error| invalid(&error))?;
     if (request.service.as_str(), request.method.as_str()) != (SERVICE, METHOD) {
         let RpcRequest { service, method, .. } = request;
@@ -128,16 +128,17 @@ pub(super) async fn receive_request(
     Ok((id, from_json(&request.payload)?))
 }
 
-/// Waits for the response to the join request `id`. `step` is the timeout for each read from the stream. The response may take an extra
+/// Waits for the response to the join request `id`. `read_timeout` is the timeout for each read from the stream. The response may take an extra
 /// `JOIN_COMMIT_TIMEOUT` to start, because the cluster must commit the join first.
 pub(super) async fn receive_reply(
     stream: &mut RecvStream,
     id: RequestId,
-    step: Duration,
+    read_timeout: Duration,
 ) -> Result<JoinReply, ClusterError> {
-    let (found, payload) =
-        read(stream, MessageType::Response, step, JOIN_COMMIT_TIMEOUT + step).await?;
-    if found != id {
+    let (response_id, payload) =
+        read(stream, MessageType::Response, read_timeout, JOIN_COMMIT_TIMEOUT + read_timeout)
+            .await?;
+    if response_id != id {
         return Err(invalid(&"an answer to another request"));
     }
     let response = RpcResponse::decode(&payload).map_err(|error| invalid(&error))?;
@@ -148,16 +149,16 @@ pub(super) async fn receive_reply(
     }
 }
 
-/// Reads a stream's only message, which must be of type `kind`, and returns its request ID and payload. `idle` is the timeout for the
-/// message to start, and `step` is the timeout for each read after that.
+/// Reads a stream's only message, which must be of type `kind`, and returns its request ID and payload. `idle_timeout` is the timeout for the
+/// message to start, and `read_timeout` is the timeout for each read after that.
 async fn read(
     stream: &mut RecvStream,
     kind: MessageType,
-    step: Duration,
-    idle: Duration,
+    read_timeout: Duration,
+    idle_timeout: Duration,
 ) -> Result<(RequestId, Bytes), ClusterError> {
     let limits = Limits::for_messages(MAX_BYTES);
-    let config = IoConfig { limits, timeout: step, idle: Some(idle) };
+    let config = IoConfig { limits, timeout: read_timeout, idle: Some(idle_timeout) };
     let (header, payload) =
         read_message_with(stream, &config).await.map_err(|error| invalid(&error))?;
     match header.request_id {
@@ -171,19 +172,19 @@ fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClusterError> {
     serde_json::from_slice(bytes).map_err(|error| invalid(&error))
 }
 
-pub(super) fn answer_to_wire(answer: &JoinAnswer) -> WireJoinAnswer {
+pub(super) fn answer_to_wire(response: &JoinAnswer) -> WireJoinAnswer {
     WireJoinAnswer {
-        cluster: answer.cluster.to_string(),
-        raft_id: answer.raft_id,
-        members: answer.members.iter().map(WrittenMember::from).collect(),
+        cluster: response.cluster.to_string(),
+        raft_id: response.raft_id,
+        members: response.members.iter().map(WrittenMember::from).collect(),
     }
 }
 
-pub(super) fn answer_from_wire(answered: WireJoinAnswer) -> Result<JoinAnswer, ClusterError> {
+pub(super) fn answer_from_wire(response: WireJoinAnswer) -> Result<JoinAnswer, ClusterError> {
     let member = |member| MemberAddress::try_from(member).map_err(|error| invalid(&error));
     Ok(JoinAnswer {
-        cluster: answered.cluster.parse().map_err(|error| invalid(&error))?,
-        raft_id: answered.raft_id,
-        members: answered.members.into_iter().map(member).collect::<Result<_, ClusterError>>()?,
+        cluster: response.cluster.parse().map_err(|error| invalid(&error))?,
+        raft_id: response.raft_id,
+        members: response.members.into_iter().map(member).collect::<Result<_, ClusterError>>()?,
     })
 }

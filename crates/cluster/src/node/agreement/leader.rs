@@ -31,8 +31,8 @@ pub(crate) struct LeaderClient {
     pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RaftProgress>,
     pub(crate) health: Arc<Health>,
-    pub(crate) letterbox: InboxSender,
-    pending: Arc<PendingCommands>,
+    pub(crate) raft_inbox: InboxSender,
+    pending_commands: Arc<PendingCommands>,
     releases: Releases,
 }
 
@@ -41,9 +41,9 @@ pub(crate) struct LeaderClient {
 #[derive(Debug, Default)]
 struct Releases {
     /// The highest log index for which a removal or purge has requested the leader's confirmation.
-    wanted: AtomicU64,
+    requested_index: AtomicU64,
     /// The log index up to which the leader has confirmed removals. The lock is held during the RPC, so that only one is in flight.
-    confirmed: Mutex<u64>,
+    confirmed_index: Mutex<u64>,
 }
 
 impl LeaderClient {
@@ -51,10 +51,17 @@ impl LeaderClient {
         peers: Arc<Peers>,
         progress: Arc<RaftProgress>,
         health: Arc<Health>,
-        letterbox: InboxSender,
-        pending: Arc<PendingCommands>,
+        raft_inbox: InboxSender,
+        pending_commands: Arc<PendingCommands>,
     ) -> Self {
-        Self { peers, progress, health, letterbox, pending, releases: Releases::default() }
+        Self {
+            peers,
+            progress,
+            health,
+            raft_inbox,
+            pending_commands,
+            releases: Releases::default(),
+        }
     }
 
     /// This member's ID.
@@ -95,42 +102,43 @@ impl LeaderClient {
         &self,
         op: Op,
         attachment: &[u8],
-        named: fn(RequestId) -> RequestId,
+        map_request_id: fn(RequestId) -> RequestId,
     ) -> Result<SettledCommand, ClusterError> {
-        let (request, settled) = self.pending.register()?;
-        let _forget = GiveUp { pending: &self.pending, request };
-        let request = named(request);
+        let (request, outcome) = self.pending_commands.register()?;
+        let _unregister_guard =
+            GiveUp { pending_commands: &self.pending_commands, request_id: request };
+        let request = map_request_id(request);
         let command = encode(&Command { request, op }, attachment)?;
-        let mut settled = settled;
+        let mut outcome = outcome;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
-        let mut leaders = self.progress.watch();
-        let mut sent = false;
+        let mut leader_watch = self.progress.watch();
+        let mut was_proposed = false;
         while Instant::now() < deadline {
             self.health.check()?;
-            let leader = leaders.borrow_and_update().leader;
+            let leader = leader_watch.borrow_and_update().leader;
             match self.propose_to(leader, command.clone()).await {
-                Ok(()) => sent = true,
+                Ok(()) => was_proposed = true,
                 Err(ClusterError::Stopped { reason }) => {
                     return Err(ClusterError::Stopped { reason });
                 }
                 Err(error) => {
                     tracing::debug!(%error, leader, "a change could not be proposed; trying again");
                     // Try again with a new leader, or with the same one after a pause.
-                    let _ = timeout(RETRY_DELAY, leaders.changed()).await;
-                    if let Ok(settled) = settled.try_recv() {
-                        return Ok(settled);
+                    let _ = timeout(RETRY_DELAY, leader_watch.changed()).await;
+                    if let Ok(outcome) = outcome.try_recv() {
+                        return Ok(outcome);
                     }
                     continue;
                 }
             }
-            let again = (Instant::now() + REPROPOSE_INTERVAL).min(deadline);
+            let retry_at = (Instant::now() + REPROPOSE_INTERVAL).min(deadline);
             tokio::select! {
-                result = &mut settled => return result.map_err(|_| self.health.stopped_error()),
-                _ = leaders.changed() => {}
-                () = tokio::time::sleep_until(again) => {}
+                result = &mut outcome => return result.map_err(|_| self.health.stopped_error()),
+                _ = leader_watch.changed() => {}
+                () = tokio::time::sleep_until(retry_at) => {}
             }
         }
-        if sent {
+        if was_proposed {
             Err(ClusterError::Timeout { what: "a change", waited: PROPOSAL_TIMEOUT })
         } else {
             Err(ClusterError::NoQuorum { waited: PROPOSAL_TIMEOUT })
@@ -142,7 +150,7 @@ impl LeaderClient {
             return Err(ClusterError::NoQuorum { waited: Duration::ZERO });
         }
         if leader == self.id() {
-            return self.ask_driver(|answer| DriverInput::Propose(command, answer)).await;
+            return self.ask_driver(|reply_tx| DriverInput::Propose(command, reply_tx)).await;
         }
         self.peers.call(leader, methods::PROPOSE, command, REPROPOSE_INTERVAL).await.map(drop)
     }
@@ -150,11 +158,11 @@ impl LeaderClient {
     /// Sends a request to this node's Raft thread and waits for the response.
     pub(crate) async fn ask_driver<T>(
         &self,
-        input: impl FnOnce(ReplySender<T>) -> DriverInput,
+        make_input: impl FnOnce(ReplySender<T>) -> DriverInput,
     ) -> Result<T, ClusterError> {
-        let (answer, answered) = oneshot::channel();
-        self.letterbox.put(input(answer))?;
-        match answered.await {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        self.raft_inbox.put(make_input(reply_tx))?;
+        match reply_rx.await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(NotProposed::NotLeader(leader))) => {
                 Err(ClusterError::Refused { reason: format!("{} leads", Leader(leader)) })
@@ -165,24 +173,24 @@ impl LeaderClient {
     }
 
     /// Makes the next local read linearizable: asks the leader for its read index, and waits until this node has applied the log up to that
-    /// index. Returns the index, or fails after the timeout `patience`.
-    pub(crate) async fn read_barrier(&self, patience: Duration) -> Result<u64, ClusterError> {
-        let deadline = Instant::now() + patience;
+    /// index. Returns the index, or fails after the timeout `timeout`.
+    pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<u64, ClusterError> {
+        let deadline = Instant::now() + timeout;
         loop {
             self.health.check()?;
             let leader = self.progress.leadership().leader;
-            let asked = async {
+            let request = async {
                 if leader == self.id() {
                     self.ask_driver(DriverInput::Read).await
                 } else if leader == 0 {
                     Err(ClusterError::NoQuorum { waited: Duration::ZERO })
                 } else {
-                    let answer =
-                        self.peers.call(leader, methods::READ, Bytes::new(), patience).await?;
-                    methods::decode_index(&answer)
+                    let response =
+                        self.peers.call(leader, methods::READ, Bytes::new(), timeout).await?;
+                    methods::decode_index(&response)
                 }
             };
-            match timeout_at(deadline, asked).await {
+            match timeout_at(deadline, request).await {
                 Ok(Ok(index)) => {
                     self.wait_applied(index, deadline).await?;
                     return Ok(index);
@@ -191,23 +199,23 @@ impl LeaderClient {
                     return Err(ClusterError::Stopped { reason });
                 }
                 Ok(Err(_)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
-                _ => return Err(ClusterError::NoQuorum { waited: patience }),
+                _ => return Err(ClusterError::NoQuorum { waited: timeout }),
             }
         }
     }
 
     /// Waits until this node has applied the log up to and including `index`. Fails if `deadline` passes first.
     async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ClusterError> {
-        let mut applied = self.peers.catalogue.applied_watch();
-        let begun = Instant::now();
-        let waited = tokio::select! {
-            waited = timeout_at(deadline, applied.wait_for(|now| *now >= index)) => waited,
+        let mut applied_watch = self.peers.catalogue.applied_watch();
+        let started_at = Instant::now();
+        let result = tokio::select! {
+            result = timeout_at(deadline, applied_watch.wait_for(|applied_index| *applied_index >= index)) => result,
             _ = self.health.end_reason() => return Err(self.health.stopped_error()),
         };
-        match waited {
+        match result {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(self.health.stopped_error()),
-            Err(_) => Err(ClusterError::NoQuorum { waited: begun.elapsed() }),
+            Err(_) => Err(ClusterError::NoQuorum { waited: started_at.elapsed() }),
         }
     }
 
@@ -217,16 +225,16 @@ impl LeaderClient {
         loop {
             self.health.check()?;
             let leader = self.progress.leadership().leader;
-            let asked = async {
+            let request = async {
                 if leader == self.id() {
-                    self.ask_driver(|answer| DriverInput::Release(index, answer)).await
+                    self.ask_driver(|reply_tx| DriverInput::Release(index, reply_tx)).await
                 } else if leader == 0 {
                     Err(ClusterError::NoQuorum { waited: Duration::ZERO })
                 } else {
                     self.wait_released_by(leader, index).await
                 }
             };
-            match timeout_at(deadline, asked).await {
+            match timeout_at(deadline, request).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(ClusterError::Stopped { reason })) => {
                     return Err(ClusterError::Stopped { reason });
@@ -245,13 +253,13 @@ impl LeaderClient {
     /// Waits for `leader` to confirm that no member can still serve the objects removed up to `index`. All local waiters share one RPC,
     /// because a confirmation covers earlier indexes too. One RPC per waiter would exhaust the leader's concurrency limit for this node.
     async fn wait_released_by(&self, leader: RaftId, index: u64) -> Result<(), ClusterError> {
-        self.releases.wanted.fetch_max(index, Ordering::Relaxed);
-        let mut confirmed = self.releases.confirmed.lock().await;
-        if *confirmed < index {
-            let through = self.releases.wanted.load(Ordering::Relaxed);
-            let payload = methods::encode_index(through);
+        self.releases.requested_index.fetch_max(index, Ordering::Relaxed);
+        let mut confirmed_index = self.releases.confirmed_index.lock().await;
+        if *confirmed_index < index {
+            let requested_index = self.releases.requested_index.load(Ordering::Relaxed);
+            let payload = methods::encode_index(requested_index);
             self.peers.call(leader, methods::RELEASE, payload, PROPOSAL_TIMEOUT).await?;
-            *confirmed = through;
+            *confirmed_index = requested_index;
         }
         Ok(())
     }
@@ -286,12 +294,12 @@ impl std::fmt::Display for Leader {
 
 /// A guard that unregisters a pending command on drop, when the proposer stops waiting for the outcome.
 struct GiveUp<'a> {
-    pending: &'a PendingCommands,
-    request: RequestId,
+    pending_commands: &'a PendingCommands,
+    request_id: RequestId,
 }
 
 impl Drop for GiveUp<'_> {
     fn drop(&mut self) {
-        self.pending.unregister(self.request);
+        self.pending_commands.unregister(self.request_id);
     }
 }

@@ -20,29 +20,31 @@ const MAX_CONCURRENT_REQUESTS: usize = 3;
 
 /// Periodically renews the lease that lets this member serve reads locally, until the node stops.
 pub(crate) async fn renew_periodically(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
-    let Some(mut leaders) = client.upgrade().map(|client| client.progress.watch()) else { return };
+    let Some(mut leader_watch) = client.upgrade().map(|client| client.progress.watch()) else {
+        return;
+    };
     // Simulate a leader change, so that the loop sends the first request at once.
-    leaders.mark_changed();
-    let mut asks = JoinSet::new();
+    leader_watch.mark_changed();
+    let mut requests = JoinSet::new();
     loop {
         tokio::select! {
             () = sleep_until_next_period(ASK_EVERY) => {}
             // Ask the new leader at once.
-            changed = leaders.changed() => match changed {
-                Ok(()) => asks.abort_all(),
+            changed = leader_watch.changed() => match changed {
+                Ok(()) => requests.abort_all(),
                 Err(_) => return,
             },
         }
-        while let Some(asked) = asks.try_join_next() {
-            if let Ok(Err(error)) = asked {
+        while let Some(result) = requests.try_join_next() {
+            if let Ok(Err(error)) = result {
                 tracing::debug!(%error, "the serve lease was not renewed");
             }
         }
         let Some(client) = client.upgrade() else { return };
-        let leader = leaders.borrow_and_update().leader;
-        if leader != 0 && asks.len() < MAX_CONCURRENT_REQUESTS {
+        let leader = leader_watch.borrow_and_update().leader;
+        if leader != 0 && requests.len() < MAX_CONCURRENT_REQUESTS {
             let lease = lease.clone();
-            asks.spawn(async move { renew_once(&client, &lease, leader).await });
+            requests.spawn(async move { renew_once(&client, &lease, leader).await });
         }
     }
 }
@@ -52,27 +54,27 @@ async fn renew_once(
     lease: &ServeLease,
     leader: u64,
 ) -> Result<(), ClusterError> {
-    let ask = lease.holder.lock().ask(boot_clock());
-    let asked = async {
+    let request = lease.holder.lock().ask(boot_clock());
+    let renewal = async {
         if leader == client.id() {
-            client.ask_driver(|answer| DriverInput::Ask(leader, ask, answer)).await
+            client.ask_driver(|reply| DriverInput::Ask(leader, request, reply)).await
         } else {
-            let answer = client
+            let reply = client
                 .peers
-                .call(leader, methods::LEASE, encode(&ask), LEASE_REQUEST_TIMEOUT)
+                .call(leader, methods::LEASE, encode(&request), LEASE_REQUEST_TIMEOUT)
                 .await?;
-            Grant::decode(&answer)
+            Grant::decode(&reply)
         }
     };
-    let grant = tokio::time::timeout(LEASE_REQUEST_TIMEOUT, asked).await.map_err(|_| {
+    let grant = tokio::time::timeout(LEASE_REQUEST_TIMEOUT, renewal).await.map_err(|_| {
         ClusterError::Timeout { what: "a serve lease", waited: LEASE_REQUEST_TIMEOUT }
     })??;
     lease.holder.lock().granted(&grant, boot_clock());
     Ok(())
 }
 
-fn encode(ask: &Ask) -> bytes::Bytes {
-    bytes::Bytes::copy_from_slice(&ask.encode())
+fn encode(request: &Ask) -> bytes::Bytes {
+    bytes::Bytes::copy_from_slice(&request.encode())
 }
 
 /// Sends the applied index to the leader after each removal, so that the leader can acknowledge purges early. Runs until the node stops.
@@ -81,10 +83,10 @@ pub(crate) async fn report_applied(client: Weak<LeaderClient>, lease: Arc<ServeL
         lease.wait_for_removal().await;
         let Some(client) = client.upgrade() else { return };
         let leader = client.progress.leadership().leader;
-        let applied = client.peers.catalogue.applied().index;
+        let applied_index = client.peers.catalogue.applied().index;
         if leader != 0 && leader != client.id() {
             // If this fails, the next request for a lease reports the same index.
-            let payload = methods::encode_index(applied);
+            let payload = methods::encode_index(applied_index);
             let _ =
                 client.peers.call(leader, methods::APPLIED, payload, LEASE_REQUEST_TIMEOUT).await;
         }

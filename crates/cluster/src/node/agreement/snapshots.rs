@@ -57,10 +57,10 @@ fn store_error(
 }
 
 fn freeze(tasks: &Sender<ApplierTask>) -> Result<SnapshotWriter, ClusterError> {
-    let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
-    let (done, frozen) = crossbeam_channel::bounded(1);
-    tasks.send(ApplierTask::Freeze(done)).map_err(|_| stopped())?;
-    frozen.recv().map_err(|_| stopped())?
+    let stopped_error = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
+    let (reply_tx, reply_rx) = crossbeam_channel::bounded(1);
+    tasks.send(ApplierTask::Freeze(reply_tx)).map_err(|_| stopped_error())?;
+    reply_rx.recv().map_err(|_| stopped_error())?
 }
 
 /// Streams a snapshot as chunks, which the `SnapshotWriter` produces on blocking threads. Holds `None` once the stream has ended.
@@ -70,12 +70,12 @@ impl ChunkSource for Chunks {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
         Box::pin(async move {
             let Some(mut writer) = self.0.take() else { return Ok(None) };
-            let read = tokio::task::spawn_blocking(move || {
+            let read_task = tokio::task::spawn_blocking(move || {
                 let chunk = writer.next_chunk();
                 (writer, chunk)
             });
             let (writer, chunk) =
-                read.await.map_err(|error| store_error("reading a snapshot", error))?;
+                read_task.await.map_err(|error| store_error("reading a snapshot", error))?;
             let chunk = chunk.map_err(|error| store_error("reading a snapshot", error))?;
             if chunk.is_some() {
                 self.0 = Some(writer);
@@ -89,7 +89,7 @@ impl ChunkSource for Chunks {
 pub(crate) struct SnapshotFetcher {
     pub(crate) peers: Arc<Peers>,
     pub(crate) transfers: Transfers,
-    pub(crate) letterbox: InboxSender,
+    pub(crate) raft_inbox: InboxSender,
 }
 
 /// Fetches the snapshot that `message` announces, and hands both to Raft's thread.
@@ -99,25 +99,25 @@ pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
     let index = message.get_snapshot().get_metadata().index;
     // Fetch on a separate task to catch panics. The Raft thread must always learn that the fetch has ended, or it would never start
     // another.
-    let pulling = tokio::spawn(pull(fetcher.clone(), peer, index)).await;
-    let fetched = pulling.unwrap_or_else(|error| {
+    let task_result = tokio::spawn(pull(fetcher.clone(), peer, index)).await;
+    let fetch_result = task_result.unwrap_or_else(|error| {
         Err(ClusterError::Catalogue { act: "received", reason: error.to_string() })
     });
-    let verified = match fetched {
-        Ok(verified) => Some(verified),
+    let snapshot = match fetch_result {
+        Ok(snapshot) => Some(snapshot),
         Err(error) => {
             tracing::warn!(%error, peer, index, "a snapshot could not be fetched; the leader will offer it again");
-            let patience = std::time::Duration::from_secs(1);
-            let call = fetcher.peers.call(peer, methods::SNAPSHOT_FAILED, Bytes::new(), patience);
+            let timeout = std::time::Duration::from_secs(1);
+            let call = fetcher.peers.call(peer, methods::SNAPSHOT_FAILED, Bytes::new(), timeout);
             let _ = call.await;
             None
         }
     };
     // Retry while the Raft thread's queue is full. Only one snapshot is fetched at a time, so these retries cannot pile up.
-    let mut input = DriverInput::Snapshot(Box::new((message, verified)));
-    while let Err(back) = fetcher.letterbox.try_put(input) {
-        let Some(back) = back else { return };
-        input = back;
+    let mut input = DriverInput::Snapshot(Box::new((message, snapshot)));
+    while let Err(rejected_input) = fetcher.raft_inbox.try_put(input) {
+        let Some(rejected_input) = rejected_input else { return };
+        input = rejected_input;
         tokio::time::sleep(TICK).await;
     }
 }
@@ -130,7 +130,7 @@ async fn pull(
     let mut pull = fetcher.transfers.pull_snapshot(peer, index).await?;
     let catalogue: Catalogue = fetcher.peers.catalogue.clone();
     let (sender, chunks) = crossbeam_channel::bounded::<Bytes>(16);
-    let writing = tokio::task::spawn_blocking(move || {
+    let write_task = tokio::task::spawn_blocking(move || {
         let mut reader = catalogue.receive()?;
         for chunk in chunks {
             reader.write(&chunk)?;
@@ -146,7 +146,7 @@ async fn pull(
         }
     }
     drop(sender);
-    writing
+    write_task
         .await
         .map_err(|error| ClusterError::Catalogue { act: "received", reason: error.to_string() })?
 }

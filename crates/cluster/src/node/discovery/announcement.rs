@@ -48,7 +48,7 @@ pub(super) struct GreetingRound(pub(super) Vec<(PeerName, NameStatus)>);
 impl GreetingRound {
     /// Iterates over the nodes that proved that they know the cluster secret.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (&PeerName, &Announcement)> {
-        self.0.iter().filter_map(|(name, found)| match found {
+        self.0.iter().filter_map(|(name, status)| match status {
             NameStatus::Node(node) => Some((name, node)),
             _ => None,
         })
@@ -62,26 +62,26 @@ impl GreetingRound {
 
     /// Returns the host names of the peers whose cluster secret differs from this node's.
     pub(super) fn names_with_other_secret(&self) -> Vec<String> {
-        let strangers =
-            self.0.iter().filter(|(_, found)| matches!(found, NameStatus::OtherSecret { .. }));
-        strangers.map(|(name, _)| name.to_string()).collect()
+        let mismatches =
+            self.0.iter().filter(|(_, status)| matches!(status, NameStatus::OtherSecret { .. }));
+        mismatches.map(|(name, _)| name.to_string()).collect()
     }
 
     /// Returns a warning message for each peer that has a different cluster secret or belongs to a different cluster.
     pub(super) fn mismatch_warnings(&self, local_cluster: ClusterId) -> Vec<String> {
-        let outsiders = self.0.iter().filter_map(|(name, found)| match found {
+        let warnings = self.0.iter().filter_map(|(name, status)| match status {
 NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
 NameStatus::Node(Announcement { stage: JoinStage::Member { cluster, .. }, .. }) if *cluster != local_cluster.0 => {
 Some(format!("{name} is a member of another cluster; correct --cluster-peers, or empty the data directory of the node that should join the others"))
 }
 _ => None,
 });
-        outsiders.collect()
+        warnings.collect()
     }
 
     /// Formats a log message that lists each host whose discovery handshake failed, with the reason.
     pub(super) fn describe_failures(&self) -> String {
-        let failures = self.0.iter().filter_map(|(name, found)| match found {
+        let failures = self.0.iter().filter_map(|(name, status)| match status {
             NameStatus::Node(_) => None,
             NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret")),
             NameStatus::Nothing(reason) => Some(format!("{name} {reason}")),

@@ -38,19 +38,19 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     if round.name_of(local_key).is_none() {
         return DiscoveryStep::Wait(NO_LOCAL_NAME_MESSAGE);
     }
-    let mut found = None;
-    let mut admitting = Vec::new();
+    let mut existing_cluster = None;
+    let mut admitting_members = Vec::new();
     let mut candidates = Vec::new();
     let mut votes = 0;
     for (_, node) in round.nodes() {
         match node.stage {
             JoinStage::Member { cluster, admits } => {
-                if *found.get_or_insert(cluster) != cluster {
+                if *existing_cluster.get_or_insert(cluster) != cluster {
                     return DiscoveryStep::Wait(TWO_CLUSTERS_MESSAGE);
                 }
-                if admits && admitting.len() < MAX_MEMBERS {
+                if admits && admitting_members.len() < MAX_MEMBERS {
                     let addresses = node.addresses.iter().copied().take(MAX_ADDRESSES).collect();
-                    admitting.push(TicketMember { key: NodeKey(node.key), addresses });
+                    admitting_members.push(TicketMember { key: NodeKey(node.key), addresses });
                 }
             }
             JoinStage::New { priority, vote } => {
@@ -60,9 +60,9 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
         }
     }
     let founder = candidates.iter().max().filter(|_| candidates.len() == round.0.len());
-    match (found, founder) {
-        (Some(_), _) if admitting.is_empty() => DiscoveryStep::Wait(NO_MAJORITY_MESSAGE),
-        (Some(cluster), _) => DiscoveryStep::Join(ClusterId(cluster), admitting),
+    match (existing_cluster, founder) {
+        (Some(_), _) if admitting_members.is_empty() => DiscoveryStep::Wait(NO_MAJORITY_MESSAGE),
+        (Some(cluster), _) => DiscoveryStep::Join(ClusterId(cluster), admitting_members),
         (None, None) => DiscoveryStep::Wait(MISSING_PEERS_MESSAGE),
         (None, Some(_)) if votes == round.0.len() => DiscoveryStep::Found,
         (None, Some((_, founder))) => DiscoveryStep::Vote(*founder),
@@ -72,11 +72,11 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
 /// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong, so two conditions must hold. First, no
 /// other node accepts the secret. Second, an existing member rejects it, or all other nodes do.
 fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
-    let by_member = round
+    let rejected_by_member = round
         .0
         .iter()
-        .any(|(_, found)| matches!(found, NameStatus::OtherSecret { is_member: true }));
-    (by_member || round.names_with_other_secret().len() + 1 >= round.0.len())
+        .any(|(_, status)| matches!(status, NameStatus::OtherSecret { is_member: true }));
+    (rejected_by_member || round.names_with_other_secret().len() + 1 >= round.0.len())
         && round.nodes().all(|(_, node)| node.key == *local_key)
 }
 

@@ -31,27 +31,27 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Contacts missing peers and registers this member's host name from the peer list, until the member is dropped.
 pub(super) async fn track_peers(greeter: Arc<Greeter>) {
     let mut silent_rounds = 0;
-    let mut outsiders = Vec::new();
-    for count in 0_u64.. {
+    let mut warnings = Vec::new();
+    for round_number in 0_u64.. {
         let Some(node) = greeter.node.upgrade() else { return };
-        let mut names = greeter.list.names.clone();
+        let mut names = greeter.peer_list.names.clone();
 
-        let is_full = count.is_multiple_of(FULL_ROUND_EVERY)
+        let is_full_round = round_number.is_multiple_of(FULL_ROUND_EVERY)
             || lacks_name(&node)
             || !Cluster(node.clone()).may_serve();
         names.retain(|name| {
-            is_full
+            is_full_round
                 || !members_with_name(&node, name)
                     .iter()
                     .any(|member| node.peers.is_connected(member.id))
         });
         drop(node);
         let round = greeter.greet_all(names).await;
-        if is_full && let Some(node) = greeter.node.upgrade() {
-            let before =
-                std::mem::replace(&mut outsiders, round.mismatch_warnings(node.admission.cluster));
-            for outsider in outsiders.iter().filter(|outsider| !before.contains(outsider)) {
-                tracing::warn!("{outsider}");
+        if is_full_round && let Some(node) = greeter.node.upgrade() {
+            let previous_warnings =
+                std::mem::replace(&mut warnings, round.mismatch_warnings(node.admission.cluster));
+            for warning in warnings.iter().filter(|warning| !previous_warnings.contains(warning)) {
+                tracing::warn!("{warning}");
             }
             silent_rounds = match find_local_name(&node, &round) {
                 Some(name) => register_name(&node, name, &round, silent_rounds).await,
@@ -80,7 +80,7 @@ fn members_with_name(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     let mut members = node.peers.catalogue.members();
     members.retain(|member| {
         peer_name_of(member)
-            .is_some_and(|recorded| recorded.trim_end_matches(TAKEOVER_SUFFIX) == name)
+            .is_some_and(|member_name| member_name.trim_end_matches(TAKEOVER_SUFFIX) == name)
     });
     members
 }
@@ -108,8 +108,8 @@ async fn register_name(
     let predecessors =
         if registered_name(node).is_none() { members_with_name(node, name) } else { Vec::new() };
     for member in predecessors.iter().filter(|member| member.id < node.peers.id) {
-        *node.peers.own_name.lock() = Some(format!("{name}{TAKEOVER_SUFFIX}"));
-        let has_greeted = round.nodes().any(|(_, other)| other.key == member.key.0);
+        *node.peers.host_name.lock() = Some(format!("{name}{TAKEOVER_SUFFIX}"));
+        let has_greeted = round.nodes().any(|(_, peer)| peer.key == member.key.0);
         if has_greeted
             || node.peers.is_connected(member.id)
             || node.peers.mesh.is_reachable(member.id)
@@ -125,6 +125,6 @@ async fn register_name(
         }
         tracing::warn!(member = member.id, %name, "this node has replaced the member that had its name and does not answer");
     }
-    *node.peers.own_name.lock() = Some(name.to_string());
+    *node.peers.host_name.lock() = Some(name.to_string());
     0
 }

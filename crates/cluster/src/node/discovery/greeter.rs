@@ -27,9 +27,9 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Starts and accepts discovery handshakes, in which nodes prove that they know the cluster secret.
 #[derive(Debug)]
 pub(super) struct Greeter {
-    pub(super) list: PeerList,
+    pub(super) peer_list: PeerList,
     pub(super) key: PublicKeyBytes,
-    pub(super) listen: IpAddr,
+    pub(super) listen_ip: IpAddr,
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) stage: Mutex<JoinStage>,
     pub(super) node: DeferredWeak<Node>,
@@ -38,16 +38,16 @@ pub(super) struct Greeter {
 impl Greeter {
     /// Runs a discovery handshake with each of `names` concurrently.
     pub(super) async fn greet_all(self: &Arc<Self>, names: Vec<PeerName>) -> GreetingRound {
-        let find = |name| {
+        let greet_one = |name| {
             let greeter = Arc::clone(self);
             async move {
-                let found = greeter.resolve_and_greet(&name).await;
-                (name, found)
+                let outcome = greeter.resolve_and_greet(&name).await;
+                (name, outcome)
             }
         };
-        let mut found = names.into_iter().map(find).collect::<JoinSet<_>>().join_all().await;
-        found.sort_by(|(first, _), (other, _)| first.cmp(other));
-        GreetingRound(found)
+        let mut outcome = names.into_iter().map(greet_one).collect::<JoinSet<_>>().join_all().await;
+        outcome.sort_by(|(first, _), (second, _)| first.cmp(second));
+        GreetingRound(outcome)
     }
 
     async fn resolve_and_greet(&self, name: &PeerName) -> NameStatus {
@@ -56,15 +56,15 @@ impl Greeter {
             Err(error) => return NameStatus::Nothing(format!("is not in DNS ({error})")),
         };
         // Replace loopback addresses with this node's listen address, because Debian resolves a machine's own name to loopback.
-        if !self.listen.is_loopback() && !self.listen.is_unspecified() {
+        if !self.listen_ip.is_loopback() && !self.listen_ip.is_unspecified() {
             addresses
                 .iter_mut()
                 .filter(|address| address.ip().is_loopback())
-                .for_each(|address| address.set_ip(self.listen));
+                .for_each(|address| address.set_ip(self.listen_ip));
         }
-        let mut found = NameStatus::Nothing("has no address".to_owned());
+        let mut status = NameStatus::Nothing("has no address".to_owned());
         for address in addresses {
-            found = match (found, self.greet(address).await) {
+            status = match (status, self.greet(address).await) {
                 (NameStatus::Node(first), Ok(GreetingOutcome::Proved(other)))
                     if first.key != other.key =>
                 {
@@ -82,23 +82,23 @@ impl Greeter {
                 }
             };
         }
-        found
+        status
     }
 
     async fn greet(&self, address: SocketAddr) -> io::Result<GreetingOutcome<Announcement>> {
-        let greeting = async {
+        let handshake = async {
             greeting::greet(
                 TcpStream::connect(address).await?,
-                &self.list.secret,
+                &self.peer_list.secret,
                 &self.announcement(),
             )
             .await
         };
-        let greeted = timeout(HANDSHAKE_TIMEOUT, greeting).await??;
-        if let GreetingOutcome::Proved(other) = &greeted {
-            self.hint_addresses(other);
+        let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
+        if let GreetingOutcome::Proved(announcement) = &outcome {
+            self.hint_addresses(announcement);
         }
-        Ok(greeted)
+        Ok(outcome)
     }
 
     /// Accepts discovery handshakes until the future is dropped.
@@ -111,12 +111,14 @@ impl Greeter {
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            let Some(place) = half_open.try_acquire(from.ip()) else { continue };
+            let Some(permit) = half_open.try_acquire(from.ip()) else { continue };
             let greeter = Arc::clone(&self);
             let refusals = Arc::clone(&refusals);
             tokio::spawn(async move {
                 match greeter.answer(stream).await {
-                    Ok(GreetingOutcome::Proved(other)) => greeter.hint_addresses(&other),
+                    Ok(GreetingOutcome::Proved(announcement)) => {
+                        greeter.hint_addresses(&announcement)
+                    }
                     Ok(GreetingOutcome::OtherSecret { .. }) => {
                         refusals.count(
                             Refusal::Stranger,
@@ -125,7 +127,7 @@ impl Greeter {
                     }
                     Err(error) => tracing::debug!(%from, %error, "a greeting failed"),
                 }
-                drop(place);
+                drop(permit);
             });
         }
     }
@@ -135,7 +137,7 @@ impl Greeter {
         let is_member = matches!(announcement.stage, JoinStage::Member { .. });
         timeout(
             HANDSHAKE_TIMEOUT,
-            greeting::answer(stream, &self.list.secret, &announcement, is_member),
+            greeting::answer(stream, &self.peer_list.secret, &announcement, is_member),
         )
         .await?
     }
@@ -150,9 +152,9 @@ impl Greeter {
 
     /// Gives the network layer the addresses that a peer announced in a discovery handshake. Both sides of a handshake do this, so two
     /// nodes can reconnect even if only one has a current DNS record.
-    fn hint_addresses(&self, other: &Announcement) {
+    fn hint_addresses(&self, announcement: &Announcement) {
         if let Some(node) = self.node.upgrade() {
-            node.peers.network.hint(&NodeKey(other.key), &other.addresses);
+            node.peers.network.hint(&NodeKey(announcement.key), &announcement.addresses);
         }
     }
 }

@@ -47,9 +47,11 @@ impl fmt::Display for PeerName {
 
 impl PeerName {
     fn parse(text: &str) -> Option<Self> {
-        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-        if let Ok(address) =
-            text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
+        let without_brackets =
+            text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        if let Ok(address) = text
+            .parse()
+            .or_else(|_| without_brackets.parse().map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
         {
             return Some(Self { host: address.ip().to_string(), port: address.port() });
         }
@@ -77,11 +79,11 @@ impl PeerName {
     /// Resolves the host name with the system resolver. IPv4 addresses come first.
     pub(super) async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let lookup = tokio::net::lookup_host((&*self.host, self.port));
-        let mut found: Vec<_> = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await??.collect();
-        found.sort();
-        found.dedup();
-        found.truncate(MAX_ADDRESSES);
-        Ok(found)
+        let mut addresses: Vec<_> = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await??.collect();
+        addresses.sort();
+        addresses.dedup();
+        addresses.truncate(MAX_ADDRESSES);
+        Ok(addresses)
     }
 }
 
@@ -108,10 +110,10 @@ impl PeerList {
             );
             return Err(ClusterError::Config { what });
         }
-        let is_next = |name: &&PeerName| {
+        let has_adjacent_port = |name: &&PeerName| {
             names.iter().any(|other| other.host == name.host && other.port == name.port - 1)
         };
-        if let Some(name) = names.iter().find(is_next) {
+        if let Some(name) = names.iter().find(has_adjacent_port) {
             let what = format!(
                 "has {name} and the port before it, but each node needs two ports; leave a gap"
             );
@@ -126,14 +128,14 @@ impl PeerList {
         ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)
     }
 
-    /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `former`, this node's listen
+    /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `previous_address`, this node's listen
     /// address from its previous run.
-    pub(super) async fn local_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
+    pub(super) async fn local_ip(&self, previous_address: Option<SocketAddr>) -> Option<IpAddr> {
         let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
         let mut sources = Vec::new();
-        while let Some(found) = lookups.join_next().await {
-            let Ok(Some(peer)) = found else { continue };
+        while let Some(lookup_result) = lookups.join_next().await {
+            let Ok(Some(peer)) = lookup_result else { continue };
             match source_ip_for(peer) {
                 Some(source) if source == peer.ip() && !source.is_loopback() => {
                     return Some(source);
@@ -143,18 +145,19 @@ impl PeerList {
         }
         // Choose loopback only if all peers resolve to it. One loopback result proves nothing, because Debian resolves a machine's own name
         // to loopback.
-        let is_complete = sources.len() == self.names.len();
-        let best = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
-        best.filter(|source| is_complete || !source.is_loopback())
-            .or_else(|| source_ip_for(former?))
+        let all_resolved = sources.len() == self.names.len();
+        let best_source = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
+        best_source
+            .filter(|source| all_resolved || !source.is_loopback())
+            .or_else(|| source_ip_for(previous_address?))
     }
 }
 
 /// The address from which the system would send to `peer`. Nothing is sent.
 fn source_ip_for(peer: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr =
+    let wildcard_ip: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
+    let socket = UdpSocket::bind((wildcard_ip, 0)).ok()?;
     socket.connect(peer).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

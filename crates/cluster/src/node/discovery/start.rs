@@ -40,7 +40,7 @@ pub struct PeerDiscovery {
 }
 
 impl PeerDiscovery {
-    /// Starts a member that finds its peers through `list`. A new node without a join ticket waits for its peers, then joins their cluster.
+    /// Starts a member that finds its peers through `peer_list`. A new node without a join ticket waits for its peers, then joins their cluster.
     /// If all nodes are new, the one with the highest `priority` creates the cluster. Pass an `Err` as `priority` if this node must not
     /// create it. The node then ranks lowest, and fails with that error if it is still chosen.
     ///
@@ -49,20 +49,20 @@ impl PeerDiscovery {
     /// # Errors
     /// Also [`ClusterError::Config`] if the peers refuse the secret.
     pub async fn start(
-        list: PeerList,
+        peer_list: PeerList,
         priority: Result<u64, ClusterError>,
         config: ClusterConfig,
         store: Arc<dyn ObjectStore>,
         observer: Arc<dyn Observer>,
     ) -> Result<(Cluster, Self), ClusterError> {
-        Self::start_boxed(list, priority, config, store, observer).await
+        Self::start_boxed(peer_list, priority, config, store, observer).await
     }
 
     /// Implements [`Self::start`]. The future is boxed and the function never inlined, so that the code is compiled in this crate. An
     /// `async fn` would be compiled in the calling crate and slow its build.
     #[inline(never)]
     fn start_boxed(
-        list: PeerList,
+        peer_list: PeerList,
         priority: Result<u64, ClusterError>,
         mut config: ClusterConfig,
         store: Arc<dyn ObjectStore>,
@@ -70,15 +70,16 @@ impl PeerDiscovery {
     ) -> BoxFuture<'static, Result<(Cluster, Self), ClusterError>> {
         Box::pin(async move {
             let identity = Identity::open(&config.data_dir)?;
-            let configured = config.listen.ip();
-            config.listen = listen_address(&list, &config, &identity).await;
+            let configured_ip = config.listen.ip();
+            config.listen = listen_address(&peer_list, &config, &identity).await;
             // Try the configured IP first, which may be a wildcard. DNS may send peers to a different IP family than the one that QUIC
             // uses.
-            let choices = [SocketAddr::new(configured, config.listen.port()), config.listen];
-            let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
+            let bind_addresses =
+                [SocketAddr::new(configured_ip, config.listen.port()), config.listen];
+            let listener = TcpListener::bind(&bind_addresses[..]).await.map_err(|error| ClusterError::Config {
                 what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
             })?;
-            let (priority, mut veto) = priority.map_or_else(
+            let (priority, mut founding_error) = priority.map_or_else(
                 |error| (0, Some(error)),
                 |priority| (priority.saturating_add(1), None),
             );
@@ -93,9 +94,9 @@ impl PeerDiscovery {
             };
             let is_new = matches!(stage, JoinStage::New { .. }) && config.start == Start::First;
             let greeter = Arc::new(Greeter {
-                list,
+                peer_list,
                 key: identity.key().0,
-                listen: config.listen.ip(),
+                listen_ip: config.listen.ip(),
                 addresses,
                 stage: Mutex::new(stage),
                 node: DeferredWeak::default(),
@@ -107,8 +108,10 @@ impl PeerDiscovery {
                 if is_new {
                     config.start = find_cluster(&greeter, priority).await?;
                 }
-                if let Some(veto) = veto.take_if(|_| config.start == Start::First) {
-                    return Err(veto);
+                if let Some(founding_error) =
+                    founding_error.take_if(|_| config.start == Start::First)
+                {
+                    return Err(founding_error);
                 }
                 match Cluster::start(config.clone(), store.clone(), observer.clone()).await {
                     Err(
@@ -119,7 +122,7 @@ impl PeerDiscovery {
                         tracing::warn!(%error, "this node could not join its peers; trying again");
                         sleep(ROUND_INTERVAL).await;
                     }
-                    started => break started?,
+                    result => break result?,
                 }
             };
             *greeter.stage.lock() =
@@ -135,7 +138,9 @@ impl PeerDiscovery {
     /// one voter. The wait is needed because a rolling restart stops the next node as soon as this node is ready.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
-        node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket_secret());
+        node.admission
+            .standing_ticket
+            .get_or_init(|| self.greeter.peer_list.secret.ticket_secret());
         // A new member gets the longer timeout. It counts as new until it has registered its host name, because it may have restarted since
         // it joined.
         let deadline = Instant::now()
@@ -151,35 +156,39 @@ impl PeerDiscovery {
 
     fn is_settled(&self, node: &Node) -> bool {
         let peers = &node.peers;
-        let mut others = peers.by_distance().into_iter().filter(|id| peers.is_connected(*id));
-        let state = node.leader.progress.detail().conf_state;
-        let voters = state.voters.len();
-        let least = if self.greeter.list.names.len() < 3 { 1 } else { 3 };
-        let is_promoted =
-            voters % 2 == 1 || state.voters.contains(&peers.id) || peers.is_learner(peers.id);
-        let has_voters = state.voters_outgoing.is_empty() && voters >= least && is_promoted;
-        has_voters && !lacks_name(node) && others.all(|id| peers.mesh.is_reachable(id))
+        let mut connected_peers =
+            peers.by_distance().into_iter().filter(|id| peers.is_connected(*id));
+        let conf_state = node.leader.progress.detail().conf_state;
+        let voter_count = conf_state.voters.len();
+        let min_voters = if self.greeter.peer_list.names.len() < 3 { 1 } else { 3 };
+        let is_promoted = voter_count % 2 == 1
+            || conf_state.voters.contains(&peers.id)
+            || peers.is_learner(peers.id);
+        let has_voters =
+            conf_state.voters_outgoing.is_empty() && voter_count >= min_voters && is_promoted;
+        has_voters && !lacks_name(node) && connected_peers.all(|id| peers.mesh.is_reachable(id))
     }
 }
 
 /// Determines the listen address. If the configured port is 0, uses the port from the peer list, because peers connect to that port. If the
 /// IP is a wildcard and no advertised address is configured, uses the local IP that routes to the peers.
 async fn listen_address(
-    list: &PeerList,
+    peer_list: &PeerList,
     config: &ClusterConfig,
     identity: &Identity,
 ) -> SocketAddr {
-    let port = if config.listen.port() == 0 { list.port() } else { config.listen.port() };
+    let port = if config.listen.port() == 0 { peer_list.port() } else { config.listen.port() };
     if !config.listen.ip().is_unspecified() || !config.advertise.is_empty() {
         return SocketAddr::new(listen_ip(config), port);
     }
-    let former = identity.record().listen.filter(|former| !former.ip().is_unspecified());
-    let mut waiting = Waiting::default();
+    let previous_address =
+        identity.record().listen.filter(|previous_address| !previous_address.ip().is_unspecified());
+    let mut wait_logger = Waiting::default();
     loop {
-        if let Some(ip) = list.local_ip(former).await {
+        if let Some(ip) = peer_list.local_ip(previous_address).await {
             return SocketAddr::new(ip, port);
         }
-        waiting.pause("the names of --cluster-peers are not in DNS yet", "").await;
+        wait_logger.pause("the names of --cluster-peers are not in DNS yet", "").await;
     }
 }
 
@@ -192,9 +201,9 @@ fn replace_wildcard_ip(url: &str, ip: IpAddr) -> Option<String> {
 }
 
 async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, ClusterError> {
-    let mut waiting = Waiting::default();
+    let mut wait_logger = Waiting::default();
     loop {
-        let round = greeter.greet_all(greeter.list.names.clone()).await;
+        let round = greeter.greet_all(greeter.peer_list.names.clone()).await;
         let step = next_step(&greeter.key, &round);
         let vote = if let DiscoveryStep::Vote(founder) = step { Some(founder) } else { None };
         *greeter.stage.lock() = JoinStage::New { priority, vote };
@@ -204,12 +213,12 @@ async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, Cl
                 return Ok(Start::First);
             }
             DiscoveryStep::Join(cluster, members) => {
-                let secret = greeter.list.secret.ticket_secret();
+                let secret = greeter.peer_list.secret.ticket_secret();
                 let ticket = Ticket { cluster, members, secret, expires_ms: u64::MAX, role: JoinRole::Voter };
                 return Ok(Start::Join(Box::new(ticket)));
             }
-            DiscoveryStep::Vote(_) => waiting.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
-            DiscoveryStep::Wait(reason) => waiting.pause(reason, &round.describe_failures()).await,
+            DiscoveryStep::Vote(_) => wait_logger.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
+            DiscoveryStep::Wait(reason) => wait_logger.pause(reason, &round.describe_failures()).await,
             DiscoveryStep::GiveUp => {
                 let peers = round.names_with_other_secret().join(", ");
                 let what = format!("this node's cluster secret was refused by {peers}; give all nodes the same --cluster-secret-file");
@@ -225,15 +234,13 @@ struct Waiting(Option<(String, Instant)>);
 
 impl Waiting {
     async fn pause(&mut self, reason: &str, failures: &str) {
-        let text =
+        let message =
             if failures.is_empty() { reason.to_owned() } else { format!("{reason}. {failures}") };
-        if self
-            .0
-            .as_ref()
-            .is_none_or(|(logged, at)| *logged != text || at.elapsed() >= WARNING_INTERVAL)
-        {
-            tracing::warn!("waiting for peers: {text}");
-            self.0 = Some((text, Instant::now()));
+        if self.0.as_ref().is_none_or(|(last_message, logged_at)| {
+            *last_message != message || logged_at.elapsed() >= WARNING_INTERVAL
+        }) {
+            tracing::warn!("waiting for peers: {message}");
+            self.0 = Some((message, Instant::now()));
         }
         sleep(ROUND_INTERVAL).await;
     }

@@ -53,21 +53,21 @@ pub(crate) fn listen_address(
     config: &ClusterConfig,
     identity: &Identity,
 ) -> Result<(SocketAddr, UdpSocket), ClusterError> {
-    let at = |port| UdpSocket::bind(SocketAddr::new(listen_ip(config), port));
-    let last = identity.record().listen.map(|last| last.port());
-    let (port, socket) = match (config.listen.port(), last) {
-        (0, Some(last)) if identity.record().raft_id != 0 => (last, at(last)),
+    let bind_port = |port| UdpSocket::bind(SocketAddr::new(listen_ip(config), port));
+    let previous = identity.record().listen.map(|previous| previous.port());
+    let (port, socket) = match (config.listen.port(), previous) {
+        (0, Some(previous)) if identity.record().raft_id != 0 => (previous, bind_port(previous)),
         // A new node reports its address when it joins, so any port will do.
-        (0, last) => (0, at(last.unwrap_or(DEFAULT_PORT)).or_else(|_| at(0))),
-        (port, _) => (port, at(port)),
+        (0, previous) => (0, bind_port(previous.unwrap_or(DEFAULT_PORT)).or_else(|_| bind_port(0))),
+        (port, _) => (port, bind_port(port)),
     };
-    let taken = |error| {
+    let bind_error = |error| {
         let address = SocketAddr::new(listen_ip(config), port);
         let what = format!("cannot listen for the cluster on {address} (UDP): {error}");
         ClusterError::Config { what }
     };
-    let socket = socket.map_err(taken)?;
-    let listen = socket.local_addr().map_err(taken)?;
+    let socket = socket.map_err(bind_error)?;
+    let listen = socket.local_addr().map_err(bind_error)?;
     if listen.ip().is_unspecified() && config.advertise.is_empty() {
         let what = format!(
             "other members cannot connect to {listen}; name an address of this machine with --cluster-listen or --cluster-advertise"
@@ -84,32 +84,36 @@ pub(crate) fn advertised_addresses(config: &ClusterConfig, listen: SocketAddr) -
 
 /// Binds the UDP socket for mesh heartbeats to the port of `listen` plus one, or to any free port if that fails.
 pub(crate) fn bind_mesh_socket(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
-    let beside = SocketAddr::new(listen.ip(), listen.port().wrapping_add(1));
-    UdpSocket::bind(beside).or_else(|_| UdpSocket::bind(SocketAddr::new(listen.ip(), 0))).map_err(
-        |error| ClusterError::Config {
+    let preferred_address = SocketAddr::new(listen.ip(), listen.port().wrapping_add(1));
+    UdpSocket::bind(preferred_address)
+        .or_else(|_| UdpSocket::bind(SocketAddr::new(listen.ip(), 0)))
+        .map_err(|error| ClusterError::Config {
             what: format!("cannot listen for the mesh on {}: {error}", listen.ip()),
-        },
-    )
+        })
 }
 
 pub(crate) fn mesh_addresses(
     config: &ClusterConfig,
-    mesh: &UdpSocket,
+    mesh_socket: &UdpSocket,
 ) -> Result<Vec<SocketAddr>, ClusterError> {
-    let bound = mesh.local_addr().map_err(|error| ClusterError::Config {
+    let local_address = mesh_socket.local_addr().map_err(|error| ClusterError::Config {
         what: format!("the mesh's address cannot be read: {error}"),
     })?;
     if config.advertise.is_empty() {
-        return Ok(vec![bound]);
+        return Ok(vec![local_address]);
     }
-    Ok(config.advertise.iter().map(|address| SocketAddr::new(address.ip(), bound.port())).collect())
+    Ok(config
+        .advertise
+        .iter()
+        .map(|address| SocketAddr::new(address.ip(), local_address.port()))
+        .collect())
 }
 
 /// The name and addresses that this node publishes to the other members.
 pub(crate) struct NodeDescription {
     pub(crate) name: String,
     pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) mesh: Vec<SocketAddr>,
+    pub(crate) mesh_addresses: Vec<SocketAddr>,
     pub(crate) http: String,
 }
 
@@ -122,7 +126,7 @@ pub(crate) fn to_strings(addresses: &[SocketAddr]) -> Vec<String> {
 pub(crate) async fn enrol(
     config: &ClusterConfig,
     listen: SocketAddr,
-    me: &NodeDescription,
+    description: &NodeDescription,
     identity: &mut Identity,
 ) -> Result<(), ClusterError> {
     let storage = match identity.record().storage {
@@ -142,10 +146,10 @@ pub(crate) async fn enrol(
                 conf_state: encode_conf_state(&conf_state),
                 key: identity.key(),
                 storage,
-                name: me.name.clone(),
-                addresses: to_strings(&me.addresses),
-                mesh: to_strings(&me.mesh),
-                http: me.http.clone(),
+                name: description.name.clone(),
+                addresses: to_strings(&description.addresses),
+                mesh: to_strings(&description.mesh_addresses),
+                http: description.http.clone(),
             };
             Catalogue::open(&config.data_dir.join(CATALOGUE_DIR))?.bootstrap(&bootstrap)?;
             let (mut log, _) =
@@ -160,15 +164,16 @@ pub(crate) async fn enrol(
         Start::Join(ticket) => {
             let joiner = Joiner {
                 storage,
-                name: me.name.clone(),
-                addresses: me.addresses.clone(),
-                mesh: me.mesh.first().copied(),
-                http: me.http.clone(),
+                name: description.name.clone(),
+                addresses: description.addresses.clone(),
+                mesh: description.mesh_addresses.first().copied(),
+                http: description.http.clone(),
             };
             SegmentLog::open(&config.data_dir.join(LOG_DIR), LogOptions::for_member(storage))?;
-            let bind = SocketAddr::new(listen.ip(), 0);
-            let answer = join_cluster(bind, identity.secret(), ticket, &joiner, now_ms()).await?;
-            (answer.cluster, answer.raft_id, answer.members)
+            let bind_address = SocketAddr::new(listen.ip(), 0);
+            let response =
+                join_cluster(bind_address, identity.secret(), ticket, &joiner, now_ms()).await?;
+            (response.cluster, response.raft_id, response.members)
         }
     };
     // Record the membership last. If the node crashes before this write, the next start repeats the enrolment.

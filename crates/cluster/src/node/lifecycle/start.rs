@@ -95,24 +95,33 @@ impl Cluster {
     ) -> BoxFuture<'static, Result<Self, ClusterError>> {
         Box::pin(async move {
             let mut identity = Identity::open(&config.data_dir)?;
-            let (listen, reserved) = listen_address(&config, &identity)?;
-            let mesh = bind_mesh_socket(listen)?;
-            let me = NodeDescription {
+            let (listen, placeholder_socket) = listen_address(&config, &identity)?;
+            let mesh_socket = bind_mesh_socket(listen)?;
+            let description = NodeDescription {
                 name: config.name.clone(),
                 addresses: advertised_addresses(&config, listen),
-                mesh: mesh_addresses(&config, &mesh)?,
+                mesh_addresses: mesh_addresses(&config, &mesh_socket)?,
                 http: config.http.clone(),
             };
             if identity.record().raft_id == 0 {
                 remove_partial_state(&config.data_dir)?;
-                enrol(&config, listen, &me, &mut identity).await?;
+                enrol(&config, listen, &description, &mut identity).await?;
             }
             check_ticket(&config, &identity)?;
             let parts = open(&config, &identity)?;
             if !identity.record().members.is_empty() && !parts.catalogue.members().is_empty() {
                 identity.update(|record| record.members.clear())?;
             }
-            let plan = Plan { config, listen, reserved, me, mesh, identity, store, observer };
+            let plan = Plan {
+                config,
+                listen,
+                placeholder_socket,
+                description,
+                mesh_socket,
+                identity,
+                store,
+                observer,
+            };
             build(plan, parts).await
         })
     }
@@ -151,10 +160,12 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
         });
     };
     let catalogue = Catalogue::open(&config.data_dir.join(CATALOGUE_DIR))?;
-    if let Some(other) = catalogue.cluster().filter(|other| *other != cluster) {
+    if let Some(other_cluster) =
+        catalogue.cluster().filter(|other_cluster| *other_cluster != cluster)
+    {
         return Err(ClusterError::Invalid {
             what: "the catalogue in the data folder",
-            reason: format!("it belongs to cluster {other}, the identity to {cluster}"),
+            reason: format!("it belongs to cluster {other_cluster}, the identity to {cluster}"),
         });
     }
     let options = LogOptions { must_exist: true, ..LogOptions::for_member(storage) };
@@ -166,18 +177,18 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
         );
     }
     let mark = catalogue.mark();
-    let applied = mark.index;
+    let applied_index = mark.index;
     // A catalogue without members has applied nothing yet, so it has no log position to recover from.
     let mark = if mark.conf_state.is_empty() { None } else { Some(mark.decode()?) };
     if let Some(mark) = &mark {
         installing::finish(&config.data_dir, mark, &mut log, &mut recovered)?;
     }
     let storage = RaftStorage::recover(recovered, mark)?;
-    if applied + 1 < storage.first() {
+    if applied_index + 1 < storage.first() {
         return Err(ClusterError::Invalid {
             what: "the data folder",
             reason: format!(
-                "the catalogue ends at {applied} and the log begins at {}; remove this node from the cluster, empty the folder and let it join again",
+                "the catalogue ends at {applied_index} and the log begins at {}; remove this node from the cluster, empty the folder and let it join again",
                 storage.first()
             ),
         });
@@ -191,9 +202,9 @@ struct Plan {
     config: ClusterConfig,
     listen: SocketAddr,
     /// A placeholder socket that keeps the `listen` address bound until the QUIC endpoint is ready to bind it.
-    reserved: UdpSocket,
-    me: NodeDescription,
-    mesh: UdpSocket,
+    placeholder_socket: UdpSocket,
+    description: NodeDescription,
+    mesh_socket: UdpSocket,
     identity: Identity,
     store: Arc<dyn ObjectStore>,
     observer: Arc<dyn Observer>,
@@ -204,49 +215,60 @@ struct Plan {
     reason = "one list of parts, in the order in which they need each other"
 )]
 async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
-    let Plan { config, listen, reserved, me, mesh, identity, store, observer } = plan;
+    let Plan {
+        config,
+        listen,
+        placeholder_socket,
+        description,
+        mesh_socket: mesh,
+        identity,
+        store,
+        observer,
+    } = plan;
     let Parts { catalogue, log, storage } = parts;
     let record = identity.record().clone();
     let id = record.raft_id;
     let boot = identity.boot();
     let cluster = record.cluster.unwrap_or(ClusterId([0; 16]));
-    let (wake, woken) = ThreadWaker::new();
-    let (letterbox, inbox) = inbox::inbox(wake.clone());
+    let (waker, wake_rx) = ThreadWaker::new();
+    let (raft_inbox, inbox) = inbox::inbox(waker.clone());
     let (task_sender, tasks) = crossbeam_channel::bounded(APPLIER_QUEUE_CAPACITY);
     let (job_sender, jobs) = crossbeam_channel::bounded(LOG_QUEUE_CAPACITY);
     let (inbound_sender, inbound) = mpsc::channel(INBOUND_QUEUE_CAPACITY);
 
     // The network's request handlers need components that are built after the network, so these references are set later.
-    let later_node = DeferredWeak::default();
-    let later_admission = DeferredWeak::default();
-    let later_attributes = DeferredWeak::default();
-    let frozen = Arc::new(SnapshotProvider { tasks: task_sender.clone() });
-    let mut served = TransferServer::new(store.clone(), frozen);
-    served.unlogged = Some(Box::new(Arc::downgrade(&observer)));
-    let served =
-        Arc::new(served.with_attributes(Arc::new(SenderAttributes(later_attributes.clone()))));
+    let deferred_node = DeferredWeak::default();
+    let deferred_admission = DeferredWeak::default();
+    let deferred_attributes = DeferredWeak::default();
+    let snapshot_provider = Arc::new(SnapshotProvider { tasks: task_sender.clone() });
+    let mut transfer_server = TransferServer::new(store.clone(), snapshot_provider);
+    transfer_server.unlogged = Some(Box::new(Arc::downgrade(&observer)));
+    let transfer_server = Arc::new(
+        transfer_server.with_attributes(Arc::new(SenderAttributes(deferred_attributes.clone()))),
+    );
     let handlers = Handlers {
-        service: Arc::new(CallHandler(later_node.clone())),
-        bulk: served.clone(),
-        join: Arc::new(JoinHandler(later_admission.clone())),
+        service: Arc::new(CallHandler(deferred_node.clone())),
+        bulk: transfer_server.clone(),
+        join: Arc::new(JoinHandler(deferred_admission.clone())),
     };
-    let known = member_addresses(&catalogue);
+    let members = member_addresses(&catalogue);
     // A new node's catalogue has no members until the first snapshot arrives. Use the member list saved when it joined, so that the
     // snapshot's sender can connect.
-    let known = if known.is_empty() { record.members.clone() } else { known };
+    let members = if members.is_empty() { record.members.clone() } else { members };
     let node = LocalNode {
         cluster,
         raft_id: id,
         storage: record.storage.unwrap_or(StorageId([0; 16])),
         boot,
     };
-    let mut net = NetConfig::new(listen, identity.secret().clone(), node);
-    net.limits.compress = config.compress;
-    net.limits.keep_alive = silence::KEEP_ALIVE;
-    net.limits.idle = silence::IDLE_TIMEOUT;
-    drop(reserved);
+    let mut net_config = NetConfig::new(listen, identity.secret().clone(), node);
+    net_config.limits.compress = config.compress;
+    net_config.limits.keep_alive = silence::KEEP_ALIVE;
+    net_config.limits.idle = silence::IDLE_TIMEOUT;
+    drop(placeholder_socket);
     let network =
-        Network::start_with(net, inbound_sender, handlers, &known, AppendLanes::Needed).await?;
+        Network::start_with(net_config, inbound_sender, handlers, &members, AppendLanes::Needed)
+            .await?;
     let mesh = MemberMesh::start(mesh, id, identity.key(), &catalogue)?;
     let key = identity.key();
     let peers = Arc::new(Peers {
@@ -254,43 +276,43 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         catalogue: catalogue.clone(),
         network: network.clone(),
         mesh,
-        own_name: Mutex::default(),
-        expected: Mutex::default(),
+        host_name: Mutex::default(),
+        fetched_list_index: Mutex::default(),
         _identity: identity,
     });
     peers.require_append_lanes();
 
     let conf_state = storage.conf_state();
-    let applied = catalogue.applied().index;
-    let mut core = Core::new(id, storage.clone(), applied, None)?;
+    let applied_index = catalogue.applied().index;
+    let mut core = Core::new(id, storage.clone(), applied_index, None)?;
     if conf_state.voters == [id] && conf_state.voters_outgoing.is_empty() {
         core.campaign();
     }
     let now = boot_clock();
-    let mut lease_table = LeaseTable::new(now, applied > 1);
-    lease_table.members(&members_of(&conf_state), applied, now);
-    lease_table.scanned(applied);
+    let mut lease_table = LeaseTable::new(now, applied_index > 1);
+    lease_table.members(&members_of(&conf_state), applied_index, now);
+    lease_table.scanned(applied_index);
 
     let progress = Arc::new(RaftProgress::new());
     // Publish the membership now, without waiting for the Raft thread, because the number of copies that a put needs depends on it from the
     // start.
     progress.set_detail(ProgressDetail {
         conf_state,
-        commit_index: applied,
+        commit_index: applied_index,
         ..ProgressDetail::default()
     });
-    let marks = Arc::new(ApplierProgress::new(applied, catalogue.durable()));
-    let persisted = Arc::new(AtomicU64::new(0));
-    let pending = Arc::new(PendingCommands::new(id, boot));
+    let applier_progress = Arc::new(ApplierProgress::new(applied_index, catalogue.durable()));
+    let persisted_number = Arc::new(AtomicU64::new(0));
+    let pending_commands = Arc::new(PendingCommands::new(id, boot));
     let lease = Arc::new(ServeLease::new(boot));
-    lease.record_applied(applied, false);
+    lease.record_applied(applied_index, false);
     let health = Arc::new(Health::new(progress.clone(), lease.clone()));
     let leader = Arc::new(LeaderClient::new(
         peers.clone(),
         progress.clone(),
         health.clone(),
-        letterbox.clone(),
-        pending.clone(),
+        raft_inbox.clone(),
+        pending_commands.clone(),
     ));
 
     let membership = Arc::new(Membership { peers: peers.clone(), leader: leader.clone() });
@@ -302,21 +324,21 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         membership: membership.clone(),
         standing_ticket: OnceLock::new(),
     });
-    later_admission.set(&admission);
+    deferred_admission.set(&admission);
     let removal = Arc::new(RemovalWatch::new(id, progress.clone(), health.clone()));
 
     let transfers = Transfers::new(network.clone());
-    let (holdings, news) = CopyReporter::new();
+    let (copy_reporter, copy_reports) = CopyReporter::new();
     let runtime = Handle::current();
     let replicas = Arc::new(Replicas {
         peers: peers.clone(),
         store,
         transfers: transfers.clone(),
-        holdings,
+        copy_reporter,
         runtime: runtime.clone(),
     });
     let attributes = Arc::new(AttributeExchange::new(replicas.clone()));
-    later_attributes.set(&attributes);
+    deferred_attributes.set(&attributes);
     let repair_progress = Arc::new(RepairProgress::default());
     let repairer = Arc::new(Repairer {
         peers: peers.clone(),
@@ -324,44 +346,47 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         replicas: replicas.clone(),
         health: health.clone(),
     });
-    let snapshots =
-        Arc::new(SnapshotFetcher { peers: peers.clone(), transfers, letterbox: letterbox.clone() });
+    let snapshots = Arc::new(SnapshotFetcher {
+        peers: peers.clone(),
+        transfers,
+        raft_inbox: raft_inbox.clone(),
+    });
 
     let driver = Driver {
         core,
         storage,
         inbox,
-        wake: woken,
-        jobs: LogJobSender(job_sender.clone()),
-        tasks: task_sender.clone(),
+        wake_rx,
+        log_jobs: LogJobSender(job_sender.clone()),
+        applier_tasks: task_sender.clone(),
         outbox: Box::new(Lanes(network.clone())),
-        persisted: persisted.clone(),
-        marks: marks.clone(),
-        fetch: make_fetch_callback(&snapshots),
+        persisted_number: persisted_number.clone(),
+        applier_progress: applier_progress.clone(),
+        fetch_snapshot: make_fetch_callback(&snapshots),
         progress: progress.clone(),
-        cut_entries: config.log_entries.max(1),
+        compaction_entries: config.log_entries.max(1),
         state: DriverState::new(lease_table),
     };
-    let disk = LogWriter {
+    let log_writer = LogWriter {
         log: Box::new(log),
         outbox: Box::new(Lanes(network.clone())),
-        persisted,
-        wake: wake.clone(),
+        persisted_number,
+        raft_waker: waker.clone(),
         progress: progress.clone(),
     };
     let applier = Applier {
         data_dir: config.data_dir.clone(),
         catalogue,
-        pending,
+        pending_commands,
         observer: observer.clone(),
         members_changed: make_members_callback(&peers, repair_progress),
         lease: lease.clone(),
-        marks,
-        wake,
-        letterbox,
+        progress: applier_progress,
+        raft_waker: waker,
+        raft_inbox,
     };
 
-    let beacon = Beacon { cluster, key, addresses: me.addresses.clone() };
+    let beacon = Beacon { cluster, key, addresses: description.addresses.clone() };
     let beacons = config.discover.then(|| beacons::start(&peers, listen.ip(), beacon));
     let beacons = beacons.transpose().unwrap_or_else(|error| {
         tracing::warn!(%error, "discovery on the local network could not be started");
@@ -370,15 +395,15 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let node = Arc::new(Node {
         name: config.name,
         address: network.local_addr().unwrap_or(listen),
-        writes: ObjectWriter {
+        writer: ObjectWriter {
             peers: peers.clone(),
             leader: leader.clone(),
             replicas: replicas.clone(),
             copies: config.copies,
-            late: Arc::new(Semaphore::new(MAX_BACKGROUND_PUTS)),
-            room: CatalogueRoom::new(),
+            background_permits: Arc::new(Semaphore::new(MAX_BACKGROUND_PUTS)),
+            catalogue_limiter: CatalogueRoom::new(),
         },
-        fetches: Arc::new(ObjectFetcher::new(replicas.clone(), attributes.clone())),
+        fetcher: Arc::new(ObjectFetcher::new(replicas.clone(), attributes.clone())),
         unannounced: Arc::new(UnannouncedObjects::new(leader.clone(), boot)),
         unlogged: UnloggedData::new(peers.clone(), Arc::downgrade(&observer), runtime),
         peers,
@@ -390,28 +415,28 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         replicas,
         attributes,
         repairer,
-        served,
+        transfer_server,
         _snapshots: snapshots,
         beacons: Mutex::new(beacons),
         discovery: Mutex::default(),
         threads: Mutex::new(None),
     });
-    later_node.set(&node);
-    let failing = || Arc::downgrade(&health);
+    deferred_node.set(&node);
+    let weak_health = || Arc::downgrade(&health);
     let threads = Threads {
-        tasks: task_sender,
-        jobs: LogJobSender(job_sender),
+        applier_tasks: task_sender,
+        log_jobs: LogJobSender(job_sender),
         handles: vec![
-            handles::start("raft", failing(), move || driver.run())?,
-            handles::start("raft-log", failing(), move || disk.run(&jobs))?,
-            handles::start("raft-apply", failing(), move || applier.run(&tasks))?,
+            handles::start("raft", weak_health(), move || driver.run())?,
+            handles::start("raft-log", weak_health(), move || log_writer.run(&jobs))?,
+            handles::start("raft-apply", weak_health(), move || applier.run(&tasks))?,
         ],
     };
     *node.threads.lock() = Some(threads);
     tokio::spawn(receive(Arc::downgrade(&node), inbound));
-    tokio::spawn(holdings::run(Arc::downgrade(&node.leader), news));
+    tokio::spawn(holdings::run(Arc::downgrade(&node.leader), copy_reports));
     tokio::spawn(notify_leader_changes(Arc::downgrade(&progress), observer));
-    tokio::spawn(sync_description(Arc::downgrade(&node.leader), me));
+    tokio::spawn(sync_description(Arc::downgrade(&node.leader), description));
     spawn_tasks(&node, config.repair_after);
     Ok(Cluster(node))
 }
@@ -463,7 +488,7 @@ impl Outbox for Lanes {
         self.0.send_raft(message.to, lane, message);
     }
 
-    fn refused(&self, peer: RaftId, lane: Lane, why: &dyn std::fmt::Display) {
-        self.0.refuse(peer, lane, why);
+    fn refused(&self, peer: RaftId, lane: Lane, reason: &dyn std::fmt::Display) {
+        self.0.refuse(peer, lane, reason);
     }
 }

@@ -38,13 +38,13 @@ impl Cluster {
             drop(node.beacons.lock().take());
             // Stop the Raft thread first, because it sends work to the other two threads.
             while matches!(
-                node.leader.letterbox.put(DriverInput::Stop),
+                node.leader.raft_inbox.put(DriverInput::Stop),
                 Err(ClusterError::Busy { .. })
             ) {
                 tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
-            let Threads { tasks, jobs, handles } = threads;
-            let ended = tokio::task::spawn_blocking(move || {
+            let Threads { applier_tasks: tasks, log_jobs: jobs, handles } = threads;
+            let join_task = tokio::task::spawn_blocking(move || {
                 let mut handles = handles.into_iter();
                 let mut join = || handles.next().map(JoinHandle::join);
                 join();
@@ -53,7 +53,7 @@ impl Cluster {
                 let _ = tasks.send(ApplierTask::Stop);
                 join();
             });
-            let _ = ended.await;
+            let _ = join_task.await;
             node.leader.health.end("was stopped".to_owned());
             node.peers.network.close().await;
         })
@@ -67,9 +67,11 @@ async fn transfer_leadership(node: &Node) {
         return;
     }
     let voters = leader.progress.detail().conf_state.voters;
-    let others = voters.into_iter().filter(|id| *id != leader.id());
-    if let Some(heir) = node.membership.healthiest(others) {
-        let _ =
-            node.membership.change(MembershipChange::Transfer(heir), LEADER_TRANSFER_TIMEOUT).await;
+    let other_voters = voters.into_iter().filter(|id| *id != leader.id());
+    if let Some(successor) = node.membership.healthiest(other_voters) {
+        let _ = node
+            .membership
+            .change(MembershipChange::Transfer(successor), LEADER_TRANSFER_TIMEOUT)
+            .await;
     }
 }

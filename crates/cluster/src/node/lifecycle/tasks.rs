@@ -24,24 +24,25 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Passes messages of peers to Raft's thread. While its queue is full, nothing more is read from the network.
 pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inbound>) {
-    while let Some(what) = inbound.recv().await {
+    while let Some(event) = inbound.recv().await {
         let Some(node) = node.upgrade() else { return };
-        match what {
-            Inbound::Raft { peer, lane, mut message, frame_bytes, held } => {
+        match event {
+            Inbound::Raft { peer, lane, mut message, frame_bytes, held: permit } => {
                 node.removal.record_message(peer);
-                let copied = detach(message.mut_entries(), frame_bytes);
+                let copied_bytes = detach(message.mut_entries(), frame_bytes);
                 // If `detach` copied the entries, they no longer keep the frame in memory, so only the copied bytes count against the
                 // queue's limit.
-                let bytes = if copied > 0 { copied } else { frame_bytes };
-                let mut arrived = PeerInput::Raft { lane, message, held };
-                while let Err(back) = node.leader.letterbox.put_peer_input(arrived, bytes) {
-                    arrived = back;
+                let bytes = if copied_bytes > 0 { copied_bytes } else { frame_bytes };
+                let mut input = PeerInput::Raft { lane, message, held: permit };
+                while let Err(rejected_input) = node.leader.raft_inbox.put_peer_input(input, bytes)
+                {
+                    input = rejected_input;
                     tokio::time::sleep(QUEUE_FULL_DELAY).await;
                 }
             }
             Inbound::Unreachable { peer } => {
                 // Drop the report if the queue is full. Raft probes the peer again anyway.
-                let _ = node.leader.letterbox.put_peer_input(PeerInput::Unreachable(peer), 0);
+                let _ = node.leader.raft_inbox.put_peer_input(PeerInput::Unreachable(peer), 0);
             }
             Inbound::Reachable { .. } => node.peers.mesh.refresh_secrets(&node.peers.network),
             Inbound::Refused { peer, code, reason } => {
@@ -72,17 +73,19 @@ pub(crate) async fn notify_leader_changes(
     progress: Weak<RaftProgress>,
     observer: Arc<dyn Observer>,
 ) {
-    let Some(mut leaders) = progress.upgrade().map(|progress| progress.watch()) else { return };
-    let mut reported = (0, 0);
+    let Some(mut leader_watch) = progress.upgrade().map(|progress| progress.watch()) else {
+        return;
+    };
+    let mut last_reported = (0, 0);
     loop {
-        let now = *leaders.borrow_and_update();
+        let leadership = *leader_watch.borrow_and_update();
         // A `leader` of 0 means that no leader is known, which is not reported.
-        if now.leader != 0 && reported != (now.term, now.leader) {
-            reported = (now.term, now.leader);
-            observer.leader(now.term, now.leader);
+        if leadership.leader != 0 && last_reported != (leadership.term, leadership.leader) {
+            last_reported = (leadership.term, leadership.leader);
+            observer.leader(leadership.term, leadership.leader);
         }
         // The channel closes when the node has stopped.
-        if leaders.changed().await.is_err() {
+        if leader_watch.changed().await.is_err() {
             return;
         }
     }
@@ -90,15 +93,15 @@ pub(crate) async fn notify_leader_changes(
 
 /// Keeps this node's addresses and names in the catalogue up to date. Checks periodically, because the local catalogue may be stale at
 /// startup.
-pub(crate) async fn sync_description(leader: Weak<LeaderClient>, me: NodeDescription) {
+pub(crate) async fn sync_description(leader: Weak<LeaderClient>, description: NodeDescription) {
     loop {
         let Some(leader) = leader.upgrade() else { return };
         // Catch up with the leader before building the update. An update based on a stale catalogue could erase this node's registered host
         // name.
-        if description_update(&leader.peers, &me).is_some()
+        if description_update(&leader.peers, &description).is_some()
             && leader.read_barrier(BARRIER_TIMEOUT).await.is_ok()
-            && let Some(changed) = description_update(&leader.peers, &me)
-            && let Err(error) = leader.propose(Op::MemberChanged(changed)).await
+            && let Some(update) = description_update(&leader.peers, &description)
+            && let Err(error) = leader.propose(Op::MemberChanged(update)).await
         {
             tracing::debug!(%error, "this node's addresses could not be recorded; trying again");
         }
@@ -109,27 +112,27 @@ pub(crate) async fn sync_description(leader: Weak<LeaderClient>, me: NodeDescrip
 
 /// Returns the command that updates this node's name and addresses in the catalogue, or `None` if they are current or the node has no
 /// entry.
-fn description_update(peers: &Peers, me: &NodeDescription) -> Option<MemberChanged> {
-    let known = peers.catalogue.member(peers.id)?;
-    let mut addresses = to_strings(&me.addresses);
-    let mesh = to_strings(&me.mesh);
+fn description_update(peers: &Peers, description: &NodeDescription) -> Option<MemberChanged> {
+    let member = peers.catalogue.member(peers.id)?;
+    let mut addresses = to_strings(&description.addresses);
+    let mesh = to_strings(&description.mesh_addresses);
     addresses.extend(
         peers
-            .own_name
+            .host_name
             .lock()
             .as_deref()
-            .or(peer_name_of(&known))
+            .or(peer_name_of(&member))
             .map(|name| format!("{PEER_NAME_PREFIX}{name}")),
     );
-    let is_current = known.addresses == addresses
-        && known.mesh == mesh
-        && known.http == me.http
-        && known.name == me.name;
+    let is_current = member.addresses == addresses
+        && member.mesh == mesh
+        && member.http == description.http
+        && member.name == description.name;
     (!is_current).then(|| MemberChanged {
         id: peers.id,
-        name: me.name.clone(),
+        name: description.name.clone(),
         addresses,
         mesh,
-        http: me.http.clone(),
+        http: description.http.clone(),
     })
 }

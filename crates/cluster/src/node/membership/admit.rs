@@ -29,7 +29,7 @@ const MAX_TICKET_MEMBERS: usize = 3;
 
 /// The details of a joining node that are written to the Raft log.
 struct Forwarded {
-    ticket: [u8; 32],
+    ticket_verifier: [u8; 32],
     key: NodeKey,
     storage: StorageId,
     name: String,
@@ -60,17 +60,17 @@ impl Admission {
         let now = now_ms();
         let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
         let members = self.peers.catalogue.members();
-        let mut named: Vec<_> = members
+        let mut ticket_members: Vec<_> = members
             .iter()
             .map(|member| TicketMember { key: member.key, addresses: addresses_of(member) })
             .filter(|member| !member.addresses.is_empty())
             .collect();
         // List this node first, because it is known to be running.
-        named.sort_by_key(|member| member.key != self.key);
-        named.truncate(MAX_TICKET_MEMBERS);
+        ticket_members.sort_by_key(|member| member.key != self.key);
+        ticket_members.truncate(MAX_TICKET_MEMBERS);
         let ticket = Ticket {
             cluster: self.cluster,
-            members: named,
+            members: ticket_members,
             secret: TicketSecret::random()?,
             expires_ms: now.saturating_add(lifetime_ms),
             role,
@@ -78,9 +78,9 @@ impl Admission {
         let (role, uses) = match role {
             JoinRole::Learner => (Role::Learner, LEARNERS_PER_TICKET),
             JoinRole::Voter => {
-                let missing =
+                let missing_members =
                     u8::try_from(INITIAL_CLUSTER_SIZE.saturating_sub(members.len())).unwrap_or(0);
-                (Role::Voter, missing.max(1))
+                (Role::Voter, missing_members.max(1))
             }
         };
         let op = Op::TicketIssued(TicketIssued {
@@ -111,10 +111,10 @@ impl JoinService for JoinHandler {
             let admission = self.0.upgrade().ok_or_else(shutdown_refusal)?;
             // Look for the ticket locally first. Another member may have only just issued it, so on a miss, catch up with the leader and
             // look again.
-            if let Some(found) =
+            if let Some(grant) =
                 admission.find_standing_ticket(id).or_else(|| admission.find_ticket(id))
             {
-                return Ok(found);
+                return Ok(grant);
             }
             admission
                 .leader
@@ -128,26 +128,27 @@ impl JoinService for JoinHandler {
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>> {
         Box::pin(async move {
             let admission = self.0.upgrade().ok_or_else(shutdown_refusal)?;
-            let ticket = if admission.find_standing_ticket(request.ticket).is_some() {
-                let issued = admission.issue_ticket(INTERNAL_TICKET_LIFETIME, request.role).await;
-                issued.map_err(|error| temporary_refusal(&error))?.secret.verifier()
+            let ticket_verifier = if admission.find_standing_ticket(request.ticket).is_some() {
+                let internal_ticket =
+                    admission.issue_ticket(INTERNAL_TICKET_LIFETIME, request.role).await;
+                internal_ticket.map_err(|error| temporary_refusal(&error))?.secret.verifier()
             } else {
                 admission.find_ticket(request.ticket).ok_or(JoinRefusal::Unknown)?.verifier
             };
             let node = request.node;
-            let text = |addresses: Vec<std::net::SocketAddr>| {
+            let to_strings = |addresses: Vec<std::net::SocketAddr>| {
                 addresses.into_iter().map(|address| address.to_string()).collect()
             };
-            let forwarded = Forwarded {
-                ticket,
+            let joiner = Forwarded {
+                ticket_verifier,
                 key: request.key,
                 storage: node.storage,
                 name: node.name,
-                addresses: text(node.addresses),
-                mesh: text(node.mesh.into_iter().collect()),
+                addresses: to_strings(node.addresses),
+                mesh: to_strings(node.mesh.into_iter().collect()),
                 http: node.http,
             };
-            let id = admission.join(forwarded).await?;
+            let id = admission.join(joiner).await?;
             Ok(JoinAnswer {
                 cluster: admission.cluster,
                 raft_id: id,
@@ -186,10 +187,11 @@ impl Admission {
     }
 
     /// Puts the join into the log, then has the leader make the node a learner.
-    async fn join(&self, node: Forwarded) -> Result<RaftId, JoinRefusal> {
-        let Forwarded { ticket, key, storage, name, addresses, mesh, http } = node;
+    async fn join(&self, joiner: Forwarded) -> Result<RaftId, JoinRefusal> {
+        let Forwarded { ticket_verifier: ticket, key, storage, name, addresses, mesh, http } =
+            joiner;
         let now_ms = now_ms();
-        let is_at = MemberChanged {
+        let address_update = MemberChanged {
             id: 0,
             name: name.clone(),
             addresses: addresses.clone(),
@@ -200,13 +202,13 @@ impl Admission {
         match self.leader.propose(op).await.map_err(|error| temporary_refusal(&error))?.outcome {
             Outcome::Joined { id } => {
                 // A node that repeats its join after a lost response may have new addresses. If so, update them in the catalogue.
-                let moved = self
+                let has_moved = self
                     .peers
                     .catalogue
                     .member(id)
-                    .is_some_and(|known| known.addresses != is_at.addresses);
-                if moved {
-                    let op = Op::MemberChanged(MemberChanged { id, ..is_at });
+                    .is_some_and(|member| member.addresses != address_update.addresses);
+                if has_moved {
+                    let op = Op::MemberChanged(MemberChanged { id, ..address_update });
                     self.leader.propose(op).await.map_err(|error| temporary_refusal(&error))?;
                 }
                 self.make_learner(id).await.map_err(|error| temporary_refusal(&error))?;

@@ -41,29 +41,32 @@ pub(crate) enum MembershipChange {
 }
 
 impl MembershipChange {
-    fn is_done(&self, leader: RaftId, state: &ConfState) -> bool {
-        let settled = state.voters_outgoing.is_empty();
-        let is_voter = |id: &RaftId| state.voters.contains(id);
+    fn is_done(&self, leader: RaftId, conf_state: &ConfState) -> bool {
+        let is_settled = conf_state.voters_outgoing.is_empty();
+        let is_voter = |id: &RaftId| conf_state.voters.contains(id);
         match self {
-            Self::AddLearner(id) => settled && (is_voter(id) || state.learners.contains(id)),
-            Self::Promote(ids) => settled && ids.iter().all(is_voter),
-            Self::Remove(id) => settled && !is_voter(id) && !state.learners.contains(id),
+            Self::AddLearner(id) => {
+                is_settled && (is_voter(id) || conf_state.learners.contains(id))
+            }
+            Self::Promote(ids) => is_settled && ids.iter().all(is_voter),
+            Self::Remove(id) => is_settled && !is_voter(id) && !conf_state.learners.contains(id),
             Self::Transfer(id) => leader == *id,
         }
     }
 
     fn to_raft(&self) -> ConfChangeV2 {
-        let single = |kind, id: &RaftId| {
-            let mut single = ConfChangeSingle { node_id: *id, ..ConfChangeSingle::default() };
-            single.set_change_type(kind);
-            single
+        let single_change = |kind, id: &RaftId| {
+            let mut single_change =
+                ConfChangeSingle { node_id: *id, ..ConfChangeSingle::default() };
+            single_change.set_change_type(kind);
+            single_change
         };
         let changes: Vec<_> = match self {
-            Self::AddLearner(id) => vec![single(ConfChangeType::AddLearnerNode, id)],
+            Self::AddLearner(id) => vec![single_change(ConfChangeType::AddLearnerNode, id)],
             Self::Promote(ids) => {
-                ids.iter().map(|id| single(ConfChangeType::AddNode, id)).collect()
+                ids.iter().map(|id| single_change(ConfChangeType::AddNode, id)).collect()
             }
-            Self::Remove(id) => vec![single(ConfChangeType::RemoveNode, id)],
+            Self::Remove(id) => vec![single_change(ConfChangeType::RemoveNode, id)],
             Self::Transfer(_) => Vec::new(),
         };
         let mut change = ConfChangeV2::default();
@@ -89,19 +92,19 @@ impl Membership {
     pub(crate) async fn remove(&self, id: RaftId) -> Result<(), ClusterError> {
         self.check_member_exists(id)?;
         let progress = &self.leader.progress;
-        let state = progress.detail().conf_state;
-        if state.voters == [id] {
+        let conf_state = progress.detail().conf_state;
+        if conf_state.voters == [id] {
             let what = "the only voter cannot be removed; add another one first".to_owned();
             return Err(ClusterError::Config { what });
         }
         if progress.leadership().leader == id {
             // Transfer leadership first. If the leader removed itself, the cluster would have no leader until the next election.
-            let others = state.voters.iter().copied().filter(|other| *other != id);
-            let heir = self.healthiest(others).ok_or_else(|| ClusterError::Config {
+            let other_voters = conf_state.voters.iter().copied().filter(|other| *other != id);
+            let successor = self.healthiest(other_voters).ok_or_else(|| ClusterError::Config {
                 what: "there is no other voter; a leader is removed when another one can lead"
                     .to_owned(),
             })?;
-            self.transfer_leadership(heir).await?;
+            self.transfer_leadership(successor).await?;
         }
         self.change(MembershipChange::Remove(id), CHANGE_TIMEOUT).await?;
         match self.leader.propose(Op::Forget(Forget { id })).await?.outcome {
@@ -111,13 +114,15 @@ impl Membership {
     }
 
     /// Hands leadership to a voter.
-    pub(crate) async fn transfer_leadership(&self, to: RaftId) -> Result<(), ClusterError> {
-        self.check_member_exists(to)?;
-        if !self.leader.progress.detail().conf_state.voters.contains(&to) {
-            let what = format!("member {to} does not vote; let it vote first (cluster add {to})");
+    pub(crate) async fn transfer_leadership(&self, new_leader: RaftId) -> Result<(), ClusterError> {
+        self.check_member_exists(new_leader)?;
+        if !self.leader.progress.detail().conf_state.voters.contains(&new_leader) {
+            let what = format!(
+                "member {new_leader} does not vote; let it vote first (cluster add {new_leader})"
+            );
             return Err(ClusterError::Config { what });
         }
-        self.change(MembershipChange::Transfer(to), CHANGE_TIMEOUT).await
+        self.change(MembershipChange::Transfer(new_leader), CHANGE_TIMEOUT).await
     }
 
     fn check_member_exists(&self, id: RaftId) -> Result<(), ClusterError> {
@@ -125,37 +130,37 @@ impl Membership {
             return Ok(());
         }
         let members = self.peers.catalogue.members();
-        let known: Vec<_> = members.iter().map(|member| member.id.to_string()).collect();
-        let what = format!("there is no member {id}; members are {}", known.join(", "));
+        let member_ids: Vec<_> = members.iter().map(|member| member.id.to_string()).collect();
+        let what = format!("there is no member {id}; members are {}", member_ids.join(", "));
         Err(ClusterError::Config { what })
     }
 
-    /// Retries a membership change until it takes effect or the timeout `patience` expires, even across leader changes.
+    /// Retries a membership change until it takes effect or the timeout `timeout` expires, even across leader changes.
     pub(crate) async fn change(
         &self,
         change: MembershipChange,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), ClusterError> {
-        let deadline = Instant::now() + patience;
-        let mut failure = ClusterError::NoQuorum { waited: patience };
+        let deadline = Instant::now() + timeout;
+        let mut last_error = ClusterError::NoQuorum { waited: timeout };
         while Instant::now() < deadline {
             self.leader.health.check()?;
             let leader = self.leader.progress.leadership().leader;
             if change.is_done(leader, &self.leader.progress.detail().conf_state) {
                 return Ok(());
             }
-            let begun = if leader == self.leader.id() {
+            let submit_result = if leader == self.leader.id() {
                 self.submit_change(&change).await
             } else if leader == 0 {
-                Err(ClusterError::NoQuorum { waited: patience })
+                Err(ClusterError::NoQuorum { waited: timeout })
             } else {
                 let mut payload = BytesMut::new();
                 serialize_payload_zero_copy(&change, &mut payload)?;
                 let payload = payload.freeze();
                 let peers = &self.peers;
-                peers.call(leader, methods::MEMBERS, payload, patience).await.map(drop)
+                peers.call(leader, methods::MEMBERS, payload, timeout).await.map(drop)
             };
-            match begun {
+            match submit_result {
                 Ok(()) => {
                     // Wait briefly for the change to take effect, then submit it again. Raft ignores a change while another is in progress.
                     for _ in 0..10 {
@@ -167,22 +172,25 @@ impl Membership {
                     }
                 }
                 Err(error) => {
-                    failure = error;
+                    last_error = error;
                     sleep(RETRY_DELAY).await;
                 }
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 
     /// Submits a membership change to the local Raft thread. Fails unless this node is the leader.
     async fn submit_change(&self, change: &MembershipChange) -> Result<(), ClusterError> {
-        if let MembershipChange::Transfer(to) = change {
-            let to = *to;
-            return self.leader.ask_driver(|answer| DriverInput::Transfer(to, answer)).await;
+        if let MembershipChange::Transfer(new_leader) = change {
+            let new_leader = *new_leader;
+            return self
+                .leader
+                .ask_driver(|reply_tx| DriverInput::Transfer(new_leader, reply_tx))
+                .await;
         }
         let proposal = Box::new(change.to_raft());
-        self.leader.ask_driver(|answer| DriverInput::Members(proposal, answer)).await
+        self.leader.ask_driver(|reply_tx| DriverInput::Members(proposal, reply_tx)).await
     }
 
     /// Handles a membership change request from a member that believes this node is the leader.
@@ -192,38 +200,39 @@ impl Membership {
         Ok(Bytes::new())
     }
 
-    /// Picks the member of `among` with the longest log, preferring members that answer UDP heartbeats. Members that do not answer stay
+    /// Picks the member of `candidates` with the longest log, preferring members that answer UDP heartbeats. Members that do not answer stay
     /// eligible, because a firewall may block only the heartbeat port.
-    pub(crate) fn healthiest(&self, among: impl Iterator<Item = RaftId>) -> Option<RaftId> {
+    pub(crate) fn healthiest(&self, candidates: impl Iterator<Item = RaftId>) -> Option<RaftId> {
         let progress = self.leader.progress.detail().members;
-        let matched = |id: RaftId| {
-            let known = progress.iter().find(|(member, ..)| *member == id);
-            known.map_or(0, |(_, matched, _)| *matched)
+        let matched_index = |id: RaftId| {
+            let member_progress = progress.iter().find(|(member, ..)| *member == id);
+            member_progress.map_or(0, |(_, matched_index, _)| *matched_index)
         };
-        among.max_by_key(|id| (self.peers.mesh.is_reachable(*id), matched(*id)))
+        candidates.max_by_key(|id| (self.peers.mesh.is_reachable(*id), matched_index(*id)))
     }
 }
 
 /// Promotes learners that have caught up, whenever this node is the leader. Runs until the node is dropped.
 pub(crate) async fn promote_learners(membership: Weak<Membership>) {
-    let mut ready_before: Vec<RaftId> = Vec::new();
+    let mut previously_ready: Vec<RaftId> = Vec::new();
     loop {
         sleep_until_next_period(PROMOTION_CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
         if !membership.leader.is_leader() {
-            ready_before.clear();
+            previously_ready.clear();
             continue;
         }
         let ready = membership.ready_learners();
         // Promote only learners that were ready at two consecutive checks, because a learner that has just caught up may fall behind again.
-        let steady: Vec<_> = ready.iter().copied().filter(|id| ready_before.contains(id)).collect();
-        ready_before = ready;
-        let voters = membership.leader.progress.detail().conf_state.voters.len();
-        let promoted = select_promotions(voters, &steady);
-        if !promoted.is_empty() {
-            tracing::info!(members = ?promoted, "promoting learners that have caught up");
+        let candidates: Vec<_> =
+            ready.iter().copied().filter(|id| previously_ready.contains(id)).collect();
+        previously_ready = ready;
+        let voter_count = membership.leader.progress.detail().conf_state.voters.len();
+        let promotions = select_promotions(voter_count, &candidates);
+        if !promotions.is_empty() {
+            tracing::info!(members = ?promotions, "promoting learners that have caught up");
             if let Err(error) =
-                membership.change(MembershipChange::Promote(promoted), CHANGE_TIMEOUT).await
+                membership.change(MembershipChange::Promote(promotions), CHANGE_TIMEOUT).await
             {
                 tracing::warn!(%error, "learners could not be promoted");
             }
@@ -232,9 +241,13 @@ pub(crate) async fn promote_learners(membership: Weak<Membership>) {
 }
 
 /// Selects as many `ready` learners for promotion as possible, such that the number of voters is odd and at most [`MAX_VOTERS`].
-fn select_promotions(voters: usize, ready: &[RaftId]) -> Vec<RaftId> {
-    let room = MAX_VOTERS.saturating_sub(voters).min(ready.len());
-    let count = if (voters + room) % 2 == 1 { room } else { room.saturating_sub(1) };
+fn select_promotions(voter_count: usize, ready: &[RaftId]) -> Vec<RaftId> {
+    let max_promotions = MAX_VOTERS.saturating_sub(voter_count).min(ready.len());
+    let count = if (voter_count + max_promotions) % 2 == 1 {
+        max_promotions
+    } else {
+        max_promotions.saturating_sub(1)
+    };
     ready[..count].to_vec()
 }
 
@@ -242,16 +255,18 @@ impl Membership {
     /// Learners that are meant to become voters, are running, and have caught up.
     fn ready_learners(&self) -> Vec<RaftId> {
         let detail = self.leader.progress.detail();
-        let ready = |id: &RaftId| {
-            let willing =
+        let is_ready = |id: &RaftId| {
+            let has_voter_role =
                 self.peers.catalogue.member(*id).is_some_and(|member| member.role == Role::Voter);
             let progress = detail.members.iter().find(|(member, ..)| member == id);
-            willing
-                && progress.is_some_and(|(_, matched, active)| {
-                    *active && matched + MAX_PROMOTION_LAG >= detail.commit_index && *matched > 0
+            has_voter_role
+                && progress.is_some_and(|(_, matched_index, is_active)| {
+                    *is_active
+                        && matched_index + MAX_PROMOTION_LAG >= detail.commit_index
+                        && *matched_index > 0
                 })
         };
-        detail.conf_state.learners.iter().copied().filter(ready).collect()
+        detail.conf_state.learners.iter().copied().filter(is_ready).collect()
     }
 }
 

@@ -29,7 +29,7 @@ struct MemberList {
 /// Polls the connected members for their member lists while this node has no read lease from a leader. The leader may have joined while
 /// this node was offline, and the node accepts connections only from members that it knows.
 pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
-    for turn in 0_usize.. {
+    for round in 0_usize.. {
         sleep_until_next_period(POLL_INTERVAL).await;
         let Some(leader) = leader.upgrade().filter(|leader| !leader.health.is_stopping()) else {
             return;
@@ -37,9 +37,10 @@ pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<Ser
         if lease.gate.may_serve(boot_clock()).is_ok() {
             continue;
         }
-        let mut others = leader.peers.network.peer_stats();
-        others.retain(|peer| leader.peers.is_connected(peer.id));
-        if let Some(peer) = turn.checked_rem(others.len()).and_then(|at| others.get(at))
+        let mut connected_peers = leader.peers.network.peer_stats();
+        connected_peers.retain(|peer| leader.peers.is_connected(peer.id));
+        if let Some(peer) =
+            round.checked_rem(connected_peers.len()).and_then(|index| connected_peers.get(index))
             && let Err(error) = request_member_list(&leader.peers, peer.id).await
         {
             tracing::debug!(peer = peer.id, %error, "a member did not list the members");
@@ -48,9 +49,9 @@ pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<Ser
 }
 
 async fn request_member_list(peers: &Peers, peer: RaftId) -> Result<(), ClusterError> {
-    let answer = peers.call(peer, methods::MEMBER_LIST, Bytes::new(), POLL_INTERVAL).await?;
+    let response = peers.call(peer, methods::MEMBER_LIST, Bytes::new(), POLL_INTERVAL).await?;
     let MemberList { index, members } =
-        serde_json::from_slice(&answer).map_err(|error| invalid(error.to_string()))?;
+        serde_json::from_slice(&response).map_err(|error| invalid(error.to_string()))?;
     let members = members.into_iter().map(TryInto::try_into).collect::<Result<Vec<_>, _>>();
     peers.expect_members(index, &members.map_err(invalid)?);
     Ok(())

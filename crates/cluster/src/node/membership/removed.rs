@@ -18,8 +18,8 @@ const CHECKS_BEFORE_REMOVAL: u32 = 5;
 
 /// Detects that this node was removed from the cluster, by tracking the members that reject it as a non-member.
 pub(crate) struct RemovalWatch {
-    any: AtomicBool,
-    members: Mutex<BTreeSet<RaftId>>,
+    has_refusals: AtomicBool,
+    refusing_members: Mutex<BTreeSet<RaftId>>,
     id: RaftId,
     progress: Arc<RaftProgress>,
     health: Arc<Health>,
@@ -27,52 +27,60 @@ pub(crate) struct RemovalWatch {
 
 impl RemovalWatch {
     pub(crate) fn new(id: RaftId, progress: Arc<RaftProgress>, health: Arc<Health>) -> Self {
-        Self { any: AtomicBool::new(false), members: Mutex::default(), id, progress, health }
+        Self {
+            has_refusals: AtomicBool::new(false),
+            refusing_members: Mutex::default(),
+            id,
+            progress,
+            health,
+        }
     }
 
     /// Records that a member refuses this node as a non-member.
-    pub(crate) fn record_refusal(self: &Arc<Self>, by: RaftId) {
-        self.members.lock().insert(by);
-        if !self.any.swap(true, Ordering::Relaxed) {
+    pub(crate) fn record_refusal(self: &Arc<Self>, member: RaftId) {
+        self.refusing_members.lock().insert(member);
+        if !self.has_refusals.swap(true, Ordering::Relaxed) {
             tokio::spawn(stop_if_removed(Arc::downgrade(self)));
         }
     }
 
-    /// Clears any recorded refusal by the member `from`. Called for each Raft message, which shows that the sender treats this node as a
+    /// Clears any recorded refusal by the member `sender`. Called for each Raft message, which shows that the sender treats this node as a
     /// member.
-    pub(crate) fn record_message(&self, from: RaftId) {
-        if self.any.load(Ordering::Relaxed) {
-            let mut members = self.members.lock();
-            members.remove(&from);
-            self.any.store(!members.is_empty(), Ordering::Relaxed);
+    pub(crate) fn record_message(&self, sender: RaftId) {
+        if self.has_refusals.load(Ordering::Relaxed) {
+            let mut members = self.refusing_members.lock();
+            members.remove(&sender);
+            self.has_refusals.store(!members.is_empty(), Ordering::Relaxed);
         }
     }
 
     /// If a majority of the other voters rejects this node as a non-member, returns those voters. Otherwise returns `None`.
     fn refusing_majority(&self) -> Option<Vec<RaftId>> {
         let voters = self.progress.detail().conf_state.voters;
-        let refused = self.members.lock();
-        let others = voters.iter().filter(|id| **id != self.id);
-        let by: Vec<_> = others.clone().copied().filter(|id| refused.contains(id)).collect();
-        (by.len() > others.count() / 2).then_some(by)
+        let refusing_members = self.refusing_members.lock();
+        let other_voters = voters.iter().filter(|id| **id != self.id);
+        let refusing_voters: Vec<_> =
+            other_voters.clone().copied().filter(|id| refusing_members.contains(id)).collect();
+        (refusing_voters.len() > other_voters.count() / 2).then_some(refusing_voters)
     }
 }
 
 /// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early if all rejections are cleared. Each
 /// rejection is reported only once, and the node may not know the voters at that time, so this task polls for a majority.
 async fn stop_if_removed(watch: Weak<RemovalWatch>) {
-    let mut looks = 0;
-    while looks < CHECKS_BEFORE_REMOVAL {
+    let mut consecutive_checks = 0;
+    while consecutive_checks < CHECKS_BEFORE_REMOVAL {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(watch) = watch.upgrade() else { return };
-        if !watch.any.load(Ordering::Relaxed) {
+        if !watch.has_refusals.load(Ordering::Relaxed) {
             return;
         }
-        looks = if watch.refusing_majority().is_some() { looks + 1 } else { 0 };
+        consecutive_checks =
+            if watch.refusing_majority().is_some() { consecutive_checks + 1 } else { 0 };
     }
     let Some(watch) = watch.upgrade() else { return };
-    let by = watch.refusing_majority().unwrap_or_default();
+    let refusing_voters = watch.refusing_majority().unwrap_or_default();
     watch.health.fail(format!(
-        "has been removed from the cluster, according to members {by:?}; empty its data folder and let it join again"
+        "has been removed from the cluster, according to members {refusing_voters:?}; empty its data folder and let it join again"
     ));
 }

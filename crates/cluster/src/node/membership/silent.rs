@@ -12,17 +12,18 @@ use crate::timer::sleep_until_next_period;
 /// timeout, so the interval is shorter than that timeout.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Removes learners that have been unresponsive for `patience`, whenever this node is the leader. A zero `patience` disables removal.
-pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patience: Duration) {
-    if patience.is_zero() {
+/// Removes learners that have been unresponsive for `timeout`, whenever this node is the leader. A zero `timeout` disables removal.
+pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, timeout: Duration) {
+    if timeout.is_zero() {
         return;
     }
-    let mut silences = Silences::default();
+    let mut silence_timers = Silences::default();
     loop {
         sleep_until_next_period(CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
         // Remove only one learner per check, because the others may start responding again during the removal.
-        let Some(member) = silences.check_timeouts(&silent_learners(&membership), patience) else {
+        let Some(member) = silence_timers.check_timeouts(&silent_learners(&membership), timeout)
+        else {
             continue;
         };
         match membership.remove(member).await {
@@ -43,14 +44,14 @@ fn silent_learners(membership: &Membership) -> Vec<RaftId> {
         return Vec::new();
     }
     let detail = leader.progress.detail();
-    let is_heard = |id: RaftId| {
+    let is_responsive = |id: RaftId| {
         leader.peers.mesh.is_reachable(id)
-            || detail.members.iter().any(|(member, _, active)| *member == id && *active)
+            || detail.members.iter().any(|(member, _, is_active)| *member == id && *is_active)
     };
     let members = leader.peers.catalogue.members();
     let learners = members.iter().filter(|member| member.role == Role::Learner);
     let ids = learners.map(|member| member.id);
-    ids.filter(|id| !detail.conf_state.voters.contains(id) && !is_heard(*id)).collect()
+    ids.filter(|id| !detail.conf_state.voters.contains(id) && !is_responsive(*id)).collect()
 }
 
 /// How long each learner has been unresponsive. The time advances by a fixed step per check, so a suspension of the leader does not count
@@ -59,16 +60,18 @@ fn silent_learners(membership: &Membership) -> Vec<RaftId> {
 struct Silences(HashMap<RaftId, Duration>);
 
 impl Silences {
-    /// Records which learners are `silent` at this check. Returns a learner that has been silent for `patience`, if any, and resets its
+    /// Records which learners are `silent` at this check. Returns a learner that has been silent for `timeout`, if any, and resets its
     /// timer.
-    fn check_timeouts(&mut self, silent: &[RaftId], patience: Duration) -> Option<RaftId> {
+    fn check_timeouts(&mut self, silent: &[RaftId], timeout: Duration) -> Option<RaftId> {
         self.0.retain(|id, _| silent.contains(id));
         for id in silent {
             *self.0.entry(*id).or_default() += CHECK_INTERVAL;
         }
-        let due = silent.iter().find(|id| self.0.get(id).is_some_and(|time| *time >= patience))?;
-        self.0.remove(due);
-        Some(*due)
+        let timed_out_id = silent
+            .iter()
+            .find(|id| self.0.get(id).is_some_and(|silent_for| *silent_for >= timeout))?;
+        self.0.remove(timed_out_id);
+        Some(*timed_out_id)
     }
 }
 

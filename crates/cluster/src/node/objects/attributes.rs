@@ -43,8 +43,8 @@ pub(crate) struct AttributeExchange {
     peers: Arc<Peers>,
     replicas: Arc<Replicas>,
     /// Limits the number of concurrent requests to other members.
-    turns: Semaphore,
-    recent: Recent,
+    call_permits: Semaphore,
+    cache: Recent,
 }
 
 /// A cache of recently fetched object attributes.
@@ -53,16 +53,16 @@ struct Recent(Mutex<VecDeque<(ObjectId, Bytes)>>);
 
 impl Recent {
     fn get(&self, object: ObjectId) -> Option<Bytes> {
-        let recent = self.0.lock();
-        recent.iter().find(|(known, _)| *known == object).map(|(_, attributes)| attributes.clone())
+        let entries = self.0.lock();
+        entries.iter().find(|(id, _)| *id == object).map(|(_, attributes)| attributes.clone())
     }
 
     /// Caches an object's attributes. The cache never goes stale, because an object ID identifies one immutable version.
     fn remember(&self, object: ObjectId, attributes: &Bytes) {
-        let mut recent = self.0.lock();
-        recent.retain(|(known, _)| *known != object);
-        recent.truncate(MAX_CACHED_OBJECTS - 1);
-        recent.push_front((object, attributes.clone()));
+        let mut entries = self.0.lock();
+        entries.retain(|(id, _)| *id != object);
+        entries.truncate(MAX_CACHED_OBJECTS - 1);
+        entries.push_front((object, attributes.clone()));
     }
 }
 
@@ -71,8 +71,8 @@ impl AttributeExchange {
         Self {
             peers: replicas.peers.clone(),
             replicas,
-            turns: Semaphore::new(MAX_CONCURRENT_CALLS),
-            recent: Recent::default(),
+            call_permits: Semaphore::new(MAX_CONCURRENT_CALLS),
+            cache: Recent::default(),
         }
     }
 
@@ -83,46 +83,47 @@ impl AttributeExchange {
         if !object.has_attributes() {
             return Ok(Bytes::new());
         }
-        if let Some(known) = self.recent.get(object) {
-            return Ok(known);
+        if let Some(cached) = self.cache.get(object) {
+            return Ok(cached);
         }
-        let mut failure = None;
+        let mut last_error = None;
         for peer in self.peers.holders(entry) {
             match self.fetch_from(peer, object).await {
-                Ok(found) if found.is_empty() => {}
-                Ok(found) => {
-                    self.recent.remember(object, &found);
-                    return Ok(found);
+                Ok(attributes) if attributes.is_empty() => {}
+                Ok(attributes) => {
+                    self.cache.remember(object, &attributes);
+                    return Ok(attributes);
                 }
-                Err(error) => failure = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        let none = Bytes::new();
-        if failure.is_none() {
+        let no_attributes = Bytes::new();
+        if last_error.is_none() {
             // No other member has the attributes any more. Cache the empty result, so that later requests do not ask again.
-            self.recent.remember(object, &none);
+            self.cache.remember(object, &no_attributes);
         }
-        failure.map_or(Ok(none), Err)
+        last_error.map_or(Ok(no_attributes), Err)
     }
 
     async fn fetch_from(&self, peer: RaftId, object: ObjectId) -> Result<Bytes, ClusterError> {
-        let asked = async {
-            let _turn = self.turns.acquire().await;
-            let number = Bytes::copy_from_slice(&object.to_bytes());
-            self.peers.call(peer, methods::ATTRIBUTES, number, FETCH_TIMEOUT).await
+        let request = async {
+            let _permit = self.call_permits.acquire().await;
+            let payload = Bytes::copy_from_slice(&object.to_bytes());
+            self.peers.call(peer, methods::ATTRIBUTES, payload, FETCH_TIMEOUT).await
         };
-        let late =
+        let timeout_error =
             ClusterError::Timeout { what: "the attributes of an object", waited: FETCH_TIMEOUT };
-        let found = match timeout(FETCH_TIMEOUT, asked).await.unwrap_or(Err(late)) {
+        let attributes = match timeout(FETCH_TIMEOUT, request).await.unwrap_or(Err(timeout_error)) {
             Err(ClusterError::Refused { reason }) if is_from_older_release(&reason) => Bytes::new(),
-            answered => answered?,
+            result => result?,
         };
-        if found.len() > MAX_ATTRIBUTES_BYTES {
-            let reason = format!("{} bytes where {MAX_ATTRIBUTES_BYTES} are allowed", found.len());
+        if attributes.len() > MAX_ATTRIBUTES_BYTES {
+            let reason =
+                format!("{} bytes where {MAX_ATTRIBUTES_BYTES} are allowed", attributes.len());
             return Err(ClusterError::Invalid { what: "the attributes of an object", reason });
         }
         // Copy the attributes, because a slice would keep the whole received frame in memory.
-        Ok(Bytes::copy_from_slice(&found))
+        Ok(Bytes::copy_from_slice(&attributes))
     }
 
     /// Fetches the attributes of an object that `peer` is replicating to this node, with retries. On failure the caller must reject the
@@ -136,7 +137,7 @@ impl AttributeExchange {
         loop {
             match self.fetch_from(peer, object).await {
                 Err(_) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
-                answered => return answered,
+                result => return result,
             }
         }
     }
@@ -166,8 +167,8 @@ impl AttributeExchange {
         // Compare digests, because a store that predates the cluster may hold an unrelated object under the same ID. Skip the check if the
         // catalogue has no entry, as for a put that is still in progress.
         let entry = self.peers.catalogue.by_object(id);
-        let same = entry.is_none_or(|entry| info.digest == Some(entry.digest));
-        Ok(if same { attributes } else { Bytes::new() })
+        let digest_matches = entry.is_none_or(|entry| info.digest == Some(entry.digest));
+        Ok(if digest_matches { attributes } else { Bytes::new() })
     }
 }
 
@@ -177,11 +178,11 @@ fn is_from_older_release(refusal: &str) -> bool {
 }
 
 fn decode(payload: &[u8]) -> Result<ObjectId, ClusterError> {
-    let number = payload.try_into().map_err(|_| ClusterError::Invalid {
+    let id_bytes = payload.try_into().map_err(|_| ClusterError::Invalid {
         what: "a question after attributes",
         reason: format!("{} bytes are no object's number", payload.len()),
     })?;
-    Ok(ObjectId::from_bytes(number))
+    Ok(ObjectId::from_bytes(id_bytes))
 }
 
 /// Fetches the attributes of an incoming object from its sender. Holds a weak reference, so that the network does not keep the node alive.
@@ -191,10 +192,10 @@ pub(crate) struct SenderAttributes(pub(crate) DeferredWeak<AttributeExchange>);
 impl AttributeSource for SenderAttributes {
     fn of(&self, peer: RaftId, object: ObjectId) -> BoxFuture<'_, Result<Bytes, ClusterError>> {
         Box::pin(async move {
-            let Some(attributes) = self.0.upgrade() else {
+            let Some(exchange) = self.0.upgrade() else {
                 return Err(ClusterError::Stopped { reason: "is being stopped".to_owned() });
             };
-            attributes.fetch_from_sender(peer, object).await
+            exchange.fetch_from_sender(peer, object).await
         })
     }
 }

@@ -29,58 +29,58 @@ pub(crate) struct PutReplication {
     replicas: Arc<Replicas>,
     object: ObjectId,
     info: Arc<ObjectInfo>,
-    under_way: JoinSet<(RaftId, Result<(), ClusterError>)>,
+    running_copies: JoinSet<(RaftId, Result<(), ClusterError>)>,
     /// Members to which a copy is being sent.
-    asked: BTreeSet<RaftId>,
+    active_targets: BTreeSet<RaftId>,
     /// The remaining candidates for a copy, in order of preference.
-    others: VecDeque<RaftId>,
+    candidates: VecDeque<RaftId>,
     holders: Vec<RaftId>,
     failures: Failures,
     /// Members that were unreachable and have been granted their one retry.
-    again: BTreeSet<RaftId>,
+    retried_members: BTreeSet<RaftId>,
     /// The target number of copies of an object.
-    due: usize,
+    target_copies: usize,
     /// The permit that lets replication continue in the background after the put has returned.
-    late: Option<OwnedSemaphorePermit>,
+    background_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PutReplication {
-    /// Starts replicating `object` to `needed` members, counting this node. If the semaphore `late` has a free permit, also starts optional
+    /// Starts replicating `object` to `required_copies` members, counting this node. If the semaphore `background_permits` has a free permit, also starts optional
     /// copies to reachable members, up to `copies` in total. The permit lets replication continue after the put has returned.
     pub(crate) fn begin(
         replicas: &Arc<Replicas>,
         object: ObjectId,
         info: &Arc<ObjectInfo>,
-        needed: usize,
+        required_copies: usize,
         copies: usize,
-        late: &Arc<Semaphore>,
+        background_permits: &Arc<Semaphore>,
     ) -> Self {
         let peers = &replicas.peers;
-        let others = VecDeque::from(peers.copy_candidates());
-        let mut copying = Self {
+        let candidates = VecDeque::from(peers.copy_candidates());
+        let mut replication = Self {
             replicas: replicas.clone(),
             object,
             info: info.clone(),
-            under_way: JoinSet::new(),
-            asked: BTreeSet::new(),
+            running_copies: JoinSet::new(),
+            active_targets: BTreeSet::new(),
             holders: vec![peers.id],
             failures: Failures::default(),
-            again: BTreeSet::new(),
-            due: copies.max(needed),
-            others,
-            late: late.clone().try_acquire_owned().ok(),
+            retried_members: BTreeSet::new(),
+            target_copies: copies.max(required_copies),
+            candidates,
+            background_permit: background_permits.clone().try_acquire_owned().ok(),
         };
-        for _ in 1..needed {
-            copying.start_next_copy();
+        for _ in 1..required_copies {
+            replication.start_next_copy();
         }
-        if copying.late.is_some() {
-            let answering =
-                copying.others.iter().filter(|id| peers.mesh.is_reachable(**id)).count();
-            for _ in 0..answering.min(copies.saturating_sub(needed)) {
-                copying.start_next_copy();
+        if replication.background_permit.is_some() {
+            let reachable_count =
+                replication.candidates.iter().filter(|id| peers.mesh.is_reachable(**id)).count();
+            for _ in 0..reachable_count.min(copies.saturating_sub(required_copies)) {
+                replication.start_next_copy();
             }
         }
-        copying
+        replication
     }
 
     /// The members that have the bytes, this node first.
@@ -88,55 +88,60 @@ impl PutReplication {
         &self.holders
     }
 
-    /// Makes more copies after a membership change, until `needed` members hold the object. `holders` already have a copy. Returns the
+    /// Makes more copies after a membership change, until `required_copies` members hold the object. `holders` already have a copy. Returns the
     /// members that gained a copy.
     pub(crate) async fn add_copies(
         &mut self,
         holders: &[RaftId],
-        needed: usize,
+        required_copies: usize,
     ) -> Result<Vec<RaftId>, ClusterError> {
         // Use the caller's list of holders, because earlier holders may have evicted the object or left the cluster.
         self.holders = holders.to_vec();
         self.failures = Failures::default();
-        let mut others = self.replicas.peers.copy_candidates();
-        others.retain(|id| !self.holders.contains(id) && !self.asked.contains(id));
-        self.others = others.into();
-        while self.holders.len() + self.under_way.len() < needed && !self.others.is_empty() {
+        let mut candidates = self.replicas.peers.copy_candidates();
+        candidates.retain(|id| !self.holders.contains(id) && !self.active_targets.contains(id));
+        self.candidates = candidates.into();
+        while self.holders.len() + self.running_copies.len() < required_copies
+            && !self.candidates.is_empty()
+        {
             self.start_next_copy();
         }
-        self.wait_for_copies(needed).await?;
+        self.wait_for_copies(required_copies).await?;
         Ok(self.holders.split_off(holders.len()))
     }
 
     /// Returns the target number of copies, capped at the maximum that a catalogue entry can record.
     pub(crate) fn target_copies(&self) -> u8 {
-        u8::try_from(self.due).map_or(MAX_HOLDERS, |due| due.min(MAX_HOLDERS))
+        u8::try_from(self.target_copies).map_or(MAX_HOLDERS, |copies| copies.min(MAX_HOLDERS))
     }
 
-    /// Waits until `needed` members hold the object. Tries another member whenever a copy fails or is slow.
-    pub(crate) async fn wait_for_copies(&mut self, needed: usize) -> Result<(), ClusterError> {
-        let patience =
+    /// Waits until `required_copies` members hold the object. Tries another member whenever a copy fails or is slow.
+    pub(crate) async fn wait_for_copies(
+        &mut self,
+        required_copies: usize,
+    ) -> Result<(), ClusterError> {
+        let hedge_delay =
             HEDGE_DELAY + Duration::from_secs(self.info.len.unwrap_or(0) / SLOW_BYTES_PER_SEC);
-        let mut hedge = std::pin::pin!(sleep(patience));
-        while self.holders.len() < needed {
+        let mut hedge_timer = std::pin::pin!(sleep(hedge_delay));
+        while self.holders.len() < required_copies {
             tokio::select! {
-                copied = self.under_way.join_next() => match copied {
-                    Some(copied) => {
-                        if !self.record_copy_result(copied) {
+                copy_result = self.running_copies.join_next() => match copy_result {
+                    Some(copy_result) => {
+                        if !self.record_copy_result(copy_result) {
                             self.start_next_copy();
                         }
                     }
                     None => return Err(std::mem::take(&mut self.failures).error()),
                 },
-                () = &mut hedge, if !self.others.is_empty() => {
+                () = &mut hedge_timer, if !self.candidates.is_empty() => {
                     self.start_next_copy();
-                    hedge.as_mut().reset(Instant::now() + patience);
+                    hedge_timer.as_mut().reset(Instant::now() + hedge_delay);
                 }
             }
         }
         // Also collect any further copies that have already finished, so that the put's log entry lists them too.
-        while let Some(copied) = self.under_way.try_join_next() {
-            self.record_copy_result(copied);
+        while let Some(copy_result) = self.running_copies.try_join_next() {
+            self.record_copy_result(copy_result);
         }
         Ok(())
     }
@@ -146,7 +151,7 @@ impl PutReplication {
     pub(crate) fn continue_in_background(mut self) {
         // A missing permit means that too many puts are already replicating in the background. Dropping `self` then cancels the unfinished
         // copies.
-        if self.late.is_some() && !self.under_way.is_empty() {
+        if self.background_permit.is_some() && !self.running_copies.is_empty() {
             let runtime = self.replicas.runtime.clone();
             runtime.spawn(
                 async move { timeout(LATE_COPY_TIMEOUT, self.wait_for_late_copies()).await },
@@ -155,9 +160,9 @@ impl PutReplication {
     }
 
     async fn wait_for_late_copies(&mut self) {
-        while let Some(copied) = self.under_way.join_next().await {
-            if let Ok((peer, Ok(()))) = copied {
-                self.replicas.holdings.report_gained(peer, self.object);
+        while let Some(copy_result) = self.running_copies.join_next().await {
+            if let Ok((peer, Ok(()))) = copy_result {
+                self.replicas.copy_reporter.report_gained(peer, self.object);
             }
         }
     }
@@ -165,32 +170,32 @@ impl PutReplication {
     /// Records the end of a copy. Returns whether it succeeded.
     fn record_copy_result(
         &mut self,
-        copied: Result<(RaftId, Result<(), ClusterError>), JoinError>,
+        copy_result: Result<(RaftId, Result<(), ClusterError>), JoinError>,
     ) -> bool {
-        if let Ok((peer, result)) = &copied {
-            self.asked.remove(peer);
+        if let Ok((peer, result)) = &copy_result {
+            self.active_targets.remove(peer);
             match result {
                 Ok(()) => self.holders.push(*peer),
                 // Retry an unreachable peer once. The peer may only have closed the connection, or it may have ended while this node was
                 // suspended.
-                Err(ClusterError::Unreachable { .. }) if self.again.insert(*peer) => {
-                    self.others.push_back(*peer);
+                Err(ClusterError::Unreachable { .. }) if self.retried_members.insert(*peer) => {
+                    self.candidates.push_back(*peer);
                 }
                 Err(_) => {}
             }
         }
-        self.failures.count(copied)
+        self.failures.count(copy_result)
     }
 
     /// Starts sending a copy to the next candidate member, if any is left.
     fn start_next_copy(&mut self) {
-        if let Some(peer) = self.others.pop_front() {
-            self.asked.insert(peer);
+        if let Some(peer) = self.candidates.pop_front() {
+            self.active_targets.insert(peer);
             let replicas = self.replicas.clone();
             let object = self.object;
             let info = self.info.clone();
             let copy = async move { (peer, replicas.copy_to(peer, object, &info).await) };
-            self.under_way.spawn_on(copy, &self.replicas.runtime);
+            self.running_copies.spawn_on(copy, &self.replicas.runtime);
         }
     }
 }
@@ -198,15 +203,18 @@ impl PutReplication {
 /// Why copies failed.
 #[derive(Default)]
 struct Failures {
-    full: Option<ClusterError>,
+    store_full: Option<ClusterError>,
     /// A failure for another reason than a full store.
     other: Option<ClusterError>,
 }
 
 impl Failures {
     /// Records the result of a copy. Returns `false` if the copy failed.
-    fn count(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
-        let error = match copied {
+    fn count(
+        &mut self,
+        copy_result: Result<(RaftId, Result<(), ClusterError>), JoinError>,
+    ) -> bool {
+        let error = match copy_result {
             Ok((_, Ok(()))) => return true,
             Ok((peer, Err(error))) => {
                 tracing::debug!(peer, %error, "a copy failed");
@@ -215,7 +223,7 @@ impl Failures {
             Err(error) => ClusterError::Refused { reason: error.to_string() },
         };
         if matches!(error, ClusterError::Store(StoreError::Full { .. })) {
-            self.full = Some(error);
+            self.store_full = Some(error);
         } else {
             self.other = Some(error);
         }
@@ -224,6 +232,6 @@ impl Failures {
 
     fn error(self) -> ClusterError {
         let no_members = ClusterError::NoQuorum { waited: Duration::ZERO };
-        self.other.or(self.full).unwrap_or(no_members)
+        self.other.or(self.store_full).unwrap_or(no_members)
     }
 }

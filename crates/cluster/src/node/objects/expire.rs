@@ -13,12 +13,12 @@ const MAX_BATCH: usize = 1024;
 
 /// Periodically removes expired objects whenever this node is the leader. Runs until the node is dropped.
 pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
-    let mut more = false;
+    let mut has_more = false;
     loop {
-        if !more {
+        if !has_more {
             sleep_until_next_period(CHECK_INTERVAL).await;
         }
-        more = false;
+        has_more = false;
         let Some(leader) = leader.upgrade() else { return };
         if !leader.is_leader() {
             continue;
@@ -28,9 +28,9 @@ pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
         if objects.is_empty() {
             continue;
         }
-        let full = objects.len() == MAX_BATCH;
+        let is_full_batch = objects.len() == MAX_BATCH;
         match leader.propose(Op::Expire(Expire { now_ms, objects })).await {
-            Ok(_) => more = full,
+            Ok(_) => has_more = is_full_batch,
             Err(error) => {
                 tracing::debug!(%error, "expired objects could not be removed; trying again");
             }

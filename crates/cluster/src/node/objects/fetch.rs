@@ -53,9 +53,9 @@ pub enum Fetched {
 /// The bytes of an object that is being fetched, in order.
 #[derive(Debug)]
 pub struct Arriving {
-    way: Way,
+    source: Way,
     /// Receives the outcome of the fetch. `None` if this reader streams the bytes without storing them locally.
-    ended: Option<watch::Receiver<Option<FetchOutcome>>>,
+    outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 #[derive(Debug)]
@@ -70,11 +70,11 @@ enum Way {
 
 /// One reader of an object transfer that is shared among all concurrent readers.
 struct Along {
-    fetches: Arc<ObjectFetcher>,
+    fetcher: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
     reader: Reader,
     /// Detects a stalled transfer while this reader waits: `(bytes received when the timer started, timer)`.
-    patience: Option<(u64, Pin<Box<Sleep>>)>,
+    stall_timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
 impl fmt::Debug for Along {
@@ -99,37 +99,39 @@ impl Arriving {
     /// Polls for the next chunk, or `None` when the stream ends. This is the poll form of [`Arriving::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ClusterError>>> {
         loop {
-            let along = match &mut self.way {
-                Way::Along(along) => along,
+            let shared_reader = match &mut self.source {
+                Way::Along(shared_reader) => shared_reader,
                 Way::Past(chunks) => return chunks.poll_recv(cx),
                 Way::Over => return Poll::Ready(None),
             };
-            let next = match along.reader.poll_next(cx) {
+            let next = match shared_reader.reader.poll_next(cx) {
                 Poll::Ready(next) => next,
                 Poll::Pending => {
-                    ready!(along.poll_hedge_delay(cx));
-                    if let Some(chunks) = along.start_hedged_transfer(self.ended.as_ref()) {
-                        self.way = Way::Past(chunks);
+                    ready!(shared_reader.poll_hedge_delay(cx));
+                    if let Some(chunks) =
+                        shared_reader.start_hedged_transfer(self.outcome_rx.as_ref())
+                    {
+                        self.source = Way::Past(chunks);
                     }
                     continue;
                 }
             };
-            along.patience = None;
+            shared_reader.stall_timer = None;
             let error = match next {
                 Next::Bytes(bytes) => return Poll::Ready(Some(Ok(bytes))),
-                Next::Elsewhere if along.reader.arrival().outcome() == Some(false) => {
-                    match along.start_pass_through() {
-                        Ok(passing) => {
-                            *self = passing;
+                Next::Elsewhere if shared_reader.reader.arrival().outcome() == Some(false) => {
+                    match shared_reader.start_pass_through() {
+                        Ok(pass_through) => {
+                            *self = pass_through;
                             continue;
                         }
                         Err(error) => error,
                     }
                 }
                 Next::End | Next::Elsewhere => return Poll::Ready(None),
-                Next::Broken => along.failure(self.ended.as_ref()),
+                Next::Broken => shared_reader.failure(self.outcome_rx.as_ref()),
             };
-            self.way = Way::Over;
+            self.source = Way::Over;
             return Poll::Ready(Some(Err(error)));
         }
     }
@@ -137,8 +139,8 @@ impl Arriving {
     /// Waits until the object is stored locally. Returns `false` if it will not be stored. In that case, read the rest with
     /// [`crate::Cluster::fetch_range`].
     pub async fn stored(&mut self) -> bool {
-        match &mut self.ended {
-            Some(ended) => FetchOutcome::wait_for(ended).await == FetchOutcome::Stored,
+        match &mut self.outcome_rx {
+            Some(outcome_rx) => FetchOutcome::wait_for(outcome_rx).await == FetchOutcome::Stored,
             None => false,
         }
     }
@@ -150,37 +152,37 @@ impl Along {
     }
 
     fn poll_hedge_delay(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let arrived = || (self.reader.arrival().arrived(), Box::pin(sleep(HEDGE_DELAY)));
-        self.patience.get_or_insert_with(arrived).1.as_mut().poll(cx)
+        let start_timer = || (self.reader.arrival().arrived(), Box::pin(sleep(HEDGE_DELAY)));
+        self.stall_timer.get_or_insert_with(start_timer).1.as_mut().poll(cx)
     }
 
     /// Starts a separate transfer for this reader after the shared fetch has timed out. Returns `None` if bytes have arrived meanwhile or
     /// the concurrency limit is reached.
     fn start_hedged_transfer(
         &mut self,
-        ended: Option<&watch::Receiver<Option<FetchOutcome>>>,
+        outcome_rx: Option<&watch::Receiver<Option<FetchOutcome>>>,
     ) -> Option<PassageChunks> {
-        let (before, _) = self.patience.take()?;
-        if self.reader.arrival().arrived() > before {
+        let (bytes_at_start, _) = self.stall_timer.take()?;
+        if self.reader.arrival().arrived() > bytes_at_start {
             return None;
         }
-        let turn = self.fetches.second.clone().try_acquire_owned().ok()?;
+        let permit = self.fetcher.hedge_permits.clone().try_acquire_owned().ok()?;
         Some(spawn_pass_through(
-            &self.fetches.replicas,
+            &self.fetcher.replicas,
             &self.entry,
             self.remaining_range(),
-            turn,
-            ended.cloned(),
+            permit,
+            outcome_rx.cloned(),
         ))
     }
 
     /// Switches this reader to a separate pass-through transfer, because the object will not be stored locally.
     fn start_pass_through(&self) -> Result<Arriving, ClusterError> {
-        self.fetches.fetch_range(&self.entry, self.remaining_range())
+        self.fetcher.fetch_range(&self.entry, self.remaining_range())
     }
 
-    fn failure(&self, ended: Option<&watch::Receiver<Option<FetchOutcome>>>) -> ClusterError {
-        if ended.is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Failed)) {
+    fn failure(&self, outcome_rx: Option<&watch::Receiver<Option<FetchOutcome>>>) -> ClusterError {
+        if outcome_rx.is_some_and(|outcome_rx| *outcome_rx.borrow() == Some(FetchOutcome::Failed)) {
             return unavailable_error(&self.entry);
         }
         // The stream broke, but the fetch has not failed. That means that the digest was wrong and the object is being fetched again.
@@ -192,16 +194,16 @@ impl Along {
 pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
     attributes: Arc<AttributeExchange>,
-    here: Mutex<HashMap<ObjectId, UnderWay>>,
-    passing: Arc<Semaphore>,
-    second: Arc<Semaphore>,
+    running_fetches: Mutex<HashMap<ObjectId, UnderWay>>,
+    pass_through_permits: Arc<Semaphore>,
+    hedge_permits: Arc<Semaphore>,
 }
 
 /// A fetch in progress.
 #[derive(Debug, Clone)]
 struct UnderWay {
     arrival: Arc<Arrival>,
-    ended: watch::Receiver<Option<FetchOutcome>>,
+    outcome_rx: watch::Receiver<Option<FetchOutcome>>,
 }
 
 impl ObjectFetcher {
@@ -209,9 +211,9 @@ impl ObjectFetcher {
         Self {
             replicas,
             attributes,
-            here: Mutex::default(),
-            passing: Arc::new(Semaphore::new(MAX_PASS_THROUGHS)),
-            second: Arc::new(Semaphore::new(MAX_HEDGED_TRANSFERS)),
+            running_fetches: Mutex::default(),
+            pass_through_permits: Arc::new(Semaphore::new(MAX_PASS_THROUGHS)),
+            hedge_permits: Arc::new(Semaphore::new(MAX_HEDGED_TRANSFERS)),
         }
     }
 
@@ -221,15 +223,15 @@ impl ObjectFetcher {
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
     ) -> Result<Fetched, ClusterError> {
-        let UnderWay { arrival, ended } = self.begin_fetch(entry)?;
-        if *ended.borrow() == Some(FetchOutcome::Stored) {
+        let UnderWay { arrival, outcome_rx } = self.begin_fetch(entry)?;
+        if *outcome_rx.borrow() == Some(FetchOutcome::Stored) {
             return Ok(Fetched::Here);
         }
-        let fetches = self.clone();
+        let fetcher = self.clone();
         let entry = entry.clone();
         let reader = arrival.reader(0, None);
-        let way = Way::Along(Box::new(Along { fetches, entry, reader, patience: None }));
-        Ok(Fetched::Arriving(Arriving { way, ended: Some(ended) }))
+        let source = Way::Along(Box::new(Along { fetcher, entry, reader, stall_timer: None }));
+        Ok(Fetched::Arriving(Arriving { source, outcome_rx: Some(outcome_rx) }))
     }
 
     /// Fetches an object into the local store, and waits until the fetch ends. Returns `false` if the object cannot be stored locally.
@@ -237,8 +239,8 @@ impl ObjectFetcher {
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
     ) -> Result<bool, ClusterError> {
-        let UnderWay { mut ended, .. } = self.begin_fetch(entry)?;
-        match FetchOutcome::wait_for(&mut ended).await {
+        let UnderWay { mut outcome_rx, .. } = self.begin_fetch(entry)?;
+        match FetchOutcome::wait_for(&mut outcome_rx).await {
             FetchOutcome::Stored => Ok(true),
             FetchOutcome::NoRoom => Ok(false),
             FetchOutcome::Failed => Err(unavailable_error(entry)),
@@ -247,23 +249,23 @@ impl ObjectFetcher {
 
     /// Returns the running fetch of the object, or starts a new fetch. Fails if too many fetches are running.
     fn begin_fetch(self: &Arc<Self>, entry: &Arc<ObjectEntry>) -> Result<UnderWay, ClusterError> {
-        let mut here = self.here.lock();
-        if let Some(under_way) = here.get(&entry.object) {
-            return Ok(under_way.clone());
+        let mut running_fetches = self.running_fetches.lock();
+        if let Some(running_fetch) = running_fetches.get(&entry.object) {
+            return Ok(running_fetch.clone());
         }
-        if here.len() >= MAX_FETCHES {
+        if running_fetches.len() >= MAX_FETCHES {
             return Err(ClusterError::Busy { what: "the queue of objects being fetched" });
         }
         let publisher = Publisher::default();
-        let (sender, ended) = watch::channel(None);
-        let under_way = UnderWay { arrival: publisher.arrival().clone(), ended };
-        here.insert(entry.object, under_way.clone());
-        drop(here);
-        let fetches = self.clone();
+        let (outcome_tx, outcome_rx) = watch::channel(None);
+        let running_fetch = UnderWay { arrival: publisher.arrival().clone(), outcome_rx };
+        running_fetches.insert(entry.object, running_fetch.clone());
+        drop(running_fetches);
+        let fetcher = self.clone();
         let entry = entry.clone();
-        let fetch = Fetch { fetches, entry, ended: sender, how: FetchOutcome::Failed, publisher };
+        let fetch = Fetch { fetcher, entry, outcome_tx, outcome: FetchOutcome::Failed, publisher };
         self.replicas.runtime.spawn(fetch.run());
-        Ok(under_way)
+        Ok(running_fetch)
     }
 
     /// Fetches a part of an object for a client, without storing it here.
@@ -272,27 +274,29 @@ impl ObjectFetcher {
         entry: &Arc<ObjectEntry>,
         range: Range<u64>,
     ) -> Result<Arriving, ClusterError> {
-        let turn = self.passing.clone().try_acquire_owned();
-        let turn = turn.map_err(|_| ClusterError::Busy { what: "the queue of readers" })?;
+        let permit = self.pass_through_permits.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| ClusterError::Busy { what: "the queue of readers" })?;
         Ok(Arriving {
-            way: Way::Past(spawn_pass_through(&self.replicas, entry, range, turn, None)),
-            ended: None,
+            source: Way::Past(spawn_pass_through(&self.replicas, entry, range, permit, None)),
+            outcome_rx: None,
         })
     }
 
     /// Whether the local store has the object with the expected digest. Another fetch may have stored it since the reader's lookup.
     async fn has_local_copy(&self, entry: &ObjectEntry) -> bool {
-        let found = self.replicas.store.describe(entry.object).await;
-        found.is_ok_and(|found| found.is_some_and(|(info, _)| info.digest == Some(entry.digest)))
+        let description = self.replicas.store.describe(entry.object).await;
+        description.is_ok_and(|description| {
+            description.is_some_and(|(info, _)| info.digest == Some(entry.digest))
+        })
     }
 }
 
-/// The task that downloads one object. On drop, it unregisters from the `ObjectFetcher` and sends the outcome (`how`) to the readers.
+/// The task that downloads one object. On drop, it unregisters from the `ObjectFetcher` and sends the outcome (`outcome`) to the readers.
 struct Fetch {
-    fetches: Arc<ObjectFetcher>,
+    fetcher: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
-    ended: watch::Sender<Option<FetchOutcome>>,
-    how: FetchOutcome,
+    outcome_tx: watch::Sender<Option<FetchOutcome>>,
+    outcome: FetchOutcome,
     /// Passes the arriving bytes to readers. Dropping the publisher before the body ends breaks their streams. When the fetch ends, it
     /// sends its outcome first and drops the publisher second. So if a reader's stream breaks and there is no outcome yet, the fetch is
     /// being retried.
@@ -301,24 +305,24 @@ struct Fetch {
 
 impl Drop for Fetch {
     fn drop(&mut self) {
-        self.fetches.here.lock().remove(&self.entry.object);
-        self.ended.send_replace(Some(self.how));
+        self.fetcher.running_fetches.lock().remove(&self.entry.object);
+        self.outcome_tx.send_replace(Some(self.outcome));
     }
 }
 
 impl Fetch {
     async fn run(mut self) {
-        let replicas = self.fetches.replicas.clone();
+        let replicas = self.fetcher.replicas.clone();
         let entry = self.entry.clone();
         match self.download().await {
             Ok(()) => {
-                self.how = FetchOutcome::Stored;
-                replicas.holdings.report_gained(replicas.peers.id, entry.object);
+                self.outcome = FetchOutcome::Stored;
+                replicas.copy_reporter.report_gained(replicas.peers.id, entry.object);
                 // Delete the new copy if the object was removed from the catalogue during the download.
                 replicas.delete_unreferenced(vec![entry.object]).await;
             }
             Err(NotBrought::NoRoom) => {
-                self.how = FetchOutcome::NoRoom;
+                self.outcome = FetchOutcome::NoRoom;
                 self.publisher.leave(false);
             }
             Err(NotBrought::Failed(error)) => {
@@ -328,27 +332,27 @@ impl Fetch {
     }
 
     async fn download(&mut self) -> Result<(), NotBrought> {
-        let fetches = self.fetches.clone();
+        let fetcher = self.fetcher.clone();
         let entry = self.entry.clone();
-        if fetches.has_local_copy(&entry).await {
+        if fetcher.has_local_copy(&entry).await {
             self.publisher.leave(true);
             return Ok(());
         }
         let info = ObjectInfo::from(&*entry);
-        let mut holders = HolderReader::new(&fetches.replicas, &entry);
+        let mut holders = HolderReader::new(&fetcher.replicas, &entry);
         loop {
-            let sink = fetches.replicas.store.create(entry.object, &info).await;
+            let sink = fetcher.replicas.store.create(entry.object, &info).await;
             let mut sink = sink.map_err(NotBrought::from)?;
             self.publisher.read_along(sink.follow());
-            let copy = OwnCopy { attributes: &fetches.attributes, entry: &entry, sink };
+            let copy = OwnCopy { attributes: &fetcher.attributes, entry: &entry, sink };
             let error = match fill(&self.publisher, &mut holders, copy).await {
                 Ok(()) => return Ok(()),
                 Err(Unfilled::Upstream(error)) => NotBrought::Failed(error),
                 Err(Unfilled::Store(error)) => NotBrought::from(error),
             };
-            let is_wrong =
+            let has_wrong_digest =
                 matches!(error, NotBrought::Failed(ClusterError::Store(StoreError::Digest)));
-            if !is_wrong || !holders.has_more() {
+            if !has_wrong_digest || !holders.has_more() {
                 return Err(error);
             }
             // The bytes had the wrong digest. Retry with a new stream, because readers that have received some of those bytes cannot
@@ -361,8 +365,9 @@ impl Fetch {
 
     fn reset_publisher(&mut self) {
         let publisher = Publisher::default();
-        if let Some(under_way) = self.fetches.here.lock().get_mut(&self.entry.object) {
-            under_way.arrival = publisher.arrival().clone();
+        if let Some(running_fetch) = self.fetcher.running_fetches.lock().get_mut(&self.entry.object)
+        {
+            running_fetch.arrival = publisher.arrival().clone();
         }
         self.publisher = publisher;
     }

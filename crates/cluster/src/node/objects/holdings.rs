@@ -34,7 +34,7 @@ enum Fate {
 pub(crate) struct CopyReport {
     node: RaftId,
     object: ObjectId,
-    fate: Fate,
+    change: Fate,
 }
 
 /// Queues reports of gained, lost and damaged copies for the catalogue. Drops a report if the queue is full.
@@ -48,26 +48,26 @@ impl CopyReporter {
     }
 
     pub(crate) fn report_gained(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Gained });
+        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Gained });
     }
 
     pub(crate) fn report_lost(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Lost });
+        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Lost });
     }
 
     pub(crate) fn report_damaged(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Damaged });
+        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Damaged });
     }
 }
 
 /// Sends reports to the catalogue until the node stops.
-pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<CopyReport>) {
+pub(crate) async fn run(leader: Weak<LeaderClient>, mut reports: mpsc::Receiver<CopyReport>) {
     let mut batch = Vec::new();
-    while news.recv_many(&mut batch, MAX_BATCH).await > 0 {
+    while reports.recv_many(&mut batch, MAX_BATCH).await > 0 {
         tokio::time::sleep(BATCH_DELAY).await;
         while batch.len() < MAX_BATCH {
-            let Ok(more) = news.try_recv() else { break };
-            batch.push(more);
+            let Ok(report) = reports.try_recv() else { break };
+            batch.push(report);
         }
         for holders in group_by_member(&batch) {
             // Reports are retried until the log has them, because a copy that the catalogue does not list is of no use.
@@ -90,24 +90,24 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<Cop
 
 /// Groups `batch` into one command per member, keeping the latest report for each copy.
 fn group_by_member(batch: &[CopyReport]) -> Vec<Holders> {
-    let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
-    for CopyReport { node, object, fate } in batch {
-        let last_fate = last.entry((*node, *object)).or_insert(*fate);
+    let mut latest_changes: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
+    for CopyReport { node, object, change } in batch {
+        let latest_change = latest_changes.entry((*node, *object)).or_insert(*change);
         // A member cannot find its damaged copy afterwards, and so also reports it as lost. Keep the damage report, because only damaged
         // copies are repaired.
-        if (*last_fate, *fate) != (Fate::Damaged, Fate::Lost) {
-            *last_fate = *fate;
+        if (*latest_change, *change) != (Fate::Damaged, Fate::Lost) {
+            *latest_change = *change;
         }
     }
     let mut by_node: BTreeMap<RaftId, Holders> = BTreeMap::new();
-    for ((node, object), fate) in last {
+    for ((node, object), change) in latest_changes {
         let holders = by_node.entry(node).or_insert_with(|| Holders {
             node,
             gained: Vec::new(),
             lost: Vec::new(),
             damaged: Vec::new(),
         });
-        match fate {
+        match change {
             Fate::Gained => holders.gained.push(object),
             Fate::Lost => holders.lost.push(object),
             Fate::Damaged => holders.damaged.push(object),
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_last_report_about_a_copy_wins() {
         let object = |serial| ObjectId { node: 1, serial };
-        let news = |node, serial, fate| CopyReport { node, object: object(serial), fate };
+        let news = |node, serial, fate| CopyReport { node, object: object(serial), change: fate };
         let reports = group_by_member(&[
             news(2, 1, Fate::Gained),
             news(1, 1, Fate::Gained),

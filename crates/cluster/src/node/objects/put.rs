@@ -43,8 +43,8 @@ pub(crate) struct ObjectWriter {
     /// The target number of copies of an object.
     pub(crate) copies: usize,
     /// Limits how many puts continue to replicate in the background after they have returned.
-    pub(crate) late: Arc<Semaphore>,
-    pub(crate) room: CatalogueRoom,
+    pub(crate) background_permits: Arc<Semaphore>,
+    pub(crate) catalogue_limiter: CatalogueRoom,
 }
 
 impl ObjectWriter {
@@ -57,10 +57,10 @@ impl ObjectWriter {
         info: ObjectInfo,
         condition: Condition,
     ) -> Result<PutOutcome, ClusterError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let info = Arc::new(info);
-        let mut copying = match self.replicate_to_majority(object, &info).await {
-            Ok(copying) => copying,
+        let mut replication = match self.replicate_to_majority(object, &info).await {
+            Ok(replication) => replication,
             Err(error) => {
                 self.replicas.delete_unreferenced(vec![object]).await;
                 return Err(error);
@@ -70,34 +70,34 @@ impl ObjectWriter {
             object,
             &info,
             condition,
-            copying.holders().to_vec(),
-            copying.target_copies(),
+            replication.holders().to_vec(),
+            replication.target_copies(),
         );
-        let announced = match self.room.admit(&self.leader, &put).await {
+        let announce_result = match self.catalogue_limiter.admit(&self.leader, &put).await {
             Ok(_permit) => self.announce(put).await,
             Err(error) => {
                 self.replicas.delete_unreferenced(vec![object]).await;
                 return Err(error);
             }
         };
-        let stored = match announced {
+        let majority_result = match announce_result {
             Ok(PutOutcome::Failed) => {
                 self.replicas.delete_unreferenced(vec![object]).await;
                 return Ok(PutOutcome::Failed);
             }
-            Ok(_) => self.ensure_majority(object, &mut copying).await,
+            Ok(_) => self.ensure_majority(object, &mut replication).await,
             // Keep the body, because the put may have been committed despite the error. If it was not, the background sweep deletes the
             // body.
             Err(error) => return Err(error),
         };
-        copying.continue_in_background();
+        replication.continue_in_background();
         // Report an error if the put was committed with too few copies. Even a failure that the cluster should tolerate could then lose the
         // object.
-        stored.map_err(|error| {
+        majority_result.map_err(|error| {
             tracing::debug!(%error, "members were added during a put, and not enough of them stored the object");
-            ClusterError::Timeout { what: "copying the new object", waited: begun.elapsed() }
+            ClusterError::Timeout { what: "copying the new object", waited: started_at.elapsed() }
         })?;
-        announced
+        announce_result
     }
 
     /// Checks that the metadata in `info` is within the catalogue's limits.
@@ -192,11 +192,17 @@ impl ObjectWriter {
             let what = "an object is announced with its length and digest".to_owned();
             return Err(ClusterError::Config { what });
         }
-        let needed = self.required_copies();
-        let mut copying =
-            PutReplication::begin(&self.replicas, object, info, needed, self.copies, &self.late);
-        copying.wait_for_copies(needed).await?;
-        Ok(copying)
+        let required_copies = self.required_copies();
+        let mut replication = PutReplication::begin(
+            &self.replicas,
+            object,
+            info,
+            required_copies,
+            self.copies,
+            &self.background_permits,
+        );
+        replication.wait_for_copies(required_copies).await?;
+        Ok(replication)
     }
 
     /// Proposes the put. After an error, it may or may not have taken effect.
@@ -214,18 +220,18 @@ impl ObjectWriter {
     async fn ensure_majority(
         &self,
         object: ObjectId,
-        copying: &mut PutReplication,
+        replication: &mut PutReplication,
     ) -> Result<(), ClusterError> {
         for _ in 0..MAX_MAJORITY_CHECKS {
-            let needed = self.required_copies();
+            let required_copies = self.required_copies();
             // If the object has been removed meanwhile, it needs no more copies.
             let Some(entry) = self.peers.catalogue.by_object(object) else {
                 return Ok(());
             };
-            if entry.holders.len() >= needed {
+            if entry.holders.len() >= required_copies {
                 return Ok(());
             }
-            for node in copying.add_copies(&entry.holders, needed).await? {
+            for node in replication.add_copies(&entry.holders, required_copies).await? {
                 let gained = vec![object];
                 let holders = Holders { node, gained, lost: Vec::new(), damaged: Vec::new() };
                 self.leader.propose(Op::Holders(holders)).await?;

@@ -55,54 +55,56 @@ pub(crate) struct Repairer {
 /// The repair task's wake-up signal and counters.
 #[derive(Debug, Default)]
 pub(crate) struct RepairProgress {
-    news: Notify,
-    made: AtomicU64,
-    failed: AtomicU64,
+    members_changed: Notify,
+    copies_made: AtomicU64,
+    copies_failed: AtomicU64,
 }
 
 impl RepairProgress {
     /// Wakes the repair task after a membership change.
     pub(crate) fn notify_members_changed(&self) {
-        self.news.notify_one();
+        self.members_changed.notify_one();
     }
 
     /// Returns `(copies made, copies failed)` for this member's repairs.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        (self.made.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
+        (self.copies_made.load(Ordering::Relaxed), self.copies_failed.load(Ordering::Relaxed))
     }
 }
 
-/// Recreates missing copies until the node stops. A member that is unreachable for `patience` counts as lost. A zero `patience` disables
+/// Recreates missing copies until the node stops. A member that is unreachable for `repair_after` counts as lost. A zero `repair_after` disables
 /// all repair.
-pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
-    if patience.is_zero() {
+pub(crate) async fn run(repairer: Weak<Repairer>, repair_after: Duration) {
+    if repair_after.is_zero() {
         return;
     }
-    let Some(progress) = upgrade_if_running(&repairer).map(|running| running.progress.clone())
+    let Some(progress) =
+        upgrade_if_running(&repairer).map(|live_repairer| live_repairer.progress.clone())
     else {
         return;
     };
-    let gather = (patience / REPAIR_DELAY_DIVISOR).clamp(MIN_REPAIR_DELAY, LATE_COPY_TIMEOUT);
-    let mut watch = Watch::new(patience);
+    let repair_delay =
+        (repair_after / REPAIR_DELAY_DIVISOR).clamp(MIN_REPAIR_DELAY, LATE_COPY_TIMEOUT);
+    let mut scheduler = Watch::new(repair_after);
     loop {
         tokio::select! {
-            () = progress.news.notified() => {}
-            () = sleep(CHECK_INTERVAL.min(gather)) => {}
+            () = progress.members_changed.notified() => {}
+            () = sleep(CHECK_INTERVAL.min(repair_delay)) => {}
         }
-        let Some(running) = upgrade_if_running(&repairer) else { return };
-        watch.check_members(&running.peers);
-        let known = running.peers.catalogue.applied().index;
-        let due = watch.is_repair_due(&running.peers.catalogue);
-        drop(running);
-        if !due {
+        let Some(live_repairer) = upgrade_if_running(&repairer) else { return };
+        scheduler.check_members(&live_repairer.peers);
+        let applied_index = live_repairer.peers.catalogue.applied().index;
+        let is_due = scheduler.is_repair_due(&live_repairer.peers.catalogue);
+        drop(live_repairer);
+        if !is_due {
             continue;
         }
         // Wait before repairing, so that a restarting node can return and copies in progress can finish.
-        sleep(gather).await;
-        let Some(running) = upgrade_if_running(&repairer) else { return };
-        watch.check_members(&running.peers);
-        drop(running);
-        if run_repair_pass(&repairer, &mut watch, known).await.is_none() {
+        sleep(repair_delay).await;
+        let Some(live_repairer) = upgrade_if_running(&repairer) else { return };
+        scheduler.check_members(&live_repairer.peers);
+        drop(live_repairer);
+        if run_repair_pass(&repairer, &mut scheduler, applied_index).await.is_none() {
             return;
         }
     }
@@ -113,34 +115,39 @@ fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
 
-/// Repairs the under-replicated objects that were put at or before log index `known`. If a member has been unreachable for too long, also
+/// Repairs the under-replicated objects that were put at or before log index `end_index`. If a member has been unreachable for too long, also
 /// scans the whole catalogue for its copies. Returns `None` if the node is stopping.
-async fn run_repair_pass(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Option<()> {
-    let mut after = watch.begin_pass();
-    // Leave objects newer than `known` to the next pass, so that continuous puts cannot keep this pass running forever.
-    while after < known && !watch.is_interrupted() {
-        let running = upgrade_if_running(repairer)?;
-        let range = (Bound::Excluded(after), Bound::Included(known));
-        let page = running.peers.catalogue.short(range, MAX_BATCH);
-        after = page.get(MAX_BATCH - 1).map_or(known, |last| last.index);
-        running.repair_all(page, watch).await;
-        drop(running);
+async fn run_repair_pass(
+    repairer: &Weak<Repairer>,
+    scheduler: &mut Watch,
+    end_index: u64,
+) -> Option<()> {
+    let mut cursor = scheduler.begin_pass();
+    // Leave objects newer than `end_index` to the next pass, so that continuous puts cannot keep this pass running forever.
+    while cursor < end_index && !scheduler.is_interrupted() {
+        let live_repairer = upgrade_if_running(repairer)?;
+        let range = (Bound::Excluded(cursor), Bound::Included(end_index));
+        let page = live_repairer.peers.catalogue.short(range, MAX_BATCH);
+        cursor = page.get(MAX_BATCH - 1).map_or(end_index, |last| last.index);
+        live_repairer.repair_all(page, scheduler).await;
+        drop(live_repairer);
         sleep(BATCH_DELAY).await;
     }
-    watch.seen = watch.seen.max(after);
-    while let Walk::Due(key) = &watch.walk
-        && !watch.news
+    scheduler.checked_index = scheduler.checked_index.max(cursor);
+    while let Walk::Due(key) = &scheduler.full_scan
+        && !scheduler.has_changes
     {
-        let running = upgrade_if_running(repairer)?;
-        let page = running.peers.catalogue.list("", key.as_deref(), MAX_BATCH);
+        let live_repairer = upgrade_if_running(repairer)?;
+        let page = live_repairer.peers.catalogue.list("", key.as_deref(), MAX_BATCH);
         let last = page.get(MAX_BATCH - 1).map(|last| last.key.clone());
-        watch.walk = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
-        watch.again |= running.repair_all(page, watch).await;
-        drop(running);
+        scheduler.full_scan = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
+        scheduler.needs_rescan |= live_repairer.repair_all(page, scheduler).await;
+        drop(live_repairer);
         sleep(BATCH_DELAY).await;
     }
-    let left = !upgrade_if_running(repairer)?.peers.catalogue.short(..=known, 1).is_empty();
-    watch.finish_pass(left);
+    let has_missing_copies =
+        !upgrade_if_running(repairer)?.peers.catalogue.short(..=end_index, 1).is_empty();
+    scheduler.finish_pass(has_missing_copies);
     Some(())
 }
 
@@ -154,119 +161,125 @@ enum Walk {
 
 /// Tracks the members' reachability and decides when to run a repair.
 struct Watch {
-    patience: Duration,
-    others: Vec<RaftId>,
-    answering: BTreeSet<RaftId>,
+    repair_after: Duration,
+    other_members: Vec<RaftId>,
+    reachable_members: BTreeSet<RaftId>,
     /// Members that do not answer, and since when.
-    silent: HashMap<RaftId, Instant>,
+    unreachable_since: HashMap<RaftId, Instant>,
     /// Members that have been unreachable for so long that their copies are recreated elsewhere.
-    lost: BTreeSet<RaftId>,
+    lost_members: BTreeSet<RaftId>,
     /// The last seen value of [`Catalogue::fell_short`], a counter that grows when copies are damaged or their members are removed.
-    fell_short: u64,
+    shortfall_count: u64,
     /// Whether members or their reachability have changed, or more copies have gone missing, since the last repair run began.
-    news: bool,
+    has_changes: bool,
     /// The progress of the full catalogue scan that follows the loss of a member.
-    walk: Walk,
+    full_scan: Walk,
     /// Whether the last full scan failed to repair some objects and must be repeated.
-    again: bool,
+    needs_rescan: bool,
     /// The log index up to which objects have been checked for missing copies.
-    seen: u64,
+    checked_index: u64,
     /// Whether the current repair run retries earlier failures.
-    retried: bool,
+    is_retry_pass: bool,
     /// When failed repairs were last retried.
-    tried: Instant,
-    wait: Duration,
+    last_retry: Instant,
+    retry_delay: Duration,
 }
 
 impl Watch {
-    fn new(patience: Duration) -> Self {
+    fn new(repair_after: Duration) -> Self {
         Self {
-            patience,
-            others: Vec::new(),
-            answering: BTreeSet::new(),
-            silent: HashMap::new(),
-            lost: BTreeSet::new(),
-            fell_short: 0,
-            news: true,
-            walk: Walk::Done,
-            again: false,
-            seen: 0,
-            retried: false,
-            tried: Instant::now(),
-            wait: Duration::ZERO,
+            repair_after,
+            other_members: Vec::new(),
+            reachable_members: BTreeSet::new(),
+            unreachable_since: HashMap::new(),
+            lost_members: BTreeSet::new(),
+            shortfall_count: 0,
+            has_changes: true,
+            full_scan: Walk::Done,
+            needs_rescan: false,
+            checked_index: 0,
+            is_retry_pass: false,
+            last_retry: Instant::now(),
+            retry_delay: Duration::ZERO,
         }
     }
 
     fn check_members(&mut self, peers: &Peers) {
-        let mut others = peers.by_distance();
-        others.sort_unstable();
-        let answering = others.iter().copied().filter(|id| peers.mesh.is_reachable(*id)).collect();
-        let fell_short = peers.catalogue.fell_short();
-        self.silent.retain(|id, _| others.contains(id));
-        for id in &others {
-            if BTreeSet::contains(&answering, id) {
-                self.silent.remove(id);
+        let mut other_members = peers.by_distance();
+        other_members.sort_unstable();
+        let reachable_members =
+            other_members.iter().copied().filter(|id| peers.mesh.is_reachable(*id)).collect();
+        let shortfall_count = peers.catalogue.fell_short();
+        self.unreachable_since.retain(|id, _| other_members.contains(id));
+        for id in &other_members {
+            if BTreeSet::contains(&reachable_members, id) {
+                self.unreachable_since.remove(id);
             } else {
-                self.silent.entry(*id).or_insert_with(Instant::now);
+                self.unreachable_since.entry(*id).or_insert_with(Instant::now);
             }
         }
-        let lost = self.silent.iter().filter(|(_, since)| since.elapsed() >= self.patience);
-        let lost: BTreeSet<_> = lost.map(|(id, _)| *id).collect();
+        let lost_members =
+            self.unreachable_since.iter().filter(|(_, since)| since.elapsed() >= self.repair_after);
+        let lost_members: BTreeSet<_> = lost_members.map(|(id, _)| *id).collect();
         // Restart the full scan if another member is now lost, or if a new or returning member can take over a lost member's copies.
-        let takes = |id: &RaftId| {
-            !lost.contains(id) && (self.lost.contains(id) || !self.others.contains(id))
+        let can_take_over = |id: &RaftId| {
+            !lost_members.contains(id)
+                && (self.lost_members.contains(id) || !self.other_members.contains(id))
         };
-        if !lost.is_subset(&self.lost) || !lost.is_empty() && others.iter().any(takes) {
-            self.walk = Walk::Due(None);
+        if !lost_members.is_subset(&self.lost_members)
+            || !lost_members.is_empty() && other_members.iter().any(can_take_over)
+        {
+            self.full_scan = Walk::Due(None);
         }
-        self.lost = lost;
-        self.news |=
-            (&others, &answering, fell_short) != (&self.others, &self.answering, self.fell_short);
-        self.others = others;
-        self.answering = answering;
-        self.fell_short = fell_short;
+        self.lost_members = lost_members;
+        self.has_changes |= (&other_members, &reachable_members, shortfall_count)
+            != (&self.other_members, &self.reachable_members, self.shortfall_count);
+        self.other_members = other_members;
+        self.reachable_members = reachable_members;
+        self.shortfall_count = shortfall_count;
     }
 
     /// Whether failed repairs should be retried now, because the cluster's state has changed or the backoff has elapsed.
     fn should_retry(&self) -> bool {
-        self.news || self.tried.elapsed() >= self.wait
+        self.has_changes || self.last_retry.elapsed() >= self.retry_delay
     }
 
     /// Whether a repair run is due: copies are missing or a full scan is pending, and at least one other member is reachable.
     fn is_repair_due(&mut self, catalogue: &Catalogue) -> bool {
-        if self.again && self.should_retry() && self.walk == Walk::Done {
-            self.walk = Walk::Due(None);
+        if self.needs_rescan && self.should_retry() && self.full_scan == Walk::Done {
+            self.full_scan = Walk::Due(None);
         }
-        let from = if self.should_retry() { 0 } else { self.seen + 1 };
-        !self.answering.is_empty()
-            && (self.walk != Walk::Done || !catalogue.short(from.., 1).is_empty())
+        let start_index = if self.should_retry() { 0 } else { self.checked_index + 1 };
+        !self.reachable_members.is_empty()
+            && (self.full_scan != Walk::Done || !catalogue.short(start_index.., 1).is_empty())
     }
 
     /// Starts a repair run, and returns a log index. The run checks only objects stored after that index. It is normally the index at which
     /// the previous run ended. If failed repairs are due for a retry, it is 0.
     fn begin_pass(&mut self) -> u64 {
-        self.retried = self.should_retry();
-        if std::mem::take(&mut self.news) {
-            self.wait = Duration::ZERO;
+        self.is_retry_pass = self.should_retry();
+        if std::mem::take(&mut self.has_changes) {
+            self.retry_delay = Duration::ZERO;
         }
-        if self.walk == Walk::Due(None) {
-            self.again = false;
+        if self.full_scan == Walk::Due(None) {
+            self.needs_rescan = false;
         }
-        if self.retried { 0 } else { self.seen }
+        if self.is_retry_pass { 0 } else { self.checked_index }
     }
 
     /// Whether a change among the members requires the current repair run to stop early.
     fn is_interrupted(&self) -> bool {
-        self.news || self.walk != Walk::Done
+        self.has_changes || self.full_scan != Walk::Done
     }
 
-    /// Finishes a repair run. `left` is true if copies are still missing.
-    fn finish_pass(&mut self, left: bool) {
+    /// Finishes a repair run. `has_missing_copies` is true if copies are still missing.
+    fn finish_pass(&mut self, has_missing_copies: bool) {
         // Restart the backoff only if this run retried earlier failures. Otherwise new failures would keep postponing that retry.
-        if self.retried {
-            self.tried = Instant::now();
-            let longer = (self.wait * 2).max(INITIAL_RETRY_DELAY).min(self.patience);
-            self.wait = if left || self.again { longer } else { Duration::ZERO };
+        if self.is_retry_pass {
+            self.last_retry = Instant::now();
+            let next_delay = (self.retry_delay * 2).max(INITIAL_RETRY_DELAY).min(self.repair_after);
+            self.retry_delay =
+                if has_missing_copies || self.needs_rescan { next_delay } else { Duration::ZERO };
         }
     }
 }
@@ -289,41 +302,45 @@ impl Repairer {
     async fn repair_all(
         self: &Arc<Self>,
         entries: Vec<Arc<ObjectEntry>>,
-        watch: &mut Watch,
+        scheduler: &mut Watch,
     ) -> bool {
-        let mut failed = false;
+        let mut any_failed = false;
         for entry in entries {
-            let mended = self.repair_object(entry.object, watch).await;
-            failed |= matches!(mended, Mended::Failed | Mended::Nowhere);
-            if matches!(mended, Mended::Failed | Mended::Made) {
+            let outcome = self.repair_object(entry.object, scheduler).await;
+            any_failed |= matches!(outcome, Mended::Failed | Mended::Nowhere);
+            if matches!(outcome, Mended::Failed | Mended::Made) {
                 // The members may have changed during the copy.
-                watch.check_members(&self.peers);
+                scheduler.check_members(&self.peers);
                 if self.health.is_stopping() {
                     break;
                 }
             }
         }
-        failed
+        any_failed
     }
 
     /// Makes the missing copies of an object, if this member has the lowest ID among the reachable members that hold it.
-    async fn repair_object(self: &Arc<Self>, object: ObjectId, watch: &Watch) -> Mended {
+    async fn repair_object(self: &Arc<Self>, object: ObjectId, scheduler: &Watch) -> Mended {
         // Look up the entry again, because it may have changed while earlier objects were being repaired.
-        let Replicas { peers, store, holdings, .. } = &*self.replicas;
+        let Replicas { peers, store, copy_reporter, .. } = &*self.replicas;
         let Some(entry) = peers.catalogue.by_object(object) else { return Mended::Nothing };
         let members: Vec<_> = peers.catalogue.members().iter().map(|member| member.id).collect();
-        let answers = |id: RaftId| id == peers.id || peers.mesh.is_reachable(id);
-        let there = |id: &RaftId| members.contains(id) && !watch.lost.contains(id);
-        let holders: Vec<_> = entry.holders.iter().copied().filter(there).collect();
-        let available = members.iter().filter(|id| there(id)).count();
-        let missing = entry.due().min(available).saturating_sub(holders.len());
-        let mine = holders.iter().copied().find(|id| answers(*id)) == Some(peers.id);
-        if missing == 0 || !mine || !entry.live(now_ms().saturating_add(MIN_REMAINING_TTL_MS)) {
+        let is_reachable = |id: RaftId| id == peers.id || peers.mesh.is_reachable(id);
+        let is_available =
+            |id: &RaftId| members.contains(id) && !scheduler.lost_members.contains(id);
+        let holders: Vec<_> = entry.holders.iter().copied().filter(is_available).collect();
+        let available_members = members.iter().filter(|id| is_available(id)).count();
+        let missing_copies = entry.due().min(available_members).saturating_sub(holders.len());
+        let is_responsible = holders.iter().copied().find(|id| is_reachable(*id)) == Some(peers.id);
+        if missing_copies == 0
+            || !is_responsible
+            || !entry.live(now_ms().saturating_add(MIN_REMAINING_TTL_MS))
+        {
             return Mended::Nothing;
         }
         let mut targets: Vec<_> = members
             .into_iter()
-            .filter(|id| *id != peers.id && !entry.holders.contains(id) && answers(*id))
+            .filter(|id| *id != peers.id && !entry.holders.contains(id) && is_reachable(*id))
             .collect();
         if targets.is_empty() {
             return Mended::Nowhere;
@@ -333,7 +350,7 @@ impl Repairer {
             // The local copy was evicted, but the catalogue still lists it. Report the loss, so that another member with a copy takes over
             // the repair.
             Ok(None) => {
-                holdings.report_lost(peers.id, object);
+                copy_reporter.report_lost(peers.id, object);
                 return Mended::Failed;
             }
             // Do not report the copy as lost, because it may still exist despite the error.
@@ -346,27 +363,27 @@ impl Repairer {
         targets.sort_unstable_by_key(|id| {
             (peers.is_learner(*id), Reverse(rendezvous_hash(object, *id)))
         });
-        self.copy_to_some(&targets, &entry, missing).await
+        self.copy_to_some(&targets, &entry, missing_copies).await
     }
 
-    /// Tries the `targets` in order until `wanted` new copies of the object are stored.
+    /// Tries the `targets` in order until `missing_copies` new copies of the object are stored.
     async fn copy_to_some(
         self: &Arc<Self>,
         targets: &[RaftId],
         entry: &ObjectEntry,
-        mut wanted: usize,
+        mut missing_copies: usize,
     ) -> Mended {
         let info = ObjectInfo::from(entry);
         for target in targets {
-            if wanted == 0 {
+            if missing_copies == 0 {
                 break;
             }
-            let copied = self.replicas.copy_to(*target, entry.object, &info).await;
-            self.count_copy(copied.is_ok());
-            match copied {
+            let copy_result = self.replicas.copy_to(*target, entry.object, &info).await;
+            self.count_copy(copy_result.is_ok());
+            match copy_result {
                 Ok(()) => {
-                    self.replicas.holdings.report_gained(*target, entry.object);
-                    wanted -= 1;
+                    self.replicas.copy_reporter.report_gained(*target, entry.object);
+                    missing_copies -= 1;
                 }
                 Err(error) => {
                     tracing::debug!(key = %entry.key, target, %error, "a missing copy could not be made");
@@ -374,12 +391,12 @@ impl Repairer {
             }
             pace(entry.len).await;
         }
-        if wanted == 0 { Mended::Made } else { Mended::Failed }
+        if missing_copies == 0 { Mended::Made } else { Mended::Failed }
     }
 
-    fn count_copy(&self, made: bool) {
-        let RepairProgress { made: good, failed, .. } = &*self.progress;
-        if made { good } else { failed }.fetch_add(1, Ordering::Relaxed);
+    fn count_copy(&self, succeeded: bool) {
+        let RepairProgress { copies_made, copies_failed, .. } = &*self.progress;
+        if succeeded { copies_made } else { copies_failed }.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -408,33 +425,37 @@ mod tests {
         let waits: Vec<_> = [true, true, true, false, true]
             .into_iter()
             .map(|left| {
-                watch.retried = true;
+                watch.is_retry_pass = true;
                 watch.finish_pass(left);
-                watch.wait.as_secs()
+                watch.retry_delay.as_secs()
             })
             .collect();
         assert_eq!(waits, [5, 10, 18, 0, 5]);
-        watch.seen = 7;
-        watch.news = false;
-        watch.wait = Duration::from_hours(1);
-        let tried = watch.tried;
+        watch.checked_index = 7;
+        watch.has_changes = false;
+        watch.retry_delay = Duration::from_hours(1);
+        let tried = watch.last_retry;
         assert_eq!(watch.begin_pass(), 7, "only what is new");
         watch.finish_pass(true);
-        assert_eq!(watch.tried, tried, "which puts nothing off");
-        watch.news = true;
-        assert_eq!((watch.begin_pass(), watch.wait), (0, Duration::ZERO), "everything, at once");
+        assert_eq!(watch.last_retry, tried, "which puts nothing off");
+        watch.has_changes = true;
+        assert_eq!(
+            (watch.begin_pass(), watch.retry_delay),
+            (0, Duration::ZERO),
+            "everything, at once"
+        );
     }
 
     #[test]
     fn failures_are_remembered_until_a_new_walk_begins() {
         let mut watch = Watch::new(Duration::from_secs(18));
-        watch.again = true;
-        watch.walk = Walk::Due(Some("k".into()));
+        watch.needs_rescan = true;
+        watch.full_scan = Walk::Due(Some("k".into()));
         watch.begin_pass();
-        assert!(watch.again, "it goes on where it was interrupted");
-        watch.walk = Walk::Due(None);
+        assert!(watch.needs_rescan, "it goes on where it was interrupted");
+        watch.full_scan = Walk::Due(None);
         watch.begin_pass();
-        assert!(!watch.again, "it begins anew");
+        assert!(!watch.needs_rescan, "it begins anew");
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub(crate) struct Replicas {
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) transfers: Transfers,
-    pub(crate) holdings: CopyReporter,
+    pub(crate) copy_reporter: CopyReporter,
     /// Runs the transfers, so that they do not depend on the task that requests them.
     pub(crate) runtime: Handle,
 }
@@ -37,10 +37,10 @@ impl Replicas {
     /// Deletes each of `objects` from the local store, unless the cluster's catalogue lists it.
     pub(crate) async fn delete_unreferenced(&self, objects: Vec<ObjectId>) {
         let catalogue = &self.peers.catalogue;
-        let unknown: Vec<_> =
+        let unreferenced: Vec<_> =
             objects.into_iter().filter(|id| catalogue.by_object(*id).is_none()).collect();
-        if !unknown.is_empty() {
-            self.store.forget(unknown).await;
+        if !unreferenced.is_empty() {
+            self.store.forget(unreferenced).await;
         }
     }
 }

@@ -21,24 +21,24 @@ const EXTRA_EVICTION_BYTES: u64 = 512 << 10;
 
 /// Enforces the catalogue's memory limit on this member's puts.
 pub(crate) struct CatalogueRoom {
-    limit: AtomicU64,
-    in_flight: Semaphore,
-    evicting: Mutex<()>,
-    warned: Once,
+    max_bytes: AtomicU64,
+    in_flight_bytes: Semaphore,
+    eviction_lock: Mutex<()>,
+    warn_once: Once,
 }
 
 impl CatalogueRoom {
     pub(crate) fn new() -> Self {
         Self {
-            limit: AtomicU64::new(u64::MAX),
-            in_flight: Semaphore::new(IN_FLIGHT_BYTES as usize),
-            evicting: Mutex::new(()),
-            warned: Once::new(),
+            max_bytes: AtomicU64::new(u64::MAX),
+            in_flight_bytes: Semaphore::new(IN_FLIGHT_BYTES as usize),
+            eviction_lock: Mutex::new(()),
+            warn_once: Once::new(),
         }
     }
 
     pub(crate) fn set_limit(&self, bytes: u64) {
-        self.limit.store(bytes, Ordering::Relaxed);
+        self.max_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Evicts old objects if the catalogue is over its memory limit, and reserves memory for the put's entry. Keep the returned permit
@@ -48,35 +48,38 @@ impl CatalogueRoom {
         leader: &LeaderClient,
         put: &Put,
     ) -> Result<SemaphorePermit<'_>, ClusterError> {
-        let busy = || ClusterError::Busy { what: "the catalogue" };
-        let texts = [&put.key, &put.content_type, &put.content_encoding].map(String::len);
-        let bytes = entry_memory(texts, put.tags.iter().map(String::len));
+        let busy_error = || ClusterError::Busy { what: "the catalogue" };
+        let text_lens = [&put.key, &put.content_type, &put.content_encoding].map(String::len);
+        let bytes = entry_memory(text_lens, put.tags.iter().map(String::len));
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
-        let admitted = async {
-            let permit = self.in_flight.acquire_many(bytes).await.map_err(|_| busy())?;
+        let admission = async {
+            let permit =
+                self.in_flight_bytes.acquire_many(bytes).await.map_err(|_| busy_error())?;
             self.evict(leader).await.map(|()| permit)
         };
-        timeout(PROPOSAL_TIMEOUT, admitted).await.unwrap_or_else(|_| Err(busy()))
+        timeout(PROPOSAL_TIMEOUT, admission).await.unwrap_or_else(|_| Err(busy_error()))
     }
 
     /// Evicts one batch of the oldest objects if the catalogue is over its memory limit. One batch per put is enough, because a batch frees
     /// more than any put adds.
     async fn evict(&self, leader: &LeaderClient) -> Result<(), ClusterError> {
         let catalogue = &leader.peers.catalogue;
-        let limit = self.limit.load(Ordering::Relaxed);
+        let limit = self.max_bytes.load(Ordering::Relaxed);
         if catalogue.memory() <= limit {
             return Ok(());
         }
-        let _turn = self.evicting.lock().await;
-        let excess = catalogue.memory().saturating_sub(limit);
-        if excess == 0 {
+        let _guard = self.eviction_lock.lock().await;
+        let excess_bytes = catalogue.memory().saturating_sub(limit);
+        if excess_bytes == 0 {
             return Ok(());
         }
-        self.warned.call_once(|| {
+        self.warn_once.call_once(|| {
             tracing::warn!(limit, "the catalogue has reached its memory limit, so the oldest objects are evicted; raise --catalogue-memory on all members to keep more");
         });
         let mut by_holder = BTreeMap::<_, Vec<_>>::new();
-        for entry in catalogue.oldest(excess + EXTRA_EVICTION_BYTES.min(limit / 16), limits::IDS) {
+        for entry in
+            catalogue.oldest(excess_bytes + EXTRA_EVICTION_BYTES.min(limit / 16), limits::IDS)
+        {
             for holder in entry.holders.iter() {
                 by_holder.entry(*holder).or_default().push(entry.object);
             }

@@ -25,9 +25,9 @@ const ID_BYTES: usize = 16;
 pub(crate) struct UnannouncedObjects {
     leader: Arc<LeaderClient>,
     /// The serial number of the next object ID. Its upper bits hold the boot counter, so IDs stay unique across restarts.
-    serial: AtomicU64,
+    next_serial: AtomicU64,
     /// The objects that this node's running puts may still add to the catalogue.
-    under_way: Mutex<HashSet<ObjectId>>,
+    running_puts: Mutex<HashSet<ObjectId>>,
 }
 
 /// A reserved ID for an object that is about to be put. No member deletes the object's body while this guard exists.
@@ -51,21 +51,21 @@ impl NewObject {
 
 impl Drop for NewObject {
     fn drop(&mut self) {
-        self.unannounced.under_way.lock().remove(&self.id);
+        self.unannounced.running_puts.lock().remove(&self.id);
     }
 }
 
 impl UnannouncedObjects {
     /// Creates an allocator with no running puts. The node's boot counter `boot` keeps IDs unique across restarts.
     pub(crate) fn new(leader: Arc<LeaderClient>, boot: u64) -> Self {
-        Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }
+        Self { leader, next_serial: AtomicU64::new(boot << 40), running_puts: Mutex::default() }
     }
 
-    /// Allocates an ID for a new object. `bits` are flags for the ID: 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
-    pub(crate) fn allocate_id(self: &Arc<Self>, bits: u64) -> NewObject {
-        let serial = self.serial.fetch_add(1, Ordering::Relaxed) | bits;
+    /// Allocates an ID for a new object. `flags` are flags for the ID: 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
+    pub(crate) fn allocate_id(self: &Arc<Self>, flags: u64) -> NewObject {
+        let serial = self.next_serial.fetch_add(1, Ordering::Relaxed) | flags;
         let id = ObjectId { node: self.leader.id(), serial };
-        self.under_way.lock().insert(id);
+        self.running_puts.lock().insert(id);
         NewObject { unannounced: self.clone(), id }
     }
 
@@ -83,15 +83,15 @@ impl UnannouncedObjects {
         let mut abandoned = Vec::new();
         for (node, objects) in by_node {
             if node == self.leader.id() {
-                let under_way = self.under_way.lock();
-                abandoned.extend(objects.into_iter().filter(|id| !under_way.contains(id)));
+                let running_puts = self.running_puts.lock();
+                abandoned.extend(objects.into_iter().filter(|id| !running_puts.contains(id)));
             } else if catalogue.member(node).is_none() {
                 abandoned.extend(objects);
             } else {
-                for some in objects.chunks(MAX_IDS) {
-                    match self.query_running_puts(node, some).await {
-                        Ok(under_way) => {
-                            abandoned.extend(some.iter().filter(|id| !under_way.contains(id)));
+                for batch in objects.chunks(MAX_IDS) {
+                    match self.query_running_puts(node, batch).await {
+                        Ok(running_puts) => {
+                            abandoned.extend(batch.iter().filter(|id| !running_puts.contains(id)));
                         }
                         Err(error) => {
                             tracing::debug!(%error, node, "a member could not be asked about unfinished puts; their bytes are kept for now");
@@ -116,15 +116,16 @@ impl UnannouncedObjects {
         objects: &[ObjectId],
     ) -> Result<HashSet<ObjectId>, ClusterError> {
         let payload = encode(objects.iter().copied());
-        let answer = self.leader.peers.call(node, methods::UNANNOUNCED, payload, PUT_QUERY_TIMEOUT);
-        Ok(decode(&answer.await?)?.collect())
+        let response =
+            self.leader.peers.call(node, methods::UNANNOUNCED, payload, PUT_QUERY_TIMEOUT);
+        Ok(decode(&response.await?)?.collect())
     }
 
     /// Handles a peer's query about running puts. `payload` is a list of object IDs, and the response lists those whose puts are still
     /// running on this node.
     pub(crate) fn answer_put_query(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
-        let under_way = self.under_way.lock();
-        Ok(encode(decode(payload)?.filter(|id| under_way.contains(id))))
+        let running_puts = self.running_puts.lock();
+        Ok(encode(decode(payload)?.filter(|id| running_puts.contains(id))))
     }
 }
 

@@ -30,16 +30,16 @@ pub(crate) struct UnloggedData {
     /// handle.
     observer: Weak<dyn Observer>,
     /// Limits the number of concurrent requests to other members.
-    questions: Semaphore,
+    key_query_permits: Semaphore,
     /// Limits the number of concurrent application requests ([`crate::Cluster::ask`]), which can be slow.
-    long_questions: Semaphore,
+    request_permits: Semaphore,
     runtime: Handle,
 }
 
 impl UnloggedData {
     pub(crate) fn new(peers: Arc<Peers>, observer: Weak<dyn Observer>, runtime: Handle) -> Self {
-        let [questions, long_questions] = [MAX_CONCURRENT_CALLS; 2].map(Semaphore::new);
-        Self { peers, observer, questions, long_questions, runtime }
+        let [key_query_permits, request_permits] = [MAX_CONCURRENT_CALLS; 2].map(Semaphore::new);
+        Self { peers, observer, key_query_permits, request_permits, runtime }
     }
 
     /// Picks the reachable member that is responsible for `key` by rendezvous hashing. Members that satisfy `is_preferred` rank first.
@@ -52,45 +52,46 @@ impl UnloggedData {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let members = catalogue.members().into_iter();
         let reachable = members.filter(|member| member.id == *id || mesh.is_reachable(member.id));
-        let keeper = reachable.max_by_key(|member| {
+        let owner = reachable.max_by_key(|member| {
             (is_preferred(member.id), rendezvous_hash(key, member.id), member.id)
         })?;
-        (keeper.id != *id).then_some(keeper)
+        (owner.id != *id).then_some(owner)
     }
 
     /// Returns the other reachable members in rendezvous hash order for `key`, highest rank first.
     pub(crate) fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
-        let mut others = catalogue.members();
-        others.retain(|member| member.id != *id && mesh.is_reachable(member.id));
-        others.sort_by_cached_key(|member| Reverse((rendezvous_hash(key, member.id), member.id)));
-        others
+        let mut other_members = catalogue.members();
+        other_members.retain(|member| member.id != *id && mesh.is_reachable(member.id));
+        other_members
+            .sort_by_cached_key(|member| Reverse((rendezvous_hash(key, member.id), member.id)));
+        other_members
     }
 
     /// Whether another member may have data for `key` outside the Raft log. A timeout counts as `true`.
     pub(crate) async fn others_may_have(&self, key: &str) -> bool {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
-        let others = catalogue.members().into_iter().map(|member| member.id);
-        let others: Vec<_> = others.filter(|other| other != id).collect();
-        if !others.iter().all(|id| mesh.is_reachable(*id)) {
+        let other_members = catalogue.members().into_iter().map(|member| member.id);
+        let other_members: Vec<_> = other_members.filter(|other| other != id).collect();
+        if !other_members.iter().all(|id| mesh.is_reachable(*id)) {
             return true;
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
-        timeout(KEY_QUERY_TIMEOUT, self.any_may_have(others, key)).await.unwrap_or(true)
+        timeout(KEY_QUERY_TIMEOUT, self.any_may_have(other_members, key)).await.unwrap_or(true)
     }
 
     async fn any_may_have(&self, members: Vec<RaftId>, key: Bytes) -> bool {
-        let _turn = self.questions.acquire().await;
-        let mut asked = JoinSet::new();
+        let _permit = self.key_query_permits.acquire().await;
+        let mut queries = JoinSet::new();
         for member in members {
             let peers = self.peers.clone();
             let key = key.clone();
-            let question =
+            let query =
                 async move { peers.call(member, methods::KEEPS, key, KEY_QUERY_TIMEOUT).await };
-            asked.spawn_on(question, &self.runtime);
+            queries.spawn_on(query, &self.runtime);
         }
-        while let Some(answer) = asked.join_next().await {
-            if !matches!(answer, Ok(Ok(answer)) if *answer == [0]) {
+        while let Some(response) = queries.join_next().await {
+            if !matches!(response, Ok(Ok(response)) if *response == [0]) {
                 return true;
             }
         }
@@ -101,31 +102,32 @@ impl UnloggedData {
     pub(crate) async fn ask(
         &self,
         member: RaftId,
-        question: Bytes,
-        patience: Duration,
+        request: Bytes,
+        time_limit: Duration,
     ) -> Result<Bytes, ClusterError> {
-        let asked = async {
+        let exchange = async {
             if member == self.peers.id {
-                return self.answer_question(&question).await;
+                return self.answer_question(&request).await;
             }
             if !self.peers.mesh.is_reachable(member) {
                 let reason = "its heartbeats are missing".to_owned();
                 return Err(ClusterError::Unreachable { peer: member, reason });
             }
-            let _turn = self.long_questions.acquire().await;
-            self.peers.call(member, methods::QUESTION, question, patience).await
+            let _permit = self.request_permits.acquire().await;
+            self.peers.call(member, methods::QUESTION, request, time_limit).await
         };
-        let late = ClusterError::Timeout { what: "a question to a member", waited: patience };
-        timeout(patience, asked).await.unwrap_or(Err(late))
+        let timeout_error =
+            ClusterError::Timeout { what: "a question to a member", waited: time_limit };
+        timeout(time_limit, exchange).await.unwrap_or(Err(timeout_error))
     }
 
     /// Passes an application request to the local [`Observer`] and returns the response.
-    pub(crate) async fn answer_question(&self, question: &[u8]) -> Result<Bytes, ClusterError> {
-        let answer = match self.observer.upgrade() {
-            Some(observer) => observer.answer(question).await,
+    pub(crate) async fn answer_question(&self, request: &[u8]) -> Result<Bytes, ClusterError> {
+        let response = match self.observer.upgrade() {
+            Some(observer) => observer.answer(request).await,
             None => Err("this node is being stopped".to_owned()),
         };
-        answer.map_err(|reason| ClusterError::Refused { reason })
+        response.map_err(|reason| ClusterError::Refused { reason })
     }
 
     /// Handles an RPC that asks whether this member has data for `key` outside the Raft log. The response is one byte, 1 for yes and 0 for
@@ -135,11 +137,11 @@ impl UnloggedData {
             what: "the key in a question",
             reason: error.to_string(),
         })?;
-        let keeps = match self.observer.upgrade() {
+        let may_have = match self.observer.upgrade() {
             Some(observer) => observer.keeps(key).await,
             None => true,
         };
-        Ok(Bytes::from_static(if keeps { &[1] } else { &[0] }))
+        Ok(Bytes::from_static(if may_have { &[1] } else { &[0] }))
     }
 }
 

@@ -1,12 +1,12 @@
 //! Weighted rendezvous hashing, for candidates with different capacities.
 use super::unlogged::rendezvous_hash;
 
-/// Computes the weighted rendezvous hash of `key` for the candidate with ID `place`. Each candidate scores highest for a share of keys
+/// Computes the weighted rendezvous hash of `key` for the candidate with ID `candidate_id`. Each candidate scores highest for a share of keys
 /// proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
 #[doc(hidden)]
-pub fn weighted_rank(key: &str, place: u64, weight: u64) -> f64 {
+pub fn weighted_rank(key: &str, candidate_id: u64, weight: u64) -> f64 {
     // Map the hash to a value strictly between 0 and 1, so that its logarithm is finite and non-zero.
-    let uniform = ((rendezvous_hash(key, place) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
+    let uniform = ((rendezvous_hash(key, candidate_id) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
     weight as f64 / -uniform.ln()
 }
 

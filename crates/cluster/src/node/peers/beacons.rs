@@ -13,14 +13,14 @@ use crate::node::peers::directory::Peers;
 /// Starts multicast discovery, which runs until the result is dropped.
 pub(crate) fn start(
     peers: &Arc<Peers>,
-    listen: IpAddr,
+    listen_ip: IpAddr,
     beacon: Beacon,
 ) -> Result<Discovery, ClusterError> {
-    let weak = Arc::downgrade(peers);
+    let weak_peers = Arc::downgrade(peers);
     let is_member = move |key: &NodeKey| {
-        weak.upgrade().is_some_and(|peers: Arc<Peers>| peers.network.knows(key))
+        weak_peers.upgrade().is_some_and(|peers: Arc<Peers>| peers.network.knows(key))
     };
-    let socket = discovery::socket(GROUP, listen)?;
+    let socket = discovery::socket(GROUP, listen_ip)?;
     let (beacons, hints) =
         discovery::start(socket, GROUP, beacon, BEACON_PERIOD, Arc::new(is_member))?;
     tokio::spawn(forward_hints(Arc::downgrade(peers), hints));

@@ -25,25 +25,25 @@ pub(crate) struct Peers {
     pub(crate) mesh: MemberMesh,
     /// This member's host name according to peer discovery, to be registered in the cluster's catalogue. `None` leaves the registered name
     /// unchanged.
-    pub(crate) own_name: Mutex<Option<String>>,
+    pub(crate) host_name: Mutex<Option<String>>,
     /// The log index of the last member list that was fetched from a peer. Until this node has applied that index, its own member list is
     /// older and must not replace the fetched list.
-    pub(crate) expected: Mutex<u64>,
+    pub(crate) fetched_list_index: Mutex<u64>,
     /// Holds the lock on the data folder. Every task that uses the catalogue holds this struct, so the folder stays locked until the last
     /// such task ends.
     pub(crate) _identity: Identity,
 }
 
 impl Peers {
-    /// Sends an RPC to `peer` and waits up to `patience` for the response. `methods.rs` lists the methods.
+    /// Sends an RPC to `peer` and waits up to `timeout` for the response. `methods.rs` lists the methods.
     pub(crate) async fn call(
         &self,
         peer: RaftId,
         method: &str,
         payload: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, ClusterError> {
-        self.network.call(peer, method, payload, patience).await
+        self.network.call(peer, method, payload, timeout).await
     }
 
     /// The other members: the nearest first, those that do not answer last.
@@ -56,9 +56,9 @@ impl Peers {
     /// Returns the other members in order of preference for new copies: reachable members first, then voters before learners, then the
     /// nearest first.
     pub(crate) fn copy_candidates(&self) -> Vec<RaftId> {
-        let mut others = self.by_distance();
-        others.sort_by_key(|id| (!self.mesh.is_reachable(*id), self.is_learner(*id)));
-        others
+        let mut candidates = self.by_distance();
+        candidates.sort_by_key(|id| (!self.mesh.is_reachable(*id), self.is_learner(*id)));
+        candidates
     }
 
     /// Whether member `id` is this node or has a control connection with this node.
@@ -79,17 +79,17 @@ impl Peers {
 
     /// Connects to `members`, the member list at log index `index`, unless this node already knows a list that is at least as new.
     pub(crate) fn expect_members(&self, index: u64, members: &[MemberAddress]) {
-        let mut expected = self.expected.lock();
-        if index > self.catalogue.applied().index.max(*expected) {
+        let mut fetched_list_index = self.fetched_list_index.lock();
+        if index > self.catalogue.applied().index.max(*fetched_list_index) {
             self.network.set_members(members);
-            *expected = index;
+            *fetched_list_index = index;
         }
     }
 
     /// Applies a change of members to the connections.
     pub(crate) fn members_changed(&self) {
-        let expected = self.expected.lock();
-        if self.catalogue.applied().index >= *expected {
+        let fetched_list_index = self.fetched_list_index.lock();
+        if self.catalogue.applied().index >= *fetched_list_index {
             self.network.set_members(&member_addresses(&self.catalogue));
         }
         self.require_append_lanes();
@@ -102,8 +102,8 @@ impl Peers {
         let may_lead =
             self.catalogue.member(self.id).is_some_and(|member| member.role == Role::Voter);
         let members = self.catalogue.members();
-        let needed = members.iter().filter(|member| may_lead || member.role == Role::Voter);
-        self.network.require_append_lanes(needed.map(|member| member.id));
+        let append_peers = members.iter().filter(|member| may_lead || member.role == Role::Voter);
+        self.network.require_append_lanes(append_peers.map(|member| member.id));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::net::Network;
 /// Tracks the other members' reachability and round-trip times through UDP heartbeats.
 #[derive(Debug)]
 pub(crate) struct MemberMesh {
-    me: RaftId,
+    local_id: RaftId,
     handle: MeshHandle,
     /// The shared secret that was last passed to the mesh for each peer, to authenticate heartbeats.
     secrets: Mutex<HashMap<RaftId, [u8; 32]>>,
@@ -23,17 +23,17 @@ pub(crate) struct MemberMesh {
 impl MemberMesh {
     pub(crate) fn start(
         socket: UdpSocket,
-        me: RaftId,
+        local_id: RaftId,
         key: NodeKey,
         catalogue: &Catalogue,
     ) -> Result<Self, ClusterError> {
-        let (handle, mut events) = start(socket, MeshConfig::new(me, key))?;
+        let (handle, mut events) = start(socket, MeshConfig::new(local_id, key))?;
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 tracing::info!(?event, "the mesh reported an event");
             }
         });
-        let mesh = Self { me, handle, secrets: Mutex::default() };
+        let mesh = Self { local_id, handle, secrets: Mutex::default() };
         mesh.update_members(catalogue);
         Ok(mesh)
     }
@@ -47,7 +47,7 @@ impl MemberMesh {
                 self.secrets.lock().remove(&id);
             }
         }
-        for member in members.iter().filter(|member| member.id != self.me) {
+        for member in members.iter().filter(|member| member.id != self.local_id) {
             let address = address_of(member);
             if let Err(error) = self.handle.peer(member.id, &member.key, address) {
                 tracing::debug!(%error, member = member.id, "a member could not be added to the mesh");
@@ -57,12 +57,13 @@ impl MemberMesh {
 
     /// Updates the secret that authenticates each peer's heartbeats, which is derived from the current connection to that peer.
     pub(crate) fn refresh_secrets(&self, network: &Network) {
-        let mut given = self.secrets.lock();
+        let mut current_secrets = self.secrets.lock();
         for (peer, _) in self.handle.statuses() {
             let secret = network.exporter_key(peer);
-            if let Some(secret) = secret.filter(|secret| given.get(&peer) != Some(secret)) {
+            if let Some(secret) = secret.filter(|secret| current_secrets.get(&peer) != Some(secret))
+            {
                 self.handle.secret(peer, secret);
-                given.insert(peer, secret);
+                current_secrets.insert(peer, secret);
             }
         }
     }

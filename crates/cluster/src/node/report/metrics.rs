@@ -91,13 +91,14 @@ impl Cluster {
         let detail = progress.detail();
         let catalogue = self.catalogue();
         let members = catalogue.members();
-        let applied = catalogue.applied().index;
+        let applied_index = catalogue.applied().index;
         let now = boot_clock();
-        let until = node.lease.holder.lock().until();
-        let remaining = until.map_or(0, |until| until.since(now).as_millis());
+        let lease_expiry = node.lease.holder.lock().until();
+        let remaining_ms =
+            lease_expiry.map_or(0, |lease_expiry| lease_expiry.since(now).as_millis());
         let mesh = node.peers.mesh.stats();
-        let net = node.peers.network.stats();
-        let rejected = |why: Reject| (why.name(), mesh.rejected.of(why));
+        let net_stats = node.peers.network.stats();
+        let rejection_count = |reason: Reject| (reason.name(), mesh.rejected.of(reason));
         let (repaired, repairs_failed) = node.repairer.progress.counts();
         Metrics {
             repaired,
@@ -107,37 +108,37 @@ impl Cluster {
             term: leadership.term,
             // The Raft thread publishes the commit index only once per tick, so it can lag behind the applied index. Report the higher
             // value.
-            commit_index: detail.commit_index.max(applied),
-            applied_index: applied,
+            commit_index: detail.commit_index.max(applied_index),
+            applied_index,
             durable_index: catalogue.durable(),
             objects: catalogue.len() as u64,
             objects_short: catalogue.short_len() as u64,
             members: members.len() as u64,
             voters: detail.conf_state.voters.len() as u64,
             lease_held: node.lease.gate.may_serve(now).is_ok(),
-            lease_remaining_ms: u64::try_from(remaining).unwrap_or(u64::MAX),
+            lease_remaining_ms: u64::try_from(remaining_ms).unwrap_or(u64::MAX),
             log: progress.log(),
-            transfers: node.served.stats(),
+            transfers: node.transfer_server.stats(),
             mesh,
-            mesh_rejected: Reject::ALL.map(rejected).to_vec(),
-            refused: label_refusals(net.refused),
-            wire: net.wire,
+            mesh_rejected: Reject::ALL.map(rejection_count).to_vec(),
+            refused: label_refusals(net_stats.refused),
+            wire: net_stats.wire,
             peers: node.peer_metrics(&members),
         }
     }
 }
 
 fn label_refusals(counts: Vec<(Refusal, u64)>) -> Vec<(&'static str, u64)> {
-    counts.into_iter().map(|(why, count)| (why.name(), count)).collect()
+    counts.into_iter().map(|(reason, count)| (reason.name(), count)).collect()
 }
 
 impl Node {
     fn peer_metrics(&self, members: &[std::sync::Arc<Member>]) -> Vec<PeerMetrics> {
-        let lanes = self.peers.network.peer_stats();
-        let others = members.iter().filter(|member| member.id != self.peers.id);
-        others
+        let peer_stats = self.peers.network.peer_stats();
+        let other_members = members.iter().filter(|member| member.id != self.peers.id);
+        other_members
             .map(|member| {
-                let lanes = lanes.iter().find(|peer| peer.id == member.id);
+                let peer_stats = peer_stats.iter().find(|peer| peer.id == member.id);
                 let PeerStatus { rtt, loss_permille, .. } =
                     self.peers.mesh.status(member.id).unwrap_or_default();
                 PeerMetrics {
@@ -145,8 +146,8 @@ impl Node {
                     healthy: self.peers.mesh.is_reachable(member.id),
                     rtt_us: rtt.map_or(0, |rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
                     loss_permille: u64::from(loss_permille),
-                    control: lanes.map(|peer| peer.control).unwrap_or_default(),
-                    append: lanes.map(|peer| peer.append).unwrap_or_default(),
+                    control: peer_stats.map(|peer| peer.control).unwrap_or_default(),
+                    append: peer_stats.map(|peer| peer.append).unwrap_or_default(),
                 }
             })
             .collect()

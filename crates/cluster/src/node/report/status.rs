@@ -75,12 +75,12 @@ impl Cluster {
         let leadership = progress.leadership();
         let detail = progress.detail();
         let now = boot_clock();
-        let until = node.lease.holder.lock().until();
-        let remaining = until.map_or(Duration::ZERO, |until| until.since(now));
+        let lease_expiry = node.lease.holder.lock().until();
+        let remaining = lease_expiry.map_or(Duration::ZERO, |lease_expiry| lease_expiry.since(now));
         let held = node.lease.gate.may_serve(now).is_ok();
         let catalogue = self.catalogue();
         let members = catalogue.members();
-        let applied = catalogue.applied().index;
+        let applied_index = catalogue.applied().index;
         Status {
             cluster: node.admission.cluster.to_string(),
             node: self.id(),
@@ -89,9 +89,9 @@ impl Cluster {
             term: leadership.term,
             // The Raft thread publishes the commit index only once per tick, so it can lag behind the applied index. Report the higher
             // value.
-            commit_index: detail.commit_index.max(applied),
-            applied_index: applied,
-            log_first: detail.log_first,
+            commit_index: detail.commit_index.max(applied_index),
+            applied_index,
+            log_first: detail.first_log_index,
             objects: catalogue.len() as u64,
             lease: LeaseStatus {
                 held,
@@ -105,25 +105,26 @@ impl Cluster {
 impl Node {
     fn member_status(&self, member: &Member, detail: &ProgressDetail) -> MemberStatus {
         let id = member.id;
-        let me = id == self.peers.id;
+        let is_local = id == self.peers.id;
         let leader = self.leader.progress.leadership().leader;
-        let state = &detail.conf_state;
-        let votes = state.voters.contains(&id) || state.voters_outgoing.contains(&id);
-        let role = match (id == leader, votes) {
+        let conf_state = &detail.conf_state;
+        let is_voter = conf_state.voters.contains(&id) || conf_state.voters_outgoing.contains(&id);
+        let role = match (id == leader, is_voter) {
             (true, _) => "leader",
             (false, true) => "follower",
             (false, false) => "learner",
         };
-        let logged = detail.members.iter().find(|(other, ..)| *other == id);
-        let mesh = self.peers.mesh.status(id);
-        let rtt = mesh.as_ref().and_then(|status| status.rtt);
+        let log_progress = detail.members.iter().find(|(other, ..)| *other == id);
+        let mesh_status = self.peers.mesh.status(id);
+        let rtt = mesh_status.as_ref().and_then(|status| status.rtt);
         MemberStatus {
             id,
             name: member.name.clone(),
             role,
-            rtt_us: if me { Some(0) } else { rtt.map(micros) },
-            healthy: me || self.peers.mesh.is_reachable(id),
-            lag: logged.map(|(_, matched, _)| detail.commit_index.saturating_sub(*matched)),
+            rtt_us: if is_local { Some(0) } else { rtt.map(micros) },
+            healthy: is_local || self.peers.mesh.is_reachable(id),
+            lag: log_progress
+                .map(|(_, matched_index, _)| detail.commit_index.saturating_sub(*matched_index)),
             addresses: member
                 .addresses
                 .iter()
@@ -135,6 +136,6 @@ impl Node {
     }
 }
 
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -47,14 +47,17 @@ pub(crate) enum ApplierTask {
 #[derive(Debug, Default)]
 pub(crate) struct ApplierProgress {
     /// The last applied index.
-    pub(crate) applied: AtomicU64,
+    pub(crate) applied_index: AtomicU64,
     /// The last index that is applied and on the disk.
-    pub(crate) durable: AtomicU64,
+    pub(crate) durable_index: AtomicU64,
 }
 
 impl ApplierProgress {
-    pub(crate) fn new(applied: u64, durable: u64) -> Self {
-        Self { applied: AtomicU64::new(applied), durable: AtomicU64::new(durable) }
+    pub(crate) fn new(applied_index: u64, durable_index: u64) -> Self {
+        Self {
+            applied_index: AtomicU64::new(applied_index),
+            durable_index: AtomicU64::new(durable_index),
+        }
     }
 }
 
@@ -62,23 +65,23 @@ impl ApplierProgress {
 pub(crate) struct Applier {
     pub(crate) data_dir: PathBuf,
     pub(crate) catalogue: Catalogue,
-    pub(crate) pending: Arc<PendingCommands>,
+    pub(crate) pending_commands: Arc<PendingCommands>,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) marks: Arc<ApplierProgress>,
+    pub(crate) progress: Arc<ApplierProgress>,
     pub(crate) lease: Arc<ServeLease>,
     /// Called after the members have changed.
     pub(crate) members_changed: Box<dyn Fn() + Send>,
-    pub(crate) letterbox: InboxSender,
-    pub(crate) wake: ThreadWaker,
+    pub(crate) raft_inbox: InboxSender,
+    pub(crate) raft_waker: ThreadWaker,
 }
 
 impl Applier {
     /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self, tasks: &Receiver<ApplierTask>) -> Result<(), ClusterError> {
-        let mut synced = Instant::now();
+        let mut last_sync = Instant::now();
         let mut interval = SYNC_INTERVAL;
         loop {
-            let task = match tasks.recv_deadline(synced + interval) {
+            let task = match tasks.recv_deadline(last_sync + interval) {
                 Ok(task) => Some(task),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -92,28 +95,29 @@ impl Applier {
                     }
                     interval = interval.min(sync_interval(&batch));
                 }
-                Some(ApplierTask::Install(snapshot, done)) => {
-                    let installed = self.install(*snapshot);
-                    let failed = installed.is_err();
+                Some(ApplierTask::Install(snapshot, reply_tx)) => {
+                    let result = self.install(*snapshot);
+                    let failed = result.is_err();
                     // The send fails only if the log writer thread has stopped, so the error is ignored.
-                    let _ = done.send(installed);
+                    let _ = reply_tx.send(result);
                     if failed {
                         tracing::warn!("a snapshot could not be installed");
                     }
                 }
                 Some(ApplierTask::Mark) => {
                     // The reply can be dropped if the queue is full, because Raft will ask for a snapshot again.
-                    let _ =
-                        self.letterbox.put(inbox::DriverInput::SnapshotMade(self.catalogue.mark()));
+                    let _ = self
+                        .raft_inbox
+                        .put(inbox::DriverInput::SnapshotMade(self.catalogue.mark()));
                 }
-                Some(ApplierTask::Freeze(done)) => {
-                    let _ = done.send(self.sync().and_then(|()| self.catalogue.snapshot()));
+                Some(ApplierTask::Freeze(reply_tx)) => {
+                    let _ = reply_tx.send(self.sync().and_then(|()| self.catalogue.snapshot()));
                 }
                 Some(ApplierTask::Stop) => break,
                 None => {}
             }
-            if synced.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {
-                synced = Instant::now();
+            if last_sync.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {
+                last_sync = Instant::now();
                 interval = SYNC_INTERVAL;
                 self.sync()?;
             }
@@ -125,9 +129,9 @@ impl Applier {
         if self.catalogue.durable() == self.catalogue.applied().index {
             return Ok(());
         }
-        let durable = self.catalogue.sync()?;
-        self.marks.durable.store(durable, Ordering::Release);
-        self.wake.wake();
+        let durable_index = self.catalogue.sync()?;
+        self.progress.durable_index.store(durable_index, Ordering::Release);
+        self.raft_waker.wake();
         Ok(())
     }
 
@@ -145,14 +149,14 @@ impl Applier {
         for committed in batch {
             is_awaited |= self.notify_observer(committed);
         }
-        let (applied, went_on) = self.catalogue.apply(&inputs);
+        let (applied, apply_result) = self.catalogue.apply(&inputs);
         // Report every purge and removal to the leader, even if it removed nothing, because the leader waits for all members' reports.
-        let let_go = applied.iter().any(|applied| {
+        let has_removals = applied.iter().any(|applied| {
             !applied.forget.is_empty()
                 || matches!(applied.outcome, Outcome::Purged(_) | Outcome::Removed(_))
         });
-        self.publish_applied_index(let_go || is_awaited);
-        let mut forget = Vec::new();
+        self.publish_applied_index(has_removals || is_awaited);
+        let mut removed_objects = Vec::new();
         for Applied { index, request, outcome, events, forget: objects, .. } in applied {
             for event in &events {
                 if matches!(event, Event::Joined(_) | Event::Changed(_) | Event::Left(_)) {
@@ -160,17 +164,17 @@ impl Applier {
                 }
                 self.observer.event(index, event);
             }
-            forget.extend(objects);
+            removed_objects.extend(objects);
             if let Some(request) = request {
-                self.pending.settle(request, index, outcome);
+                self.pending_commands.settle(request, index, outcome);
             }
         }
-        if !forget.is_empty() {
-            self.observer.forget(forget);
+        if !removed_objects.is_empty() {
+            self.observer.forget(removed_objects);
         }
         // Wake the Raft thread only after answering the requests. It merely records the applied index, which is less urgent.
-        self.wake.wake();
-        went_on?;
+        self.raft_waker.wake();
+        apply_result?;
         self.catalogue.write(WRITE_BATCH_ROWS)
     }
 
@@ -196,22 +200,22 @@ impl Applier {
     fn install(&mut self, snapshot: Verified) -> Result<(), ClusterError> {
         installing::begin(&self.data_dir, snapshot.manifest().mark.index)?;
         self.observer.skipping(snapshot.manifest().mark.index);
-        let Installed { mark, forget } = self.catalogue.install(snapshot)?;
-        self.marks.durable.store(mark.index, Ordering::Release);
+        let Installed { mark, forget: removed_objects } = self.catalogue.install(snapshot)?;
+        self.progress.durable_index.store(mark.index, Ordering::Release);
         self.publish_applied_index(true);
         (self.members_changed)();
         self.observer.skipped();
-        self.wake.wake();
-        if !forget.is_empty() {
-            self.observer.forget(forget);
+        self.raft_waker.wake();
+        if !removed_objects.is_empty() {
+            self.observer.forget(removed_objects);
         }
         Ok(())
     }
 
-    fn publish_applied_index(&self, let_go: bool) {
+    fn publish_applied_index(&self, has_removals: bool) {
         let index = self.catalogue.applied().index;
-        self.lease.record_applied(index, let_go);
-        self.marks.applied.store(index, Ordering::Release);
+        self.lease.record_applied(index, has_removals);
+        self.progress.applied_index.store(index, Ordering::Release);
     }
 }
 

@@ -50,41 +50,41 @@ pub(crate) struct Driver {
     pub(crate) core: Core,
     pub(crate) storage: RaftStorage,
     pub(crate) inbox: Inbox,
-    pub(crate) wake: Receiver<()>,
-    pub(crate) jobs: LogJobSender,
-    pub(crate) tasks: Sender<ApplierTask>,
+    pub(crate) wake_rx: Receiver<()>,
+    pub(crate) log_jobs: LogJobSender,
+    pub(crate) applier_tasks: Sender<ApplierTask>,
     pub(crate) outbox: Box<dyn Outbox>,
-    pub(crate) persisted: Arc<AtomicU64>,
-    pub(crate) marks: Arc<ApplierProgress>,
-    pub(crate) fetch: FetchSnapshot,
+    pub(crate) persisted_number: Arc<AtomicU64>,
+    pub(crate) applier_progress: Arc<ApplierProgress>,
+    pub(crate) fetch_snapshot: FetchSnapshot,
     pub(crate) progress: Arc<RaftProgress>,
     /// The log is compacted when it holds this many durably applied entries.
-    pub(crate) cut_entries: u64,
+    pub(crate) compaction_entries: u64,
     pub(crate) state: DriverState,
 }
 
 /// The state that the Raft thread keeps between iterations of its loop.
 pub(crate) struct DriverState {
-    lease: LeaseTable,
+    lease_table: LeaseTable,
     /// The requests that wait for a majority to confirm this node's leadership. Each is a linearizable read or a batch of lease requests.
-    reads: HashMap<ReadToken, Reader>,
+    pending_reads: HashMap<ReadToken, Reader>,
     last_token: ReadToken,
     /// The reply channel for each member's latest pending lease request.
-    asks: HashMap<RaftId, ReplySender<Grant>>,
+    lease_requests: HashMap<RaftId, ReplySender<Grant>>,
     /// The log index and reply channel of each pending removal or purge. The reply is sent once no member can serve the removed objects.
-    releases: Vec<(u64, ReplySender<()>)>,
+    pending_releases: Vec<(u64, ReplySender<()>)>,
     /// Committed entries that the applying thread has not taken yet.
-    committed: Backlog,
+    backlog: Backlog,
     /// Append messages that were deferred because too many committed entries are waiting to be applied.
-    late: VecDeque<(Lane, Box<Message>, Held)>,
+    deferred_appends: VecDeque<(Lane, Box<Message>, Held)>,
     /// Whether a snapshot is being fetched.
-    fetching: bool,
+    is_fetching_snapshot: bool,
     /// A fully downloaded snapshot, kept here until Raft decides whether to install it.
-    arrived: Option<Verified>,
-    persisted: u64,
-    applied: u64,
-    /// The value of `applied` when [`Driver::housekeeping`] last published Raft's state.
-    published: u64,
+    fetched_snapshot: Option<Verified>,
+    persisted_number: u64,
+    applied_index: u64,
+    /// The value of `applied_index` when [`Driver::housekeeping`] last published Raft's state.
+    published_index: u64,
 }
 
 enum Reader {
@@ -95,20 +95,20 @@ enum Reader {
 }
 
 impl DriverState {
-    pub(crate) fn new(lease: LeaseTable) -> Self {
+    pub(crate) fn new(lease_table: LeaseTable) -> Self {
         Self {
-            lease,
-            reads: HashMap::new(),
-            asks: HashMap::new(),
+            lease_table,
+            pending_reads: HashMap::new(),
+            lease_requests: HashMap::new(),
             last_token: 0,
-            releases: Vec::new(),
-            committed: Backlog::default(),
-            late: VecDeque::new(),
-            fetching: false,
-            arrived: None,
-            persisted: 0,
-            applied: 0,
-            published: 0,
+            pending_releases: Vec::new(),
+            backlog: Backlog::default(),
+            deferred_appends: VecDeque::new(),
+            is_fetching_snapshot: false,
+            fetched_snapshot: None,
+            persisted_number: 0,
+            applied_index: 0,
+            published_index: 0,
         }
     }
 }
@@ -119,9 +119,9 @@ impl Driver {
         let mut ticks = TickSchedule::new(Instant::now());
         loop {
             let wake_up = self.plan_wake_up(&mut ticks);
-            let mut wait = wake_up.saturating_duration_since(Instant::now());
-            if !self.inbox.peers.may_sleep() {
-                wait = Duration::ZERO;
+            let mut timeout = wake_up.saturating_duration_since(Instant::now());
+            if !self.inbox.peer_inputs.may_sleep() {
+                timeout = Duration::ZERO;
             }
             let mut proposals = Vec::new();
             select! {
@@ -129,8 +129,8 @@ impl Driver {
                     Ok(DriverInput::Stop) | Err(_) => return Ok(()),
                     Ok(input) => self.handle_input(input, &mut proposals),
                 },
-                recv(self.wake) -> _ => {}
-                default(wait) => {}
+                recv(self.wake_rx) -> _ => {}
+                default(timeout) => {}
             }
             for _ in 0..MAX_INPUTS {
                 match self.inbox.inputs.try_recv() {
@@ -151,38 +151,40 @@ impl Driver {
 
     fn handle_input(&mut self, input: DriverInput, proposals: &mut Vec<(Bytes, ReplySender<()>)>) {
         match input {
-            DriverInput::Propose(command, answer) => proposals.push((command, answer)),
-            DriverInput::Read(answer) => self.read(answer),
-            DriverInput::Ask(member, ask, answer) => {
-                if self.state.lease.asked(member, &ask) {
+            DriverInput::Propose(command, reply_tx) => proposals.push((command, reply_tx)),
+            DriverInput::Read(reply_tx) => self.read(reply_tx),
+            DriverInput::Ask(member, lease_request, reply_tx) => {
+                if self.state.lease_table.asked(member, &lease_request) {
                     // Replace any earlier reply channel, because a member that asks again has given up on its earlier request.
-                    self.state.asks.insert(member, answer);
+                    self.state.lease_requests.insert(member, reply_tx);
                 } else {
                     let leader = self.core.leadership().leader;
-                    reply(answer, Err(NotProposed::NotLeader(leader)));
+                    reply(reply_tx, Err(NotProposed::NotLeader(leader)));
                 }
             }
-            DriverInput::Applied(member, index) => self.state.lease.applied(member, index),
-            DriverInput::Release(index, answer) => self.state.releases.push((index, answer)),
-            DriverInput::Members(change, answer) => {
+            DriverInput::Applied(member, index) => self.state.lease_table.applied(member, index),
+            DriverInput::Release(index, reply_tx) => {
+                self.state.pending_releases.push((index, reply_tx))
+            }
+            DriverInput::Members(change, reply_tx) => {
                 // Skip a change that would turn a voter back into a learner. It comes from a requester whose view of the membership is out
                 // of date.
-                let overtaken = demotes_voter(&change, &self.core.conf_state());
-                let begun = if overtaken {
+                let is_outdated = demotes_voter(&change, &self.core.conf_state());
+                let result = if is_outdated {
                     self.require_leader()
                 } else {
                     self.core.propose_members(&change)
                 };
-                reply(answer, begun);
+                reply(reply_tx, result);
             }
-            DriverInput::Transfer(to, answer) => {
-                let led = self.core.is_leader();
-                if led {
-                    self.core.transfer(to);
+            DriverInput::Transfer(new_leader, reply_tx) => {
+                let is_leader = self.core.is_leader();
+                if is_leader {
+                    self.core.transfer(new_leader);
                 }
-                reply(answer, self.require_leader());
+                reply(reply_tx, self.require_leader());
             }
-            DriverInput::Snapshot(arrived) => self.on_snapshot_arrived(*arrived),
+            DriverInput::Snapshot(snapshot) => self.on_snapshot_arrived(*snapshot),
             DriverInput::SnapshotFailed(peer) => self.core.snapshot_failed(peer),
             DriverInput::SnapshotMade(mark) => {
                 if let Ok(mark) = mark.decode() {
@@ -207,25 +209,27 @@ impl Driver {
         if proposals.is_empty() {
             return;
         }
-        let (commands, answers): (Vec<_>, Vec<_>) = proposals.into_iter().unzip();
-        let proposed = if self.state.committed.is_full() {
+        let (commands, reply_senders): (Vec<_>, Vec<_>) = proposals.into_iter().unzip();
+        let result = if self.state.backlog.is_full() {
             Err(NotProposed::Busy)
         } else {
             self.core.propose(commands)
         };
-        for answer in answers {
-            reply(answer, proposed);
+        for reply_tx in reply_senders {
+            reply(reply_tx, result);
         }
     }
 
     fn handle_peer_inputs(&mut self) -> Result<(), ClusterError> {
         self.step_deferred_appends()?;
         for _ in 0..MAX_INPUTS {
-            match self.inbox.peers.pop() {
-                Some(PeerInput::Raft { lane, message, held }) => {
-                    if let Some((message, held)) = self.defer_if_backlog_full(lane, message, held) {
+            match self.inbox.peer_inputs.pop() {
+                Some(PeerInput::Raft { lane, message, held: permit }) => {
+                    if let Some((message, permit)) =
+                        self.defer_if_backlog_full(lane, message, permit)
+                    {
                         self.step(lane, *message)?;
-                        drop(held);
+                        drop(permit);
                     }
                 }
                 Some(PeerInput::Unreachable(peer)) => self.core.unreachable(peer),
@@ -237,7 +241,7 @@ impl Driver {
 
     fn step(&mut self, lane: Lane, message: Message) -> Result<(), ClusterError> {
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-        let judged = match lane {
+        let validation_lane = match lane {
             // Validate a snapshot message by the rules for bulk transfers. It arrives on the append connection because it is only a small
             // announcement; the data is transferred separately.
             Lane::Append if is_snapshot => JudgedLane::Bulk,
@@ -245,7 +249,7 @@ impl Driver {
             Lane::Control => JudgedLane::Control,
             Lane::Bulk => JudgedLane::Bulk,
         };
-        if let Err(refusal) = self.core.judge(&message, message.from, judged) {
+        if let Err(refusal) = self.core.judge(&message, message.from, validation_lane) {
             return match refusal.severity {
                 Severity::Amnesia => Err(ClusterError::Stopped {
                     reason: format!(
@@ -269,22 +273,25 @@ impl Driver {
 
     fn on_snapshot_offered(&mut self, message: Message) {
         let index = message.get_snapshot().get_metadata().index;
-        if self.state.fetching || index <= self.core.commit_index() {
+        if self.state.is_fetching_snapshot || index <= self.core.commit_index() {
             // A snapshot that this member's log already covers needs no download. Raft only replies with this member's index.
-            if !self.state.fetching {
+            if !self.state.is_fetching_snapshot {
                 self.core.step(message);
             }
             return;
         }
-        self.state.fetching = true;
-        (self.fetch)(message);
+        self.state.is_fetching_snapshot = true;
+        (self.fetch_snapshot)(message);
     }
 
-    fn on_snapshot_arrived(&mut self, (mut message, verified): (Message, Option<Verified>)) {
-        self.state.fetching = false;
-        let Some(verified) = verified else { return };
+    fn on_snapshot_arrived(
+        &mut self,
+        (mut message, fetched_snapshot): (Message, Option<Verified>),
+    ) {
+        self.state.is_fetching_snapshot = false;
+        let Some(fetched_snapshot) = fetched_snapshot else { return };
         // Put the received snapshot's metadata into the message, because that snapshot may be newer than the announced one.
-        let mark = &verified.manifest().mark;
+        let mark = &fetched_snapshot.manifest().mark;
         let Ok(snapshot) = mark.decode().map(|mark| mark.to_snapshot()) else { return };
         let index = mark.index;
         let members = members_of(snapshot.get_metadata().get_conf_state());
@@ -294,23 +301,23 @@ impl Driver {
             tracing::warn!(peer = message.from, index, %refusal, "a fetched snapshot is out of date");
             return;
         }
-        self.state.lease.restored(&members, index, boot_clock());
-        self.state.arrived = Some(verified);
+        self.state.lease_table.restored(&members, index, boot_clock());
+        self.state.fetched_snapshot = Some(fetched_snapshot);
         self.core.step(message);
     }
 
     /// Tells Raft how far the log has been persisted and applied by the other threads.
     fn report_log_progress(&mut self) {
-        let persisted = self.persisted.load(Ordering::Acquire);
-        if persisted > self.state.persisted {
-            self.state.persisted = persisted;
-            self.core.persisted(persisted);
+        let persisted_number = self.persisted_number.load(Ordering::Acquire);
+        if persisted_number > self.state.persisted_number {
+            self.state.persisted_number = persisted_number;
+            self.core.persisted(persisted_number);
         }
-        let applied = self.marks.applied.load(Ordering::Acquire);
-        self.core.applied(applied);
-        if applied > self.state.applied {
-            self.state.applied = applied;
-            self.state.lease.applied(self.core.id(), applied);
+        let applied_index = self.applier_progress.applied_index.load(Ordering::Acquire);
+        self.core.applied(applied_index);
+        if applied_index > self.state.applied_index {
+            self.state.applied_index = applied_index;
+            self.state.lease_table.applied(self.core.id(), applied_index);
         }
     }
 
@@ -320,34 +327,34 @@ impl Driver {
             self.outbox.send(message);
         }
         for persist in persist {
-            let job = match (&persist.snapshot, self.state.arrived.take()) {
-                (None, kept) => {
-                    self.state.arrived = kept;
+            let job = match (&persist.snapshot, self.state.fetched_snapshot.take()) {
+                (None, unused_snapshot) => {
+                    self.state.fetched_snapshot = unused_snapshot;
                     LogJob::Persist(persist)
                 }
-                (Some(_), Some(verified)) => {
-                    let (done, installed) = crossbeam_channel::bounded(1);
-                    self.send_after_backlog(ApplierTask::Install(Box::new(verified), done))?;
-                    LogJob::Install(persist, installed)
+                (Some(_), Some(snapshot)) => {
+                    let (result_tx, result_rx) = crossbeam_channel::bounded(1);
+                    self.send_after_backlog(ApplierTask::Install(Box::new(snapshot), result_tx))?;
+                    LogJob::Install(persist, result_rx)
                 }
                 (Some(_), None) => {
                     return Err(ClusterError::Raft("a snapshot without its bytes".to_owned()));
                 }
             };
-            self.jobs.send(job)?;
+            self.log_jobs.send(job)?;
         }
         // Discard a downloaded snapshot that Raft did not install, which happens if this member was already ahead of it.
-        self.state.arrived = None;
+        self.state.fetched_snapshot = None;
         self.note_members(&committed);
-        self.state.committed.extend(committed);
+        self.state.backlog.extend(committed);
         self.feed_applier();
         let now = boot_clock();
         if let Some(leadership) = leadership {
             if self.core.is_leader() {
-                self.state.lease.became_leader(leadership.term, now);
+                self.state.lease_table.became_leader(leadership.term, now);
             } else {
-                self.state.lease.stepped_down();
-                self.state.asks.clear();
+                self.state.lease_table.stepped_down();
+                self.state.lease_requests.clear();
             }
             self.publish();
             self.progress.set_leadership(leadership);
@@ -363,37 +370,41 @@ impl Driver {
     fn housekeeping(&mut self) -> Result<(), ClusterError> {
         self.feed_applier();
         self.publish();
-        self.state.published = self.state.applied;
-        if self.storage.take_snapshot_request() && !self.tasks.is_full() {
+        self.state.published_index = self.state.applied_index;
+        if self.storage.take_snapshot_request() && !self.applier_tasks.is_full() {
             // Ask the applying thread for the snapshot's log position. The reply arrives as `DriverInput::SnapshotMade`.
-            let _ = self.tasks.try_send(ApplierTask::Mark);
+            let _ = self.applier_tasks.try_send(ApplierTask::Mark);
         }
         self.compact_log()
     }
 
     fn compact_log(&mut self) -> Result<(), ClusterError> {
-        let durable = self.marks.durable.load(Ordering::Acquire);
-        let first = self.storage.first();
-        let behind = durable.saturating_sub(first);
-        let cut_bytes =
-            self.cut_entries.saturating_mul(1024).clamp(MIN_COMPACTION_BYTES, MAX_COMPACTION_BYTES);
-        if behind < self.cut_entries && self.storage.bytes() < cut_bytes {
+        let durable_index = self.applier_progress.durable_index.load(Ordering::Acquire);
+        let first_index = self.storage.first();
+        let compactable_entries = durable_index.saturating_sub(first_index);
+        let compaction_bytes = self
+            .compaction_entries
+            .saturating_mul(1024)
+            .clamp(MIN_COMPACTION_BYTES, MAX_COMPACTION_BYTES);
+        if compactable_entries < self.compaction_entries && self.storage.bytes() < compaction_bytes
+        {
             return Ok(());
         }
-        let through =
-            durable.saturating_sub((self.cut_entries / RETAINED_LOG_DIVISOR).min(behind / 2));
-        if through <= first {
+        let compact_index = durable_index.saturating_sub(
+            (self.compaction_entries / RETAINED_LOG_DIVISOR).min(compactable_entries / 2),
+        );
+        if compact_index <= first_index {
             return Ok(());
         }
-        let Some(mark) = self.storage.cut(through) else { return Ok(()) };
-        self.jobs.send(LogJob::Compact(mark))
+        let Some(mark) = self.storage.cut(compact_index) else { return Ok(()) };
+        self.log_jobs.send(LogJob::Compact(mark))
     }
 
     /// Copies Raft's commit index, log start and membership to `progress`, where other threads can read them.
     fn publish(&self) {
         self.progress.set_detail(ProgressDetail {
             commit_index: self.core.commit_index(),
-            log_first: self.storage.first(),
+            first_log_index: self.storage.first(),
             members: self.core.progress(),
             conf_state: self.core.conf_state(),
         });
@@ -411,11 +422,11 @@ impl catalogue::CatalogueMark {
 
 /// Whether `change` would turn a voter into a learner. A node is made a learner only when it joins, so such a change must be a late
 /// duplicate from that join.
-fn demotes_voter(change: &ConfChangeV2, state: &ConfState) -> bool {
+fn demotes_voter(change: &ConfChangeV2, conf_state: &ConfState) -> bool {
     change.get_changes().iter().any(|single| {
         single.get_change_type() == ConfChangeType::AddLearnerNode
-            && (state.voters.contains(&single.node_id)
-                || state.voters_outgoing.contains(&single.node_id))
+            && (conf_state.voters.contains(&single.node_id)
+                || conf_state.voters_outgoing.contains(&single.node_id))
     })
 }
 
@@ -437,8 +448,8 @@ pub(crate) fn members_of(conf_state: &ConfState) -> Vec<RaftId> {
 }
 
 /// Answers a request. The requester may have given up, which is no error.
-fn reply<T>(answer: ReplySender<T>, with: Result<T, NotProposed>) {
-    let _ = answer.send(with);
+fn reply<T>(reply_tx: ReplySender<T>, result: Result<T, NotProposed>) {
+    let _ = reply_tx.send(result);
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use crate::node::threads::log_writer::LogJobSender;
 
 /// A member's thread handles, and the channels used to stop the threads.
 pub(crate) struct Threads {
-    pub(crate) tasks: Sender<ApplierTask>,
-    pub(crate) jobs: LogJobSender,
+    pub(crate) applier_tasks: Sender<ApplierTask>,
+    pub(crate) log_jobs: LogJobSender,
     pub(crate) handles: Vec<JoinHandle<()>>,
 }
 
@@ -28,8 +28,8 @@ pub(crate) fn start(
         .spawn(move || {
             // Catch panics, so that the member stops instead of running without this thread. `AssertUnwindSafe` is fine, because the
             // thread's state is never used again.
-            let ended = std::panic::catch_unwind(AssertUnwindSafe(run));
-            let reason = match ended {
+            let result = std::panic::catch_unwind(AssertUnwindSafe(run));
+            let reason = match result {
                 Ok(Ok(())) => return,
                 Ok(Err(ClusterError::Stopped { reason })) => reason,
                 Ok(Err(error)) => format!("has stopped: {}", format_error_chain(&error)),

@@ -13,16 +13,16 @@ use crate::node::threads::progress::RaftProgress;
 #[derive(Debug)]
 pub(crate) struct Health {
     /// Why the member has stopped, once it has.
-    ended: watch::Sender<Option<String>>,
-    stopping: AtomicBool,
+    end_reason: watch::Sender<Option<String>>,
+    is_stopping: AtomicBool,
     progress: Arc<RaftProgress>,
     lease: Arc<ServeLease>,
 }
 
 impl Health {
     pub(crate) fn new(progress: Arc<RaftProgress>, lease: Arc<ServeLease>) -> Self {
-        let stopping = AtomicBool::new(false);
-        Self { ended: watch::Sender::new(None), stopping, progress, lease }
+        let is_stopping = AtomicBool::new(false);
+        Self { end_reason: watch::Sender::new(None), is_stopping, progress, lease }
     }
 
     /// Returns an error if the member has stopped and no longer handles requests.
@@ -32,18 +32,18 @@ impl Health {
 
     /// Returns the error for a request that was interrupted because the member stopped.
     pub(crate) fn stopped_error(&self) -> ClusterError {
-        let reason = self.ended.borrow().clone();
+        let reason = self.end_reason.borrow().clone();
         ClusterError::Stopped { reason: reason.unwrap_or_else(|| "is being stopped".to_owned()) }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.ended.borrow().is_some()
+        self.end_reason.borrow().is_some()
     }
 
     /// Waits until the member has stopped, and returns the reason.
     pub(crate) async fn end_reason(&self) -> String {
-        let mut ended = self.ended.subscribe();
-        match ended.wait_for(Option::is_some).await {
+        let mut reason_rx = self.end_reason.subscribe();
+        match reason_rx.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
             Err(_) => "was stopped".to_owned(),
         }
@@ -51,12 +51,12 @@ impl Health {
 
     /// Marks the member as shutting down, which tells background tasks to stop.
     pub(crate) fn set_stopping(&self) {
-        self.stopping.store(true, Ordering::Relaxed);
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Whether the member has ended or is being stopped.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Relaxed) || self.has_ended()
+        self.is_stopping.load(Ordering::Relaxed) || self.has_ended()
     }
 
     /// Stops the member after a fatal error. Also revokes its lease, so that it no longer serves reads from its local state.
@@ -68,12 +68,12 @@ impl Health {
 
     /// Marks the member as stopped and wakes all waiting requests. Only the first `reason` is kept.
     pub(crate) fn end(&self, reason: String) {
-        self.ended.send_if_modified(|ended| {
-            let first = ended.is_none();
-            if first {
-                *ended = Some(reason);
+        self.end_reason.send_if_modified(|end_reason| {
+            let is_first = end_reason.is_none();
+            if is_first {
+                *end_reason = Some(reason);
             }
-            first
+            is_first
         });
         // Clear the leader: this node has stopped, so clients must not be redirected to it or shown it as leader.
         let Leadership { term, .. } = self.progress.leadership();

@@ -69,7 +69,7 @@ pub(crate) enum PeerInput {
 /// The receiving side of the queues of the Raft thread.
 pub(crate) struct Inbox {
     pub(crate) inputs: Receiver<DriverInput>,
-    pub(crate) peers: Arc<Ring<PeerInput>>,
+    pub(crate) peer_inputs: Arc<Ring<PeerInput>>,
 }
 
 /// The sending side of the queues of the Raft thread. Cheap to clone.
@@ -77,14 +77,17 @@ pub(crate) struct Inbox {
 pub(crate) struct InboxSender {
     inputs: Sender<DriverInput>,
     /// Weak, so that the queue ends with the Raft thread instead of staying full forever.
-    peers: Weak<Ring<PeerInput>>,
+    peer_inputs: Weak<Ring<PeerInput>>,
 }
 
 /// Creates the queues of the Raft thread.
-pub(crate) fn inbox(wake: ThreadWaker) -> (InboxSender, Inbox) {
+pub(crate) fn inbox(waker: ThreadWaker) -> (InboxSender, Inbox) {
     let (sender, inputs) = bounded(MAX_INPUTS);
-    let peers = Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));
-    (InboxSender { inputs: sender, peers: Arc::downgrade(&peers) }, Inbox { inputs, peers })
+    let peer_inputs = Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || waker.wake()));
+    (
+        InboxSender { inputs: sender, peer_inputs: Arc::downgrade(&peer_inputs) },
+        Inbox { inputs, peer_inputs },
+    )
 }
 
 impl InboxSender {
@@ -109,8 +112,8 @@ impl InboxSender {
 
     /// Queues an input from the network that occupies `bytes` of memory. Returns the input as the error if the queue is full.
     /// Discards it if the Raft thread has ended.
-    pub(crate) fn put_peer_input(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
-        self.peers.upgrade().map_or(Ok(()), |peers| peers.try_push(what, bytes))
+    pub(crate) fn put_peer_input(&self, input: PeerInput, bytes: usize) -> Result<(), PeerInput> {
+        self.peer_inputs.upgrade().map_or(Ok(()), |peer_inputs| peer_inputs.try_push(input, bytes))
     }
 }
 

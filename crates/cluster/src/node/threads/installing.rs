@@ -12,32 +12,33 @@ const MARKER_FILE: &str = "installing";
 /// Records durably that the catalogue is about to be replaced by a snapshot that ends at `index`.
 pub(crate) fn begin(data_dir: &Path, index: u64) -> Result<(), ClusterError> {
     let path = data_dir.join(MARKER_FILE);
-    let written = File::create(&path).and_then(|mut file| {
+    let result = File::create(&path).and_then(|mut file| {
         file.write_all(index.to_string().as_bytes())?;
         file.sync_all()?;
         File::open(data_dir)?.sync_all()
     });
-    written.map_err(|error| ClusterError::file("write", path)(error))
+    result.map_err(|error| ClusterError::file("write", path)(error))
 }
 
 /// Completes a snapshot installation that a crash interrupted. Called at startup. An installation first replaces the catalogue (the state
-/// machine), and then resets the log. `applied` is the catalogue's durable log position. If that position came from a snapshot and is
+/// machine), and then resets the log. `applied_mark` is the catalogue's durable log position. If that position came from a snapshot and is
 /// missing from the log, the log is reset to start there.
 pub(crate) fn finish(
     data_dir: &Path,
-    applied: &LogMark,
+    applied_mark: &LogMark,
     log: &mut dyn LogStore,
     recovered: &mut Recovered,
 ) -> Result<(), ClusterError> {
-    let base = recovered.snapshot.as_ref().map_or(0, |mark| mark.index);
-    let index = applied.index;
+    let snapshot_index = recovered.snapshot.as_ref().map_or(0, |mark| mark.index);
+    let index = applied_mark.index;
     // Compare the term as well, because the log may hold a different entry, from a deposed leader, at this index.
-    let lacks = index >= base && recovered.term(index) != Some(applied.term);
-    if lacks && read_marker(data_dir) == Some(index) {
+    let log_lacks_entry =
+        index >= snapshot_index && recovered.term(index) != Some(applied_mark.term);
+    if log_lacks_entry && read_marker(data_dir) == Some(index) {
         tracing::info!(index, "finishing the installation of a snapshot that a crash interrupted");
-        let _synced = log.append(Batch { snapshot: Some(applied), ..Batch::default() })?;
+        let _synced = log.append(Batch { snapshot: Some(applied_mark), ..Batch::default() })?;
         recovered.entries.clear();
-        recovered.snapshot = Some(applied.clone());
+        recovered.snapshot = Some(applied_mark.clone());
     }
     let path = data_dir.join(MARKER_FILE);
     match fs::remove_file(&path) {

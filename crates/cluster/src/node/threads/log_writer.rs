@@ -35,7 +35,7 @@ pub(crate) trait Outbox: Send {
     /// Sends a message or drops it. Raft repeats lost messages.
     fn send(&self, message: Message);
     /// Closes the connection on which `peer` has sent an invalid Raft message.
-    fn refused(&self, peer: RaftId, lane: Lane, why: &dyn std::fmt::Display);
+    fn refused(&self, peer: RaftId, lane: Lane, reason: &dyn std::fmt::Display);
 }
 
 /// The state of the log's thread.
@@ -43,8 +43,8 @@ pub(crate) struct LogWriter {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) outbox: Box<dyn Outbox>,
     /// The sequence number ([`Persist::number`]) of the last write that is durable.
-    pub(crate) persisted: Arc<AtomicU64>,
-    pub(crate) wake: ThreadWaker,
+    pub(crate) persisted_number: Arc<AtomicU64>,
+    pub(crate) raft_waker: ThreadWaker,
     /// Where this thread publishes the log's statistics.
     pub(crate) progress: Arc<RaftProgress>,
 }
@@ -52,13 +52,13 @@ pub(crate) struct LogWriter {
 impl LogWriter {
     /// Runs the thread's loop until it is told to stop. An error means that the disk has failed and the node must stop.
     pub(crate) fn run(mut self, jobs: &Receiver<LogJob>) -> Result<(), ClusterError> {
-        let mut next = None;
+        let mut next_job = None;
         loop {
-            let Some(job) = next.take().or_else(|| jobs.recv().ok()) else { return Ok(()) };
+            let Some(job) = next_job.take().or_else(|| jobs.recv().ok()) else { return Ok(()) };
             match job {
-                LogJob::Persist(first) => next = self.persist(first, jobs)?,
-                LogJob::Install(persist, installed) => {
-                    installed.recv().map_err(|_| stopped_error())??;
+                LogJob::Persist(first) => next_job = self.persist(first, jobs)?,
+                LogJob::Install(persist, install_result) => {
+                    install_result.recv().map_err(|_| stopped_error())??;
                     self.write(persist)?;
                 }
                 LogJob::Compact(mark) => self.log.compact(&mark)?,
@@ -75,25 +75,25 @@ impl LogWriter {
         first: Persist,
         jobs: &Receiver<LogJob>,
     ) -> Result<Option<LogJob>, ClusterError> {
-        let mut all = first;
-        let mut other = None;
-        let mut bytes = bytes_of(&all);
-        while all.entries.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
+        let mut batch = first;
+        let mut next_job = None;
+        let mut bytes = bytes_of(&batch);
+        while batch.entries.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
             match jobs.try_recv() {
                 // Merge only contiguous writes, because an entry must not overwrite another entry of the same batch.
-                Ok(LogJob::Persist(persist)) if is_contiguous(&all, &persist) => {
+                Ok(LogJob::Persist(persist)) if is_contiguous(&batch, &persist) => {
                     bytes += bytes_of(&persist);
-                    extend_batch(&mut all, persist);
+                    extend_batch(&mut batch, persist);
                 }
                 Ok(job) => {
-                    other = Some(job);
+                    next_job = Some(job);
                     break;
                 }
                 Err(_) => break,
             }
         }
-        self.write(all)?;
-        Ok(other)
+        self.write(batch)?;
+        Ok(next_job)
     }
 
     fn write(&mut self, persist: Persist) -> Result<(), ClusterError> {
@@ -106,11 +106,11 @@ impl LogWriter {
             };
             let _synced = self.log.append(batch)?;
         }
-        self.persisted.store(persist.number, Ordering::Release);
+        self.persisted_number.store(persist.number, Ordering::Release);
         for message in persist.messages {
             self.outbox.send(message);
         }
-        self.wake.wake();
+        self.raft_waker.wake();
         Ok(())
     }
 }
@@ -119,19 +119,19 @@ fn bytes_of(persist: &Persist) -> usize {
     persist.entries.iter().map(|entry| entry.data.len() + entry.context.len()).sum()
 }
 
-fn is_contiguous(all: &Persist, next: &Persist) -> bool {
-    match (all.entries.last(), next.entries.first()) {
+fn is_contiguous(batch: &Persist, next: &Persist) -> bool {
+    match (batch.entries.last(), next.entries.first()) {
         (Some(last), Some(first)) => first.index == last.index + 1,
         _ => true,
     }
 }
 
-fn extend_batch(all: &mut Persist, next: Persist) {
+fn extend_batch(batch: &mut Persist, next: Persist) {
     let Persist { number, mut entries, hard_state, mut messages, snapshot: _ } = next;
-    all.number = number;
-    all.entries.append(&mut entries);
-    all.hard_state = hard_state.or_else(|| all.hard_state.take());
-    all.messages.append(&mut messages);
+    batch.number = number;
+    batch.entries.append(&mut entries);
+    batch.hard_state = hard_state.or_else(|| batch.hard_state.take());
+    batch.messages.append(&mut messages);
 }
 
 fn stopped_error() -> ClusterError {

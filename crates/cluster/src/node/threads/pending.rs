@@ -30,18 +30,18 @@ pub(crate) struct SettledCommand {
 pub(crate) struct PendingCommands {
     node: RaftId,
     boot: u64,
-    waiting: Mutex<Waiting>,
+    waiters: Mutex<Waiting>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    last: u64,
-    by_serial: BTreeMap<u64, oneshot::Sender<SettledCommand>>,
+    last_serial: u64,
+    senders: BTreeMap<u64, oneshot::Sender<SettledCommand>>,
 }
 
 impl PendingCommands {
     pub(crate) fn new(node: RaftId, boot: u64) -> Self {
-        Self { node, boot, waiting: Mutex::default() }
+        Self { node, boot, waiters: Mutex::default() }
     }
 
     /// Registers a new command. Returns its request ID and a receiver for its outcome. [`PendingCommands::unregister`] unregisters the
@@ -49,20 +49,20 @@ impl PendingCommands {
     pub(crate) fn register(
         &self,
     ) -> Result<(RequestId, oneshot::Receiver<SettledCommand>), ClusterError> {
-        let mut waiting = self.waiting.lock();
-        let serial = waiting.last + 1;
-        let oldest = waiting.by_serial.keys().next().copied().unwrap_or(serial);
-        if serial - oldest >= MAX_SERIAL_SPAN {
+        let mut waiters = self.waiters.lock();
+        let serial = waiters.last_serial + 1;
+        let oldest_serial = waiters.senders.keys().next().copied().unwrap_or(serial);
+        if serial - oldest_serial >= MAX_SERIAL_SPAN {
             return Err(ClusterError::Busy { what: "the queue of changes" });
         }
-        waiting.last = serial;
+        waiters.last_serial = serial;
         let (sender, receiver) = oneshot::channel();
-        waiting.by_serial.insert(serial, sender);
+        waiters.senders.insert(serial, sender);
         Ok((RequestId { node: self.node, boot: self.boot, serial }, receiver))
     }
 
     pub(crate) fn unregister(&self, request: RequestId) {
-        self.waiting.lock().by_serial.remove(&request.serial);
+        self.waiters.lock().senders.remove(&request.serial);
     }
 
     /// Delivers an applied command's outcome to its local proposer, if there is one. Most commands come from other nodes.
@@ -74,7 +74,7 @@ impl PendingCommands {
         if request.node != self.node || request.boot != self.boot {
             return;
         }
-        if let Some(sender) = self.waiting.lock().by_serial.remove(&request.serial) {
+        if let Some(sender) = self.waiters.lock().senders.remove(&request.serial) {
             // Ignore a send error, because the proposer may have stopped waiting.
             let _ = sender.send(SettledCommand { index, outcome });
         }

@@ -12,7 +12,7 @@ use crate::log::LogStats;
 pub(crate) struct RaftProgress {
     leadership: watch::Sender<Leadership>,
     detail: Mutex<ProgressDetail>,
-    log: Mutex<LogStats>,
+    log_stats: Mutex<LogStats>,
 }
 
 /// The values of Raft's state that change often.
@@ -20,7 +20,7 @@ pub(crate) struct RaftProgress {
 pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,
     /// The index of the first entry in the Raft log.
-    pub(crate) log_first: u64,
+    pub(crate) first_log_index: u64,
     /// Each member's replication progress as the leader sees it: `(member ID, matched index, recently active)`.
     pub(crate) members: Vec<(RaftId, u64, bool)>,
     /// The current Raft membership: voters and learners.
@@ -32,7 +32,7 @@ impl RaftProgress {
         Self {
             leadership: watch::Sender::new(Leadership::default()),
             detail: Mutex::default(),
-            log: Mutex::default(),
+            log_stats: Mutex::default(),
         }
     }
 
@@ -56,11 +56,11 @@ impl RaftProgress {
         self.detail.lock().clone()
     }
 
-    pub(crate) fn set_log(&self, log: LogStats) {
-        *self.log.lock() = log;
+    pub(crate) fn set_log(&self, log_stats: LogStats) {
+        *self.log_stats.lock() = log_stats;
     }
 
     pub(crate) fn log(&self) -> LogStats {
-        *self.log.lock()
+        *self.log_stats.lock()
     }
 }

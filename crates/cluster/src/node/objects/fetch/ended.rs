@@ -14,8 +14,8 @@ pub(crate) enum FetchOutcome {
 
 impl FetchOutcome {
     /// Waits until the fetch has ended.
-    pub(crate) async fn wait_for(watch: &mut watch::Receiver<Option<Self>>) -> Self {
-        let ended = watch.wait_for(Option::is_some).await.ok().and_then(|ended| *ended);
-        ended.unwrap_or(Self::Failed)
+    pub(crate) async fn wait_for(outcome_rx: &mut watch::Receiver<Option<Self>>) -> Self {
+        let outcome = outcome_rx.wait_for(Option::is_some).await.ok().and_then(|outcome| *outcome);
+        outcome.unwrap_or(Self::Failed)
     }
 }

@@ -16,11 +16,11 @@ use crate::transfer::Pull;
 pub(super) struct HolderReader {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
-    others: std::vec::IntoIter<RaftId>,
-    current: Option<(RaftId, Pull<ObjectInfo>)>,
+    untried_holders: std::vec::IntoIter<RaftId>,
+    current_pull: Option<(RaftId, Pull<ObjectInfo>)>,
     /// Whether the whole object came from one member. If so, the transfer has already verified the object's digest.
-    is_from_one: bool,
-    failure: ClusterError,
+    has_single_source: bool,
+    last_error: ClusterError,
 }
 
 impl HolderReader {
@@ -28,25 +28,25 @@ impl HolderReader {
         Self {
             replicas: replicas.clone(),
             entry: entry.clone(),
-            others: replicas.peers.holders(entry).into_iter(),
-            current: None,
-            is_from_one: false,
-            failure: no_holder_error(),
+            untried_holders: replicas.peers.holders(entry).into_iter(),
+            current_pull: None,
+            has_single_source: false,
+            last_error: no_holder_error(),
         }
     }
 
     /// Whether any member that holds the object has not been tried yet.
     pub(super) fn has_more(&self) -> bool {
-        !self.others.as_slice().is_empty()
+        !self.untried_holders.as_slice().is_empty()
     }
 
-    async fn begin(&mut self, peer: RaftId, at: u64) -> Result<(), ClusterError> {
+    async fn begin(&mut self, peer: RaftId, offset: u64) -> Result<(), ClusterError> {
         let transfers = &self.replicas.transfers;
         let object = self.entry.object;
-        let pull = transfers.pull(peer, object, (at, None), TransferSort::Store).await?;
+        let pull = transfers.pull(peer, object, (offset, None), TransferSort::Store).await?;
         check_digest(peer, pull.about(), &self.entry)?;
-        self.is_from_one = at == 0;
-        self.current = Some((peer, pull));
+        self.has_single_source = offset == 0;
+        self.current_pull = Some((peer, pull));
         Ok(())
     }
 }
@@ -55,47 +55,47 @@ impl Upstream for HolderReader {
     type Error = ClusterError;
     const HAS_DIGEST: bool = true;
 
-    async fn next(&mut self, at: u64) -> Result<Option<Bytes>, ClusterError> {
+    async fn next(&mut self, offset: u64) -> Result<Option<Bytes>, ClusterError> {
         loop {
-            let Some((peer, pull)) = &mut self.current else {
-                let Some(peer) = self.others.next() else {
-                    return Err(std::mem::replace(&mut self.failure, no_holder_error()));
+            let Some((peer, pull)) = &mut self.current_pull else {
+                let Some(peer) = self.untried_holders.next() else {
+                    return Err(std::mem::replace(&mut self.last_error, no_holder_error()));
                 };
-                if let Err(error) = self.begin(peer, at).await {
-                    self.failure = error;
+                if let Err(error) = self.begin(peer, offset).await {
+                    self.last_error = error;
                 }
                 continue;
             };
             let next = match pull.next_chunk().await {
-                Ok(None) => check_received_len(*peer, at, self.entry.len).map(|()| None),
+                Ok(None) => check_received_len(*peer, offset, self.entry.len).map(|()| None),
                 next => next,
             };
             match next {
                 Ok(next) => return Ok(next),
                 Err(error) => {
-                    self.current = None;
+                    self.current_pull = None;
                     if matches!(error, ClusterError::Store(StoreError::Digest)) {
                         // Do not resume from the next member after a digest mismatch, because the bytes already received are wrong.
                         return Err(error);
                     }
-                    self.failure = error;
+                    self.last_error = error;
                 }
             }
         }
     }
 
     fn is_verified(&self) -> bool {
-        self.is_from_one
+        self.has_single_source
     }
 }
 
 /// Checks that the object found on `peer` has the digest recorded in the catalogue `entry`.
 pub(super) fn check_digest(
     peer: RaftId,
-    found: &ObjectInfo,
+    peer_info: &ObjectInfo,
     entry: &ObjectEntry,
 ) -> Result<(), ClusterError> {
-    if found.digest == Some(entry.digest) {
+    if peer_info.digest == Some(entry.digest) {
         return Ok(());
     }
     let reason = format!("member {peer} has another object under the same number");
@@ -106,10 +106,14 @@ pub(super) fn no_holder_error() -> ClusterError {
     ClusterError::Refused { reason: "no member holds the bytes".to_owned() }
 }
 
-pub(super) fn check_received_len(peer: RaftId, found: u64, len: u64) -> Result<(), ClusterError> {
-    if found == len {
+pub(super) fn check_received_len(
+    peer: RaftId,
+    received_len: u64,
+    expected_len: u64,
+) -> Result<(), ClusterError> {
+    if received_len == expected_len {
         return Ok(());
     }
-    let reason = format!("it sent {found} of {len} bytes");
+    let reason = format!("it sent {received_len} of {expected_len} bytes");
     Err(ClusterError::Unreachable { peer, reason })
 }

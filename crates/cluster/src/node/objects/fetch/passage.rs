@@ -32,20 +32,20 @@ const MAX_BYTES_PER_PERMIT: u64 = 4 << 20;
 
 pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
-/// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `turn`. `stored`
+/// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `permit`. `outcome_rx`
 /// watches a concurrent fetch of the same object, if any. Once that fetch has stored the object, the stream ends and the client reads the
 /// rest locally.
 pub(crate) fn spawn_pass_through(
     replicas: &Arc<Replicas>,
     entry: &Arc<ObjectEntry>,
     range: Range<u64>,
-    turn: OwnedSemaphorePermit,
-    stored: Option<watch::Receiver<Option<FetchOutcome>>>,
+    permit: OwnedSemaphorePermit,
+    outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
 ) -> PassageChunks {
     let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
-    let passage =
-        Passage { replicas: replicas.clone(), entry: entry.clone(), range, sender, stored };
-    replicas.runtime.spawn(passage.run(turn));
+    let pass_through =
+        Passage { replicas: replicas.clone(), entry: entry.clone(), range, sender, outcome_rx };
+    replicas.runtime.spawn(pass_through.run(permit));
     chunks
 }
 
@@ -56,44 +56,44 @@ struct Passage {
     range: Range<u64>,
     sender: mpsc::Sender<Result<Bytes, ClusterError>>,
     /// Reports the outcome of a concurrent fetch of the same object. Once the object is stored, the reader continues from the local store.
-    stored: Option<watch::Receiver<Option<FetchOutcome>>>,
+    outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 impl Passage {
-    async fn run(mut self, _turn: OwnedSemaphorePermit) {
+    async fn run(mut self, _permit: OwnedSemaphorePermit) {
         let mut peers = self.replicas.peers.holders(&self.entry).into_iter();
         let mut peer = peers.next();
-        let mut failure = no_holder_error();
+        let mut last_error = no_holder_error();
         while !self.range.is_empty() {
             // Wait for space in the client's buffer before taking a transfer permit, so that a slow client does not hold the permit.
             match timeout(CLIENT_STALL_TIMEOUT, self.sender.reserve_many(FREE_SLOTS_TO_RESUME))
                 .await
             {
-                Ok(Ok(room)) => drop(room),
+                Ok(Ok(slots)) => drop(slots),
                 _ => return,
             }
             if self
-                .stored
+                .outcome_rx
                 .as_ref()
-                .is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Stored))
+                .is_some_and(|outcome| *outcome.borrow() == Some(FetchOutcome::Stored))
             {
                 return;
             }
-            let Some(from) = peer else {
-                if let Some(stored) = &mut self.stored {
-                    let ended = tokio::select! {
-                        ended = FetchOutcome::wait_for(stored) => ended,
+            let Some(holder) = peer else {
+                if let Some(outcome_rx) = &mut self.outcome_rx {
+                    let outcome = tokio::select! {
+                        outcome = FetchOutcome::wait_for(outcome_rx) => outcome,
                         () = self.sender.closed() => return,
                     };
-                    if ended == FetchOutcome::Stored {
+                    if outcome == FetchOutcome::Stored {
                         return;
                     }
                 }
-                let _ = timeout(CLIENT_STALL_TIMEOUT, self.sender.send(Err(failure))).await;
+                let _ = timeout(CLIENT_STALL_TIMEOUT, self.sender.send(Err(last_error))).await;
                 return;
             };
-            if let Err(error) = self.stream_from(from).await {
-                failure = error;
+            if let Err(error) = self.stream_from(holder).await {
+                last_error = error;
                 peer = peers.next();
             }
         }
@@ -103,18 +103,18 @@ impl Passage {
     async fn stream_from(&mut self, peer: RaftId) -> Result<(), ClusterError> {
         let part = self.range.start
             ..self.range.end.min(self.range.start.saturating_add(MAX_BYTES_PER_PERMIT));
-        let part_len = (part.start, Some(part.end - part.start));
+        let offset_and_len = (part.start, Some(part.end - part.start));
         let object = self.entry.object;
-        let sort = TransferSort::Read;
-        let mut pull = self.replicas.transfers.pull(peer, object, part_len, sort).await?;
+        let kind = TransferSort::Read;
+        let mut pull = self.replicas.transfers.pull(peer, object, offset_and_len, kind).await?;
         check_digest(peer, pull.about(), &self.entry)?;
         while let Some(chunk) = pull.next_chunk().await? {
             // If the client is too slow, drop the chunk and release the transfer permit. The next call fetches the chunk again.
-            let Ok(Ok(room)) = timeout(PERMIT_IDLE_TIMEOUT, self.sender.reserve()).await else {
+            let Ok(Ok(slot)) = timeout(PERMIT_IDLE_TIMEOUT, self.sender.reserve()).await else {
                 return Ok(());
             };
             self.range.start += chunk.len() as u64;
-            room.send(Ok(chunk));
+            slot.send(Ok(chunk));
         }
         check_received_len(peer, self.range.start, part.end)
     }

@@ -45,14 +45,14 @@ impl Backlog {
             }
             count += 1;
         }
-        let taken: Vec<_> = self.entries.drain(..count).collect();
-        self.bytes -= taken.iter().map(bytes_of).sum::<usize>();
-        taken
+        let batch: Vec<_> = self.entries.drain(..count).collect();
+        self.bytes -= batch.iter().map(bytes_of).sum::<usize>();
+        batch
     }
 
-    pub(super) fn requeue(&mut self, taken: Vec<Committed>) {
-        self.bytes += taken.iter().map(bytes_of).sum::<usize>();
-        for entry in taken.into_iter().rev() {
+    pub(super) fn requeue(&mut self, batch: Vec<Committed>) {
+        self.bytes += batch.iter().map(bytes_of).sum::<usize>();
+        for entry in batch.into_iter().rev() {
             self.entries.push_front(entry);
         }
     }

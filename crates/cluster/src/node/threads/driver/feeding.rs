@@ -17,55 +17,57 @@ const MAX_DEFERRED_APPENDS: usize = 1024;
 impl Driver {
     /// Passes batches to the applying thread as long as it has room.
     pub(super) fn feed_applier(&mut self) {
-        let backlog = &mut self.state.committed;
-        while !backlog.is_empty() && self.tasks.len() < MAX_QUEUED_BATCHES {
+        let backlog = &mut self.state.backlog;
+        while !backlog.is_empty() && self.applier_tasks.len() < MAX_QUEUED_BATCHES {
             if let Err(
-                TrySendError::Full(ApplierTask::Apply(back))
-                | TrySendError::Disconnected(ApplierTask::Apply(back)),
-            ) = self.tasks.try_send(ApplierTask::Apply(backlog.take()))
+                TrySendError::Full(ApplierTask::Apply(rejected_batch))
+                | TrySendError::Disconnected(ApplierTask::Apply(rejected_batch)),
+            ) = self.applier_tasks.try_send(ApplierTask::Apply(backlog.take()))
             {
-                return backlog.requeue(back);
+                return backlog.requeue(rejected_batch);
             }
         }
     }
 
     /// Sends the whole backlog of committed entries to the applying thread, followed by `task`. Blocks while that thread's queue is full.
     pub(super) fn send_after_backlog(&mut self, task: ApplierTask) -> Result<(), ClusterError> {
-        let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
-        while !self.state.committed.is_empty() {
-            let batch = self.state.committed.take();
-            self.tasks.send(ApplierTask::Apply(batch)).map_err(|_| stopped())?;
+        let stopped_error = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
+        while !self.state.backlog.is_empty() {
+            let batch = self.state.backlog.take();
+            self.applier_tasks.send(ApplierTask::Apply(batch)).map_err(|_| stopped_error())?;
         }
-        self.tasks.send(task).map_err(|_| stopped())
+        self.applier_tasks.send(task).map_err(|_| stopped_error())
     }
 
     /// Defers a leader's append message if the backlog of unapplied entries is full. Hands the message back if it can be handled now.
-    /// `held` is the message's share of the sender's memory budget, and is not released while the message is deferred. This slows the
+    /// `permit` is the message's share of the sender's memory budget, and is not released while the message is deferred. This slows the
     /// leader's appends without blocking votes and heartbeats.
     pub(super) fn defer_if_backlog_full(
         &mut self,
         lane: Lane,
         message: Box<Message>,
-        held: Held,
+        permit: Held,
     ) -> Option<(Box<Message>, Held)> {
-        let adds = message.get_msg_type() == MessageType::MsgAppend;
-        let waits = self.state.committed.is_full() || !self.state.late.is_empty();
-        if !(adds && waits) {
-            return Some((message, held));
+        let is_append = message.get_msg_type() == MessageType::MsgAppend;
+        let must_wait = self.state.backlog.is_full() || !self.state.deferred_appends.is_empty();
+        if !(is_append && must_wait) {
+            return Some((message, permit));
         }
         // Drop the message if too many are already deferred. Raft resends lost messages.
-        if self.state.late.len() < MAX_DEFERRED_APPENDS {
-            self.state.late.push_back((lane, message, held));
+        if self.state.deferred_appends.len() < MAX_DEFERRED_APPENDS {
+            self.state.deferred_appends.push_back((lane, message, permit));
         }
         None
     }
 
     /// Passes the deferred append messages to Raft, unless the backlog of unapplied entries is still full.
     pub(super) fn step_deferred_appends(&mut self) -> Result<(), ClusterError> {
-        while !self.state.committed.is_full() {
-            let Some((lane, message, held)) = self.state.late.pop_front() else { break };
+        while !self.state.backlog.is_full() {
+            let Some((lane, message, permit)) = self.state.deferred_appends.pop_front() else {
+                break;
+            };
             self.step(lane, *message)?;
-            drop(held);
+            drop(permit);
         }
         Ok(())
     }

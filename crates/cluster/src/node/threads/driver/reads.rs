@@ -6,13 +6,13 @@ use crate::consensus::Committed;
 use crate::lease::BootTime;
 
 impl Driver {
-    pub(super) fn read(&mut self, answer: ReplySender<u64>) {
+    pub(super) fn read(&mut self, reply_tx: ReplySender<u64>) {
         let token = self.next_token();
         match self.core.read(token) {
             Ok(()) => {
-                self.state.reads.insert(token, Reader::Barrier(answer));
+                self.state.pending_reads.insert(token, Reader::Barrier(reply_tx));
             }
-            Err(refused) => reply(answer, Err(refused)),
+            Err(error) => reply(reply_tx, Err(error)),
         }
     }
 
@@ -25,15 +25,15 @@ impl Driver {
     /// urgent wait for the next heartbeat, so that they share one confirmation.
     pub(super) fn begin_leases(&mut self) {
         let now = boot_clock();
-        if !self.core.can_piggyback_read() && self.state.lease.can_wait(now) {
+        if !self.core.can_piggyback_read() && self.state.lease_table.can_wait(now) {
             return;
         }
-        let Some(round) = self.state.lease.confirm_wanted(now) else { return };
+        let Some(round) = self.state.lease_table.confirm_wanted(now) else { return };
         let token = self.next_token();
         if self.core.read(token).is_ok() {
-            self.state.reads.insert(token, Reader::Leases(round));
+            self.state.pending_reads.insert(token, Reader::Leases(round));
         } else {
-            self.state.lease.failed(round);
+            self.state.lease_table.failed(round);
         }
     }
 
@@ -44,25 +44,27 @@ impl Driver {
         for entry in committed {
             match entry {
                 Committed::Members { index, conf_state, .. } => {
-                    self.state.lease.members(&members_of(conf_state), *index, now);
+                    self.state.lease_table.members(&members_of(conf_state), *index, now);
                 }
-                Committed::Command { index, .. } => self.state.lease.scanned(*index),
+                Committed::Command { index, .. } => self.state.lease_table.scanned(*index),
             }
         }
     }
 
     pub(super) fn answer_read(&mut self, token: ReadToken, index: Option<u64>, now: BootTime) {
         let not_leader = NotProposed::NotLeader(self.core.leadership().leader);
-        match (self.state.reads.remove(&token), index) {
-            (Some(Reader::Barrier(answer)), index) => reply(answer, index.ok_or(not_leader)),
-            (Some(Reader::Leases(round)), None) => self.state.lease.failed(round),
+        match (self.state.pending_reads.remove(&token), index) {
+            (Some(Reader::Barrier(reply_tx)), index) => reply(reply_tx, index.ok_or(not_leader)),
+            (Some(Reader::Leases(round)), None) => self.state.lease_table.failed(round),
             (Some(Reader::Leases(round)), Some(index)) => {
                 // Make the lease require the current commit index, not only the confirmed read index. Purges may have been acknowledged
                 // since that read index, and a member must apply them before it serves.
-                let commit = self.core.commit_index();
-                for (member, grant) in self.state.lease.confirmed(round, index, commit, now) {
-                    if let Some(answer) = self.state.asks.remove(&member) {
-                        reply(answer, Ok(grant));
+                let commit_index = self.core.commit_index();
+                for (member, grant) in
+                    self.state.lease_table.confirmed(round, index, commit_index, now)
+                {
+                    if let Some(reply_tx) = self.state.lease_requests.remove(&member) {
+                        reply(reply_tx, Ok(grant));
                     }
                 }
             }
@@ -73,22 +75,24 @@ impl Driver {
     /// Answers the pending release requests that are ready. A release request waits until no member can still serve the objects that were
     /// removed up to a given log index.
     pub(super) fn answer_releases(&mut self) {
-        if self.state.releases.is_empty() {
+        if self.state.pending_releases.is_empty() {
             return;
         }
-        let leading = self.require_leader();
-        let lease = &self.state.lease;
+        let leader_check = self.require_leader();
+        let lease_table = &self.state.lease_table;
         let now = boot_clock();
-        for (index, answer) in std::mem::take(&mut self.state.releases) {
-            if answer.is_closed() {
+        for (index, reply_tx) in std::mem::take(&mut self.state.pending_releases) {
+            if reply_tx.is_closed() {
                 continue;
             }
-            match leading {
-                Err(refused) => reply(answer, Err(refused)),
-                Ok(()) => match lease.wait_for(index, now) {
-                    Wait::Released => reply(answer, Ok(())),
+            match leader_check {
+                Err(error) => reply(reply_tx, Err(error)),
+                Ok(()) => match lease_table.wait_for(index, now) {
+                    Wait::Released => reply(reply_tx, Ok(())),
                     // Keep the request queued. It is checked again after every tick, and whenever a member reports its applied index.
-                    Wait::Until(_) | Wait::NotLeader => self.state.releases.push((index, answer)),
+                    Wait::Until(_) | Wait::NotLeader => {
+                        self.state.pending_releases.push((index, reply_tx))
+                    }
                 },
             }
         }

@@ -16,34 +16,34 @@ const HEARTBEAT_DELAY: Duration = Duration::from_millis(5);
 /// When the next ticks are due.
 #[derive(Debug)]
 pub(super) struct TickSchedule {
-    next: Instant,
+    next_tick: Instant,
     /// Number of upcoming ticks that the thread sleeps through. They are run late, when the thread next wakes up.
-    deferred: u32,
+    deferred_ticks: u32,
     next_heartbeat: Instant,
 }
 
 impl TickSchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: now + TICK, deferred: 0, next_heartbeat: now }
+        Self { next_tick: now + TICK, deferred_ticks: 0, next_heartbeat: now }
     }
 
     /// Lets the thread sleep through the next `ticks`. Returns when it must wake up.
     pub(super) fn defer(&mut self, ticks: u32) -> Instant {
-        self.deferred = ticks;
+        self.deferred_ticks = ticks;
         self.wake_up()
     }
 
     /// The time of the first tick that is not deferred.
     fn wake_up(&self) -> Instant {
-        self.next + TICK * self.deferred
+        self.next_tick + TICK * self.deferred_ticks
     }
 
     /// Consumes one tick that the thread has slept through. Returns `false` if no such tick is due at `now`.
     fn take_deferred(&mut self, now: Instant) -> bool {
-        let is_due = self.deferred > 0 && now >= self.next;
+        let is_due = self.deferred_ticks > 0 && now >= self.next_tick;
         if is_due {
-            self.deferred -= 1;
-            self.next += TICK;
+            self.deferred_ticks -= 1;
+            self.next_tick += TICK;
         }
         is_due
     }
@@ -60,10 +60,10 @@ impl TickSchedule {
 
     /// Returns whether a tick is due at `now`. If so, also schedules the following tick.
     fn take(&mut self, now: Instant) -> bool {
-        let is_due = now >= self.next;
+        let is_due = now >= self.next_tick;
         if is_due {
             // Skip the ticks that were missed during a stall, because a burst of ticks would trigger needless elections.
-            self.next = (self.next + TICK).max(now);
+            self.next_tick = (self.next_tick + TICK).max(now);
         }
         is_due
     }
@@ -79,9 +79,9 @@ impl Driver {
     /// Returns the number of Raft ticks that the idle thread may sleep through. It is zero while a snapshot is being fetched or a purge
     /// waits for leases, and until the whole log is applied and the resulting state is published to other threads.
     pub(super) fn deferrable_ticks(&self) -> u32 {
-        let is_idle = self.state.published == self.core.last_index()
-            && !self.state.fetching
-            && self.state.releases.is_empty();
+        let is_idle = self.state.published_index == self.core.last_index()
+            && !self.state.is_fetching_snapshot
+            && self.state.pending_releases.is_empty();
         if is_idle { self.core.deferrable_ticks() } else { 0 }
     }
 
@@ -92,7 +92,7 @@ impl Driver {
         now: Instant,
     ) -> Result<(), ClusterError> {
         let is_heartbeat_due = self.core.is_leader() && ticks.take_heartbeat(now);
-        let is_idle_leader = self.core.is_leader() && ticks.deferred > 0;
+        let is_idle_leader = self.core.is_leader() && ticks.deferred_ticks > 0;
         if is_idle_leader && !is_heartbeat_due && now < ticks.wake_up() {
             self.handle_peer_inputs()?;
             // A check of the quorum marks all members as inactive, so their answers are published without waiting for a tick.

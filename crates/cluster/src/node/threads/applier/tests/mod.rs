@@ -65,13 +65,13 @@ fn parts() -> Parts {
     let applier = Applier {
         data_dir: folder.path().to_owned(),
         catalogue: catalogue.clone(),
-        pending: pending.clone(),
+        pending_commands: pending.clone(),
         observer: reported.clone(),
-        marks: marks.clone(),
+        progress: marks.clone(),
         lease: Arc::new(ServeLease::new(1)),
         members_changed: Box::new(|| {}),
-        letterbox,
-        wake,
+        raft_inbox: letterbox,
+        raft_waker: wake,
     };
     Parts { folder, catalogue, reported, marks, pending, inbox, applier }
 }
@@ -130,7 +130,8 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     assert_eq!(*reported.0.lock(), [2, 3, 4, 5, 0, 11, 12]);
     let made = inbox.inputs.try_recv().unwrap();
     assert!(matches!(made, inbox::DriverInput::SnapshotMade(mark) if mark.index == 12));
-    let ends = (marks.applied.load(Ordering::Acquire), marks.durable.load(Ordering::Acquire));
+    let ends =
+        (marks.applied_index.load(Ordering::Acquire), marks.durable_index.load(Ordering::Acquire));
     assert_eq!(ends, (12, 12));
     drop(catalogue);
     assert_eq!(Catalogue::open(folder.path()).unwrap().applied().index, 12);
@@ -152,7 +153,7 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
     sender.send(ApplierTask::Freeze(freeze)).unwrap();
     let thread = std::thread::spawn(move || applier.run(&tasks));
     frozen.recv().unwrap().unwrap();
-    assert_eq!(marks.durable.load(Ordering::Acquire), 4);
+    assert_eq!(marks.durable_index.load(Ordering::Acquire), 4);
     sender.send(ApplierTask::Stop).unwrap();
     thread.join().unwrap().unwrap();
 }

@@ -63,15 +63,15 @@ fn place_among(conf_state: ConfState) -> Place {
         core: Core::new(1, storage.clone(), 1, Some((ELECTION_TICKS, ELECTION_TICKS + 1))).unwrap(),
         storage,
         inbox,
-        wake: woken,
-        jobs: LogJobSender(job_sender),
-        tasks: task_sender,
+        wake_rx: woken,
+        log_jobs: LogJobSender(job_sender),
+        applier_tasks: task_sender,
         outbox: Box::new(posted.clone()),
-        persisted: Arc::default(),
-        marks: Arc::new(ApplierProgress::new(1, 1)),
-        fetch: Box::new(|_| {}),
+        persisted_number: Arc::default(),
+        applier_progress: Arc::new(ApplierProgress::new(1, 1)),
+        fetch_snapshot: Box::new(|_| {}),
         progress: Arc::new(RaftProgress::new()),
-        cut_entries: 100,
+        compaction_entries: 100,
         state: DriverState::new(LeaseTable::new(boot_clock(), false)),
     };
     Place { driver, letterbox, posted, jobs, tasks }
@@ -111,7 +111,7 @@ impl Place {
     fn flush(&mut self) {
         for job in self.jobs.try_iter() {
             let LogJob::Persist(persist) = job else { continue };
-            self.driver.persisted.store(persist.number, Ordering::Release);
+            self.driver.persisted_number.store(persist.number, Ordering::Release);
             persist.messages.into_iter().for_each(|message| self.posted.send(message));
         }
     }
@@ -164,7 +164,7 @@ fn entries_wait_while_too_much_is_to_be_applied_and_heartbeats_do_not() {
     let mut place = place();
     let data = Bytes::from(vec![0; 1 << 20]);
     let large = |index| Committed::Command { index, term: 1, data: data.clone() };
-    place.driver.state.committed.extend((2..200).map(large).collect());
+    place.driver.state.backlog.extend((2..200).map(large).collect());
     place.arrive(MessageType::MsgAppend, Lane::Append, entry);
     place.arrive(MessageType::MsgHeartbeat, Lane::Control, |_| {});
     place.turn();
@@ -247,7 +247,7 @@ fn idle_leader() -> (Place, TickSchedule, Instant) {
     place.arrive(MessageType::MsgAppendResponse, Lane::Append, |message| message.index = 2);
     place.wake_at(&mut ticks, now);
     assert_eq!(place.driver.core.commit_index(), 2);
-    place.driver.marks.applied.store(2, Ordering::Release);
+    place.driver.applier_progress.applied_index.store(2, Ordering::Release);
     for _ in 0..4 {
         now = place.driver.plan_wake_up(&mut ticks);
         place.wake_at(&mut ticks, now);

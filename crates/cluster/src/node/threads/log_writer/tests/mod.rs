@@ -71,8 +71,8 @@ fn run(log: MemoryLog, todo: Vec<LogJob>) -> (Result<(), ClusterError>, Vec<Seen
     let disk = LogWriter {
         log: Box::new(Watched(log, record.clone())),
         outbox: Box::new(Posted(record.clone(), persisted.clone())),
-        persisted: persisted.clone(),
-        wake: ThreadWaker::new().0,
+        persisted_number: persisted.clone(),
+        raft_waker: ThreadWaker::new().0,
         progress: Arc::new(RaftProgress::new()),
     };
     let (sender, jobs) = unbounded();
