@@ -65,18 +65,19 @@ impl Catalog {
         let preset = id.repository().and_then(|repository| repository.mirror.preset());
         let ignores_case = preset.is_some_and(Preset::ignores_case);
         let Some(item) = self.item(id).filter(|_| ignores_case) else { return name };
-        let held = item.holds().map(|hold| hold.name.clone());
-        let recorded = item.records().map(|record| Text::from(record.name()));
-        let spelled = held.chain(recorded).find(|other| other.eq_ignore_ascii_case(&name));
-        spelled.unwrap_or(name)
+        let hold_names = item.holds().map(|hold| hold.name.clone());
+        let record_names = item.records().map(|record| Text::from(record.name()));
+        let original_name =
+            hold_names.chain(record_names).find(|candidate| candidate.eq_ignore_ascii_case(&name));
+        original_name.unwrap_or(name)
     }
 
     pub(crate) fn lease(&self, id: LeaseId) -> Result<&Lease, LedgerError> {
         self.state.leases.get(&id).ok_or(LedgerError::LeaseEnded)
     }
 
-    pub(crate) fn check_key_capacity(&self, further_keys: usize) -> Result<(), LedgerError> {
-        if further_keys > 0 && self.indexes.keys.index.len() + further_keys > MAX_KEY_USES {
+    pub(crate) fn check_key_capacity(&self, additional_keys: usize) -> Result<(), LedgerError> {
+        if additional_keys > 0 && self.indexes.keys.index.len() + additional_keys > MAX_KEY_USES {
             let advice = "remove artifacts, or choose fewer files";
             return Err(LedgerError::Limit { what: "keys", limit: MAX_KEY_USES, advice });
         }
@@ -97,11 +98,11 @@ impl Catalog {
         let is_own_name = self.is_own_name(&repository);
         let entries =
             self.state.content.tags.get(tag).into_iter().flat_map(TagHistory::newest_first);
-        let visible = entries.filter(move |entry| {
+        let visible_entries = entries.filter(move |entry| {
             !is_own_name
                 || self.item(&repository.version(entry.version.clone())).is_some_and(Item::is_own)
         });
-        visible.take(if is_own_name { 1 } else { usize::MAX })
+        visible_entries.take(if is_own_name { 1 } else { usize::MAX })
     }
 
     /// Returns the tags that currently point to the version `id`.
@@ -129,21 +130,21 @@ impl Catalog {
         edit: impl FnOnce(&mut Item),
     ) {
         self.effects.edited.insert(id.clone());
-        let earlier = self.state.content.items.remove(id);
-        let is_new = earlier.is_none();
-        let mut item = earlier.unwrap_or_default();
+        let existing_item = self.state.content.items.remove(id);
+        let is_new = existing_item.is_none();
+        let mut item = existing_item.unwrap_or_default();
         let was_held = item.is_held();
         if scope == EditScope::All {
             self.indexes.set_files(id, &item, was_held, false);
         }
         self.indexes.set_holds(id, &item, false);
         edit(&mut item);
-        let lasts = item.should_retain();
-        let has_new_claims = item.is_held() != was_held || !lasts;
+        let should_retain = item.should_retain();
+        let has_new_claims = item.is_held() != was_held || !should_retain;
         if scope == EditScope::Holds && has_new_claims {
             self.indexes.set_files(id, &item, was_held, false);
         }
-        if lasts {
+        if should_retain {
             if scope == EditScope::All || has_new_claims {
                 self.indexes.set_files(id, &item, item.is_held(), true);
             }
@@ -162,18 +163,18 @@ impl Catalog {
         scope: EditScope,
         edit: impl FnOnce(&mut Item),
     ) {
-        let holds = |catalog: &Self| catalog.item(id).map_or(0, |item| item.holds().count());
-        let earlier_holds = holds(self);
-        let facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
-        let earlier_facts = facts(self);
+        let count_holds = |catalog: &Self| catalog.item(id).map_or(0, |item| item.holds().count());
+        let old_hold_count = count_holds(self);
+        let count_facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
+        let old_fact_count = count_facts(self);
         let name = self.spelled_name(id);
         self.edit_item(id, scope, edit);
-        if facts(self) < earlier_facts {
+        if count_facts(self) < old_fact_count {
             let tags = self.version_tags_at(id).map(|tag| tag.1.clone()).collect();
-            let reduced = HistoryItem { name, tags, ..HistoryItem::default() };
-            self.effects.reduced.insert(id.clone(), reduced);
+            let history_item = HistoryItem { name, tags, ..HistoryItem::default() };
+            self.effects.reduced.insert(id.clone(), history_item);
         }
-        if holds(self) < earlier_holds {
+        if count_holds(self) < old_hold_count {
             self.effects.released.insert(id.clone());
         }
     }
@@ -193,11 +194,13 @@ impl Catalog {
         let entries =
             self.state.content.tags.get(id).into_iter().flat_map(TagHistory::newest_first);
         let versions = entries.map(|entry| entry.version.clone());
-        let missing: BTreeSet<_> = versions
+        let missing_versions: BTreeSet<_> = versions
             .filter(|version| self.item(&id.0.version(version.clone())).is_none())
             .collect();
-        if !missing.is_empty() {
-            self.edit_tag(id, |history| history.remove(|entry| missing.contains(&entry.version)));
+        if !missing_versions.is_empty() {
+            self.edit_tag(id, |history| {
+                history.remove(|entry| missing_versions.contains(&entry.version));
+            });
         }
     }
 
@@ -234,18 +237,18 @@ impl Catalog {
                 self.indexes.keys.set(file, &user, !was_protected, true);
             }
         }
-        let mut replaced = Vec::new();
+        let mut replaced_blobs = Vec::new();
         for mut file in files {
             self.set_generation(&mut file, change);
-            if let Some(earlier) = lease.files.remove(&file.key) {
-                file.complete_from(&earlier);
-                self.indexes.keys.set(&earlier, &user, is_protected(&lease), false);
-                replaced.extend(earlier.blob);
+            if let Some(old_file) = lease.files.remove(&file.key) {
+                file.complete_from(&old_file);
+                self.indexes.keys.set(&old_file, &user, is_protected(&lease), false);
+                replaced_blobs.extend(old_file.blob);
             }
             self.indexes.keys.set(&file, &user, is_protected(&lease), true);
             lease.files.insert(file.key.clone(), file);
         }
-        self.restore_shared_blobs(id, &lease, &replaced.into_iter().collect());
+        self.restore_shared_blobs(id, &lease, &replaced_blobs.into_iter().collect());
         self.state.leases.insert(id, lease);
     }
 
@@ -253,9 +256,9 @@ impl Catalog {
     /// the ledger when it commits.
     pub(crate) fn purge_lease(&mut self, id: LeaseId, is_purged: impl Fn(&File) -> bool) {
         let Some(mut lease) = self.state.leases.remove(&id) else { return };
-        let purged: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
+        let purged_files: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
         let mut blobs = BTreeSet::new();
-        for (key, file) in purged {
+        for (key, file) in purged_files {
             self.indexes.keys.set(&file, &KeyUser::Lease(id), is_protected(&lease), false);
             lease.purged_keys.insert(key);
             blobs.extend(file.blob);
@@ -378,9 +381,9 @@ impl Indexes {
             }
         }
         if let Some(repository) = id.repository() {
-            for (alias, number) in item.aliases() {
+            for (alias, change_number) in item.aliases() {
                 let alias = RepositoryId::new(repository.mirror.clone(), alias);
-                self.versions_by_alias.set(alias, (number, id.clone()), is_present);
+                self.versions_by_alias.set(alias, (change_number, id.clone()), is_present);
             }
         }
         if let Some(repository) = id.repository().filter(|_| item.is_own()) {

@@ -27,16 +27,16 @@ impl ExpiryWatch {
     /// Returns the holds and leases that should now be ended with [`Command::Expire`](crate::Command::Expire). `time_ms` is the wall-clock
     /// time since the Unix epoch, and `running_time` comes from a monotonic clock.
     pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
-        let mut earlier = std::mem::take(&mut self.first_seen);
-        let mut due = Vec::new();
+        let mut old_first_seen = std::mem::take(&mut self.first_seen);
+        let mut due_expiries = Vec::new();
         for expiry in ledger.expiry_candidates(time_ms) {
-            let first_seen = earlier.remove(&expiry).unwrap_or(running_time);
+            let first_seen = old_first_seen.remove(&expiry).unwrap_or(running_time);
             if running_time.saturating_sub(first_seen) >= grace_period(&expiry) {
-                due.push(expiry.clone());
+                due_expiries.push(expiry.clone());
             }
             self.first_seen.insert(expiry, first_seen);
         }
-        due
+        due_expiries
     }
 }
 

@@ -27,8 +27,8 @@ impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for PairIndex<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
         let mut pairs: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         // Sort chunks in parallel first, so that the sort in `BTreeSet::from_iter` only has to merge sorted runs.
-        let run_len = (pairs.len() / SORT_CHUNKS + 1).max(MIN_SORT_CHUNK_LEN);
-        parallel::map(pairs.chunks_mut(run_len).collect(), <[_]>::sort_unstable);
+        let chunk_len = (pairs.len() / SORT_CHUNKS + 1).max(MIN_SORT_CHUNK_LEN);
+        parallel::map(pairs.chunks_mut(chunk_len).collect(), <[_]>::sort_unstable);
         Self(pairs.into_iter().collect())
     }
 }
@@ -44,8 +44,9 @@ impl<K: Ord + Clone, V: Ord> PairIndex<K, V> {
     }
 
     pub(crate) fn get<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
-        let wanted = key.clone();
-        self.iter_from(key).map_while(move |(other, value)| (*other == wanted).then_some(value))
+        let target_key = key.clone();
+        self.iter_from(key)
+            .map_while(move |(entry_key, value)| (*entry_key == target_key).then_some(value))
     }
 
     /// Iterates in order over the pairs whose key is greater than or equal to `key`.
@@ -76,9 +77,9 @@ impl<V: Ord> PairIndex<Text, V> {
             Purge::Prefix(prefix) => (Some(prefix), Some(prefix)),
             Purge::Tag(_) => (None, None),
         };
-        let above =
+        let stem_matches =
             key.into_iter().flat_map(|key| stems_of(key)).flat_map(|stem| self.get(&stem.into()));
-        above.chain(
+        stem_matches.chain(
             prefix.into_iter().flat_map(|prefix| self.with_prefix(prefix)).map(|(_, value)| value),
         )
     }
@@ -121,7 +122,7 @@ pub(crate) struct KeyUse {
 pub(crate) struct KeyUses {
     pub(crate) index: PairIndex<Text, KeyUse>,
     /// For each key touched by the current change, the bytes that were reserved before the change.
-    earlier_claims: BTreeMap<Text, Option<u64>>,
+    old_claims: BTreeMap<Text, Option<u64>>,
 }
 
 impl KeyUses {
@@ -146,8 +147,8 @@ impl KeyUses {
         is_present: bool,
     ) {
         for (key, key_use) in Self::entries_for_file(file, user, is_protected) {
-            if !self.earlier_claims.contains_key(&key) {
-                self.earlier_claims.insert(key.clone(), self.claim(&key));
+            if !self.old_claims.contains_key(&key) {
+                self.old_claims.insert(key.clone(), self.claim(&key));
             }
             self.index.set(key, key_use, is_present);
         }
@@ -168,8 +169,9 @@ impl KeyUses {
     }
 
     pub(crate) fn is_held(&self, key: &Text) -> bool {
-        let mut protecting = self.index.get(key).take_while(|usage| usage.claim.0.is_some());
-        protecting.any(|usage| !matches!(usage.user, KeyUser::Lease(_)))
+        let mut protecting_uses =
+            self.index.get(key).take_while(|key_use| key_use.claim.0.is_some());
+        protecting_uses.any(|key_use| !matches!(key_use.user, KeyUser::Lease(_)))
     }
 
     /// Iterates over the cache keys that are protected from eviction, each with its reserved bytes.
@@ -177,16 +179,16 @@ impl KeyUses {
         let mut previous_key = None;
         let uses = self.index.iter_from(&Text::default());
         let first_uses = uses.filter(move |(key, _)| previous_key.replace(*key) != Some(*key));
-        first_uses.filter_map(|(key, first)| Some((key, first.claim.0?)))
+        first_uses.filter_map(|(key, first_use)| Some((key, first_use.claim.0?)))
     }
 
     /// Returns the keys whose reserved bytes have changed since the last call, with the new value. `None` means no longer protected.
     pub(crate) fn take_changed_claims(&mut self) -> Vec<(Text, Option<u64>)> {
-        let touched = std::mem::take(&mut self.earlier_claims).into_iter();
-        let changed = touched.filter_map(|(key, earlier)| {
+        let old_claims = std::mem::take(&mut self.old_claims).into_iter();
+        let changed_claims = old_claims.filter_map(|(key, old_claim)| {
             let claim = self.claim(&key);
-            (claim != earlier).then_some((key, claim))
+            (claim != old_claim).then_some((key, claim))
         });
-        changed.collect()
+        changed_claims.collect()
     }
 }

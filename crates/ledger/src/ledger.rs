@@ -22,7 +22,7 @@ const MAX_LEASES: usize = 1024;
 pub struct Ledger {
     catalog: Catalog,
     /// The number of the last change.
-    number: u64,
+    last_change_number: u64,
 }
 
 impl Ledger {
@@ -33,8 +33,8 @@ impl Ledger {
 
     /// Restores a ledger from a snapshot.
     pub fn restore(snapshot: Snapshot) -> Self {
-        let number = snapshot.content.position.highest_number();
-        Self { catalog: Catalog::new(snapshot), number }
+        let last_change_number = snapshot.content.position.highest_number();
+        Self { catalog: Catalog::new(snapshot), last_change_number }
     }
 
     /// Checks whether [`Self::apply`] would accept `action`, without applying it.
@@ -75,7 +75,7 @@ impl Ledger {
     /// The change is refused, and has no effect and no number.
     pub fn apply(&mut self, Change { stamp, action }: Change) -> Result<Effects, LedgerError> {
         self.check(&action)?;
-        let mut change = ChangeId { number: self.number + 1, ledger: self.id() };
+        let mut change = ChangeId { number: self.last_change_number + 1, ledger: self.id() };
         match action {
             Action::BeginLease(phase, files) => self.catalog.extend_lease(
                 LeaseId(change.number),
@@ -89,8 +89,8 @@ impl Ledger {
             }
             Action::EndLease(lease) => self.catalog.end_lease(lease),
             Action::Commit(lease, command) => {
-                if let Command::Merge(theirs) = &command {
-                    change.number = change.number.max(theirs.position.highest_number() + 1);
+                if let Command::Merge(joiner) = &command {
+                    change.number = change.number.max(joiner.position.highest_number() + 1);
                 }
                 let report = commands::PendingReport::begin(&self.catalog, &command, &stamp);
                 commands::run(&mut self.catalog, command, change, stamp.time_ms);
@@ -106,7 +106,7 @@ impl Ledger {
                 change.ledger = id;
             }
         }
-        self.number = change.number;
+        self.last_change_number = change.number;
         Ok(self.catalog.finish_change(change))
     }
 
@@ -129,7 +129,7 @@ impl Ledger {
 
     /// The number of the ledger's last change. Numbers only rise, but not always by one.
     pub fn number(&self) -> u64 {
-        self.number
+        self.last_change_number
     }
 
     /// The version vector that says which changes this ledger has applied.
@@ -180,10 +180,10 @@ impl Ledger {
             Some(&id.repository()?.mirror)
         };
         std::iter::successors(first_from(Bound::Unbounded), move |mirror| {
-            let next =
+            let next_mirror =
                 MirrorId { kind: mirror.kind.clone(), root: format!("{}\0", mirror.root).into() };
             first_from(Bound::Included(
-                RepositoryId { mirror: next, name: Text::default() }.version(""),
+                RepositoryId { mirror: next_mirror, name: Text::default() }.version(""),
             ))
         })
     }
@@ -270,8 +270,10 @@ impl Ledger {
 
     /// Returns a predicate that is true for a cache key that would be unused once `items` were removed.
     pub fn unused_without(&self, items: &[ItemId]) -> impl Fn(&str) -> bool + use<'_> {
-        let going: BTreeSet<_> = items.iter().map(KeyUser::item).collect();
-        move |key: &str| self.catalog.indexes().keys.users(key).all(|user| going.contains(user))
+        let removed_users: BTreeSet<_> = items.iter().map(KeyUser::item).collect();
+        move |key: &str| {
+            self.catalog.indexes().keys.users(key).all(|user| removed_users.contains(user))
+        }
     }
 
     /// Returns the reason why a `prune` that started at `as_of` must not remove the version `id`, if any.
@@ -283,20 +285,20 @@ impl Ledger {
     /// version was added. If a tag later moves to the version, as in a rollback, that move counts instead. The tie-breaker orders the
     /// versions of a single change: untagged versions first, then the others in the order in which they were tagged.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
-        let mut latest = BTreeMap::new();
+        let mut sort_keys = BTreeMap::new();
         for (id, item) in self.versions(repository) {
-            let place = usize::from(self.catalog.version_tags_at(id).next().is_some());
-            latest.insert(id.clone(), (item.arrival().unwrap_or_default(), place));
+            let tie_breaker = usize::from(self.catalog.version_tags_at(id).next().is_some());
+            sort_keys.insert(id.clone(), (item.arrival().unwrap_or_default(), tie_breaker));
         }
         let content = self.content();
         for name in content.tag_names(repository) {
             let Some(tag) = content.tags.get(&(repository.clone(), name.clone())) else { continue };
-            for (place, (version, moment)) in tag.moves().enumerate() {
-                let known = latest.entry(repository.version(version.clone())).or_default();
-                *known = (moment, place).max(*known);
+            for (tie_breaker, (version, moment)) in tag.moves().enumerate() {
+                let sort_key = sort_keys.entry(repository.version(version.clone())).or_default();
+                *sort_key = (moment, tie_breaker).max(*sort_key);
             }
         }
-        latest
+        sort_keys
     }
 
     /// Whether a purge may change the ledger.
@@ -309,9 +311,9 @@ impl Ledger {
         commands::purged_items(&self.catalog, purges).collect()
     }
 
-    /// Returns the credential revocations that a ledger copy at the position `copy` has not yet applied.
-    pub fn revocations_unknown_to(&self, copy: &Position) -> impl Iterator<Item = &Revocation> {
-        self.content().revocations.unknown_to(copy)
+    /// Returns the credential revocations that a ledger copy at the position `position` has not yet applied.
+    pub fn revocations_unknown_to(&self, position: &Position) -> impl Iterator<Item = &Revocation> {
+        self.content().revocations.unknown_to(position)
     }
 
     /// Returns the number of bytes reserved for `key`, or `None` if no hold or lease protects the key from eviction.
@@ -331,8 +333,8 @@ impl Ledger {
 
     /// Whether the ledger has a version from `mirror`, or any file under the mirror's cache key prefix.
     pub fn has_content_at(&self, mirror: &MirrorId) -> bool {
-        let first = RepositoryId { mirror: mirror.clone(), name: Text::default() };
-        self.versions_from(first).next().is_some()
+        let range_start = RepositoryId { mirror: mirror.clone(), name: Text::default() };
+        self.versions_from(range_start).next().is_some()
             || self.is_touched_by(&Purge::Prefix(mirror.root.clone()))
     }
 
@@ -362,11 +364,11 @@ impl Ledger {
     /// Returns the eviction protections that may be due to end: every lease, and each hold whose expiry time is at or before `time_ms`. The
     /// caller applies a grace period before ending them.
     pub(crate) fn expiry_candidates(&self, time_ms: u64) -> impl Iterator<Item = Expiry> {
-        let ends = self.catalog.indexes().items_by_hold_end.iter_from(&0);
-        let holds = ends.take_while(move |(end_ms, _)| **end_ms <= time_ms).flat_map(|(end_ms, id)| {
+        let hold_ends = self.catalog.indexes().items_by_hold_end.iter_from(&0);
+        let holds = hold_ends.take_while(move |(end_ms, _)| **end_ms <= time_ms).flat_map(|(end_ms, id)| {
             let holds = self.item(id).into_iter().flat_map(Item::holds);
-            let ending = holds.filter(move |hold| matches!(hold.end, HoldEnd::At { time_ms, .. } if time_ms == *end_ms));
-            ending.map(|hold| Expiry::Hold(id.clone(), hold.clone()))
+            let expired_holds = holds.filter(move |hold| matches!(hold.end, HoldEnd::At { time_ms, .. } if time_ms == *end_ms));
+            expired_holds.map(|hold| Expiry::Hold(id.clone(), hold.clone()))
         });
         holds.chain(
             self.catalog.state.leases.iter().map(|(id, lease)| Expiry::Lease(*id, lease.renewal)),

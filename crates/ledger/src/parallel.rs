@@ -11,23 +11,23 @@ pub(crate) fn map<T: Send, R: Send>(tasks: Vec<T>, work: impl Fn(T) -> R + Sync)
     if tasks.len() <= 1 {
         return tasks.into_iter().map(work).collect();
     }
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let threads = cores.min(MAX_THREADS).min(tasks.len());
+    let core_count = thread::available_parallelism().map_or(1, NonZero::get);
+    let thread_count = core_count.min(MAX_THREADS).min(tasks.len());
     let queue = std::sync::Mutex::new(tasks.into_iter().enumerate());
     let drain = || -> Vec<_> {
         let next_task = || queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next();
-        std::iter::from_fn(next_task).map(|(place, task)| (place, work(task))).collect()
+        std::iter::from_fn(next_task).map(|(index, task)| (index, work(task))).collect()
     };
     let mut results = thread::scope(|scope| {
         let spawn = |_| thread::Builder::new().spawn_scoped(scope, drain).ok();
-        let workers: Vec<_> = (1..threads).filter_map(spawn).collect();
+        let workers: Vec<_> = (1..thread_count).filter_map(spawn).collect();
         let mut results = drain();
         for worker in workers {
-            results.extend(worker.join().unwrap_or_else(|cause| panic::resume_unwind(cause)));
+            results.extend(worker.join().unwrap_or_else(|payload| panic::resume_unwind(payload)));
         }
         results
     });
-    results.sort_unstable_by_key(|(place, _)| *place);
+    results.sort_unstable_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }
 

@@ -58,8 +58,9 @@ impl Ledger {
     /// A long stream is read on several threads.
     pub fn replay(stream: &str) -> Result<(Self, Effects), ReplayError> {
         let mut lines = stream.lines().peekable();
-        let first = lines.next().unwrap_or_default();
-        let mut snapshot: Snapshot = serde_json::from_str(first).map_err(ReplayError::Snapshot)?;
+        let snapshot_line = lines.next().unwrap_or_default();
+        let mut snapshot: Snapshot =
+            serde_json::from_str(snapshot_line).map_err(ReplayError::Snapshot)?;
         let batches = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('[')));
         let batches = parallel::map(batches.collect(), serde_json::from_str::<Batch>);
         let batches: Result<Vec<Batch>, _> = batches.into_iter().collect();

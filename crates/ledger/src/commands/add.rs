@@ -80,9 +80,9 @@ fn add_to_item(
     let mut inherited_holds = Vec::new();
     let mut predecessors = Vec::new();
     for addition in additions {
-        if let Some(earlier) = addition.takes_over.as_ref().and_then(|id| catalog.item(id)) {
-            files.extend(earlier.files().cloned());
-            inherited_holds.extend(earlier.holds().cloned());
+        if let Some(old_item) = addition.takes_over.as_ref().and_then(|id| catalog.item(id)) {
+            files.extend(old_item.files().cloned());
+            inherited_holds.extend(old_item.holds().cloned());
         }
         predecessors.extend(addition.takes_over);
         files.extend(addition.files);
@@ -112,6 +112,7 @@ fn add_to_item(
 }
 
 fn start_hold(NewHold { owner, name, typed_names, length_ms }: NewHold, time_ms: u64) -> Hold {
-    let end = |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
-    Hold { owner, name, typed_names, end: length_ms.map_or(HoldEnd::Never, end) }
+    let end_after =
+        |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
+    Hold { owner, name, typed_names, end: length_ms.map_or(HoldEnd::Never, end_after) }
 }

@@ -29,7 +29,7 @@ pub(crate) fn check(
             add::check(catalog, additions, lease)?;
             check_preconditions(catalog, preconditions)
         }
-        Command::Merge(theirs) => merge::check(catalog, theirs),
+        Command::Merge(joiner) => merge::check(catalog, joiner),
         Command::Remove(removal) if removal.is_pruning => prune::check(catalog, removal),
         _ => Ok(()),
     }
@@ -40,9 +40,9 @@ pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, tim
         Command::Add { additions, as_of, addresses, .. } => {
             add::add(catalog, additions, &as_of, change, time_ms);
             for (mirror, address) in addresses {
-                let known = catalog.state.content.mirrors.entry(mirror).or_default();
-                known.remove(|earlier| *earlier == address);
-                known.add([address], change);
+                let mirror_addresses = catalog.state.content.mirrors.entry(mirror).or_default();
+                mirror_addresses.remove(|old_address| *old_address == address);
+                mirror_addresses.add([address], change);
             }
         }
         Command::Release(holds) => remove::release(catalog, &holds),
@@ -59,10 +59,10 @@ pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, tim
         Command::Expire(expiries) => remove::expire(catalog, expiries),
         Command::Forget { items, as_of } => remove::forget(catalog, &items, &as_of),
         Command::SetAddresses(mirror, addresses) => {
-            let known = catalog.state.content.mirrors.entry(mirror).or_default();
-            known.remove(|_| true);
-            known.add(addresses, change);
+            let mirror_addresses = catalog.state.content.mirrors.entry(mirror).or_default();
+            mirror_addresses.remove(|_| true);
+            mirror_addresses.add(addresses, change);
         }
-        Command::Merge(theirs) => merge::merge(catalog, &theirs),
+        Command::Merge(joiner) => merge::merge(catalog, &joiner),
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn find_obstacle(
         Some(PruneObstacle::Lock)
     } else {
         // This check also detects a hold that was set since `as_of`, because setting a hold marks all of the item's files as newly added.
-        let is_wanted = item.has_file_unknown_to(as_of) || item.files().any(is_leased);
-        is_wanted.then_some(PruneObstacle::Command)
+        let is_in_use = item.has_file_unknown_to(as_of) || item.files().any(is_leased);
+        is_in_use.then_some(PruneObstacle::Command)
     }
 }

@@ -80,9 +80,9 @@ pub(super) fn retag(
             }
         }
     }
-    for (id, changed) in by_item {
+    for (id, new_tags) in by_item {
         catalog.edit_item(&id, EditScope::All, |item| {
-            item.retag(&changed.into_iter().collect(), change);
+            item.retag(&new_tags.into_iter().collect(), change);
         });
     }
 }
@@ -93,10 +93,10 @@ pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, ch
     // ledger anyway.
     revocations
         .retain(|revocation| may_affect_ledger(catalog, &Purge::Prefix(revocation.prefix.clone())));
-    let known = &mut catalog.state.content.revocations;
-    known.remove(|earlier| revocations.contains(earlier));
-    known.add(revocations, change);
-    known.keep_newest(MAX_REVOCATIONS);
+    let stored_revocations = &mut catalog.state.content.revocations;
+    stored_revocations.remove(|old_revocation| revocations.contains(old_revocation));
+    stored_revocations.add(revocations, change);
+    stored_revocations.keep_newest(MAX_REVOCATIONS);
 }
 
 /// Returns the items and leases that may contain a file matched by `purge`. A purge by tag returns all leases, because the tags of leased
@@ -107,11 +107,11 @@ fn affected_key_users<'a>(
 ) -> impl Iterator<Item = KeyUser> + 'a {
     let indexes = catalog.indexes();
     let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
-    let tagged = tag.into_iter().flat_map(|tag| {
+    let tag_users = tag.into_iter().flat_map(|tag| {
         let leases = catalog.state.leases.keys().copied().map(KeyUser::Lease);
         indexes.items_by_purge_tag.get(tag).map(KeyUser::item).chain(leases)
     });
-    indexes.keys.index.purge_candidates(purge).map(|key_use| key_use.user.clone()).chain(tagged)
+    indexes.keys.index.purge_candidates(purge).map(|key_use| key_use.user.clone()).chain(tag_users)
 }
 
 /// A set of purges to match files against. There can be one single-key purge for each file of an artifact, so those keys are stored in the
@@ -119,19 +119,19 @@ fn affected_key_users<'a>(
 #[derive(Default)]
 struct PurgeSet {
     stems: BTreeSet<Text>,
-    others: Vec<Purge>,
+    other_purges: Vec<Purge>,
 }
 
 impl PurgeSet {
     fn insert(&mut self, purge: &Purge) {
         match purge {
             Purge::Key(key) => self.stems.extend(stems_of(key).map(Text::from)),
-            _ => self.others.push(purge.clone()),
+            _ => self.other_purges.push(purge.clone()),
         }
     }
 
     fn covers(&self, file: &File) -> bool {
         file.keys().any(|(stem, _)| self.stems.contains(stem))
-            || self.others.iter().any(|purge| purge.covers(file))
+            || self.other_purges.iter().any(|purge| purge.covers(file))
     }
 }

@@ -22,10 +22,10 @@ pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
 }
 
 pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
-    let mut holds = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut holds_by_item = BTreeMap::<_, BTreeSet<_>>::new();
     for expiry in expiries {
         match expiry {
-            Expiry::Hold(id, hold) => drop(holds.entry(id).or_default().insert(hold)),
+            Expiry::Hold(id, hold) => drop(holds_by_item.entry(id).or_default().insert(hold)),
             Expiry::Lease(id, renewal) => {
                 if catalog.lease(id).is_ok_and(|lease| lease.renewal == renewal) {
                     catalog.end_lease(id);
@@ -33,9 +33,9 @@ pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
             }
         }
     }
-    for (id, expired) in holds {
+    for (id, expired_holds) in holds_by_item {
         catalog.reduce_item(&id, EditScope::Holds, |item| {
-            item.end_holds(|hold| expired.contains(hold));
+            item.end_holds(|hold| expired_holds.contains(hold));
         });
     }
 }
@@ -55,8 +55,9 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
             .is_none_or(|history| history.is_known_to(&removal.as_of))
     });
     // `prune` removes no tags here. A pruned version can only have signature tags, and a remaining version may share them.
-    let tagged = items.iter().filter(|id| !removal.is_pruning && should_remove_tags(catalog, id));
-    tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
+    let items_losing_tags =
+        items.iter().filter(|id| !removal.is_pruning && should_remove_tags(catalog, id));
+    tags.extend(items_losing_tags.flat_map(|id| catalog.tags_at(id)).cloned());
     let mut keys = BTreeSet::new();
     for tag in &tags {
         catalog.edit_tag(tag, |history| {
@@ -75,8 +76,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
         _ => None,
     });
     purge(catalog, purges);
-    let unspared = keys.difference(&removal.spared_stems).cloned().map(Discard::Stem);
-    catalog.effects.discards.extend(unspared.chain(removal.discards));
+    let stem_discards = keys.difference(&removal.spared_stems).cloned().map(Discard::Stem);
+    catalog.effects.discards.extend(stem_discards.chain(removal.discards));
 }
 
 /// Whether removing the version `id` also removes the tags that point to it. False for packages, because their tags move to the highest
@@ -99,7 +100,7 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
 /// revert the tag to an older version. A model's only import must stay too, because without it the model would be requested upstream again.
 fn is_required_own_version(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
-    let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);
+    let is_only_import = catalog.indexes().own_versions.get(repository).all(|other| other == id);
     catalog.item(id).is_some_and(Item::is_own)
-        && (is_only_one || catalog.tags_at(id).next().is_some())
+        && (is_only_import || catalog.tags_at(id).next().is_some())
 }

@@ -14,7 +14,7 @@ pub(crate) struct PendingReport {
     /// The items that the command affects, keyed by normalized name (see [`key_of`]).
     items: BTreeMap<String, HistoryItem>,
     /// The version to which each tag pointed before the command sets it.
-    earlier_versions: BTreeMap<TagId, Text>,
+    old_versions: BTreeMap<TagId, Text>,
 }
 
 impl PendingReport {
@@ -67,7 +67,7 @@ impl PendingReport {
     }
 
     fn new(action: HistoryAction) -> Self {
-        Self { action, items: BTreeMap::new(), earlier_versions: BTreeMap::new() }
+        Self { action, items: BTreeMap::new(), old_versions: BTreeMap::new() }
     }
 
     fn from_additions(catalog: &Catalog, additions: &[Addition]) -> Option<Self> {
@@ -93,7 +93,7 @@ impl PendingReport {
             {
                 for tag in tags().map(|tag| (repository.clone(), tag.name.clone())) {
                     if let Some(version) = version_of(catalog, &tag) {
-                        report.earlier_versions.insert(tag, version);
+                        report.old_versions.insert(tag, version);
                     }
                 }
             }
@@ -118,20 +118,20 @@ impl PendingReport {
         // For `rm` and `prune`, report only the items that are gone. A remaining version may also have lost a file, namely the path of a
         // removed tag.
         let is_removal = matches!(self.action, HistoryAction::Removed | HistoryAction::Pruned);
-        for (id, reduced) in &catalog.effects.reduced {
+        for (id, history_item) in &catalog.effects.reduced {
             if !is_removal || catalog.effects.ended.contains(id) {
-                self.item(reduced.name.clone()).tags.extend(reduced.tags.iter().cloned());
+                self.item(history_item.name.clone()).tags.extend(history_item.tags.iter().cloned());
             }
         }
     }
 
     fn tag_moves(&self, catalog: &Catalog) -> Vec<HistoryItem> {
-        let moves = self.earlier_versions.iter().filter_map(|(tag, earlier)| {
-            let version = version_of(catalog, tag).filter(|version| version != earlier)?;
+        let moves = self.old_versions.iter().filter_map(|(tag, old_version)| {
+            let version = version_of(catalog, tag).filter(|version| version != old_version)?;
             Some(HistoryItem {
                 name: catalog.spelled_name(&tag.0.version(version)),
                 tags: [tag.1.clone()].into(),
-                from: Some(earlier.clone()),
+                from: Some(old_version.clone()),
                 keep: None,
             })
         });

@@ -47,16 +47,18 @@ impl Content {
         &'a self,
         repository: &'a RepositoryId,
     ) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
-        let from_first = self.items.range(repository.version("")..);
-        from_first.take_while(move |(id, _)| id.repository() == Some(repository))
+        let items = self.items.range(repository.version("")..);
+        items.take_while(move |(id, _)| id.repository() == Some(repository))
     }
 
     pub(crate) fn tag_names<'a>(
         &'a self,
         repository: &'a RepositoryId,
     ) -> impl Iterator<Item = &'a Text> {
-        let from_first = self.tags.range((repository.clone(), Text::default())..);
-        from_first.map_while(move |((other, name), _)| (other == repository).then_some(name))
+        let tags = self.tags.range((repository.clone(), Text::default())..);
+        tags.map_while(move |((tag_repository, name), _)| {
+            (tag_repository == repository).then_some(name)
+        })
     }
 
     /// Returns the ledger items that belong to `mirror`, by scanning all items. An item is an artifact version or a group of

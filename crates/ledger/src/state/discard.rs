@@ -100,5 +100,5 @@ impl Revocation {
 
 /// Returns each prefix of `key` that ends before a `#`, and then `key` itself. For `a#b#c`, these are `a`, `a#b` and `a#b#c`.
 pub(crate) fn stems_of(key: &str) -> impl Iterator<Item = &str> {
-    key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
+    key.match_indices('#').map(|(offset, _)| &key[..offset]).chain([key])
 }

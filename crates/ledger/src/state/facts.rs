@@ -12,11 +12,11 @@ pub(crate) struct Fact<T> {
     pub(crate) made_by: ChangeId,
 }
 
-/// The version vectors of the two ledgers in a merge: the local ledger (`ours`) and the incoming ledger (`theirs`).
+/// The version vectors of the two ledgers in a merge: the local ledger (`local`) and the incoming ledger (`joiner`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MergeSides<'a> {
-    pub(crate) ours: &'a Position,
-    pub(crate) theirs: &'a Position,
+    pub(crate) local: &'a Position,
+    pub(crate) joiner: &'a Position,
 }
 
 /// A sorted set of values, each labelled with the change that added it. If two ledger copies replace the same value independently, a merge
@@ -44,22 +44,22 @@ impl<T> Facts<T> {
     }
 
     /// Returns the values added by changes that the given ledger copy has not seen.
-    pub(crate) fn unknown_to(&self, copy: &Position) -> impl Iterator<Item = &T> {
-        self.0.iter().filter(|fact| !copy.has(fact.made_by)).map(|fact| &fact.value)
+    pub(crate) fn unknown_to(&self, position: &Position) -> impl Iterator<Item = &T> {
+        self.0.iter().filter(|fact| !position.has(fact.made_by)).map(|fact| &fact.value)
     }
 
     pub(crate) fn remove(&mut self, mut is_removed: impl FnMut(&T) -> bool) {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Removes the values that match `is_removed`, but only if the version vector `copy` includes the change that added them. Values added
+    /// Removes the values that match `is_removed`, but only if the version vector `position` includes the change that added them. Values added
     /// concurrently therefore survive.
     pub(crate) fn remove_known_to(
         &mut self,
-        copy: &Position,
+        position: &Position,
         mut is_removed: impl FnMut(&T) -> bool,
     ) {
-        self.0.retain(|fact| !(copy.has(fact.made_by) && is_removed(&fact.value)));
+        self.0.retain(|fact| !(position.has(fact.made_by) && is_removed(&fact.value)));
     }
 
     pub(crate) fn keep_newest(&mut self, max_facts: usize) {
@@ -85,10 +85,10 @@ impl<T: Ord + Clone> Facts<T> {
         self.0.dedup();
     }
 
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
+    pub(crate) fn merge(&mut self, joiner: &Self, sides: MergeSides<'_>) {
         self.0
-            .retain(|fact| !sides.theirs.has(fact.made_by) || theirs.0.binary_search(fact).is_ok());
-        self.extend(theirs.0.iter().filter(|fact| !sides.ours.has(fact.made_by)).cloned());
+            .retain(|fact| !sides.joiner.has(fact.made_by) || joiner.0.binary_search(fact).is_ok());
+        self.extend(joiner.0.iter().filter(|fact| !sides.local.has(fact.made_by)).cloned());
     }
 
     fn extend(&mut self, facts: impl Iterator<Item = Fact<T>>) {

@@ -77,20 +77,20 @@ impl File {
         self.url.split_at(self.url.find('/').unwrap_or_default())
     }
 
-    /// Fills in missing details from `earlier`, a previous entry for the same file. If `self` specifies a different blob, only the purge
+    /// Fills in missing details from `old_file`, a previous entry for the same file. If `self` specifies a different blob, only the purge
     /// tags are copied.
-    pub(crate) fn complete_from(&mut self, earlier: &Self) {
-        self.purge_tags.extend(earlier.purge_tags.iter().cloned());
-        if self.blob.is_some() && self.blob != earlier.blob {
+    pub(crate) fn complete_from(&mut self, old_file: &Self) {
+        self.purge_tags.extend(old_file.purge_tags.iter().cloned());
+        if self.blob.is_some() && self.blob != old_file.blob {
             return;
         }
-        self.blob.clone_from(&earlier.blob);
+        self.blob.clone_from(&old_file.blob);
         if self.bytes == 0 {
-            self.bytes = earlier.bytes;
+            self.bytes = old_file.bytes;
         }
-        self.stored.name |= earlier.stored.name;
-        self.stored.body |= earlier.stored.body;
-        self.stored.blob |= earlier.stored.blob;
+        self.stored.name |= old_file.stored.name;
+        self.stored.body |= old_file.stored.body;
+        self.stored.blob |= old_file.stored.blob;
     }
 }
 

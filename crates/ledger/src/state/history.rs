@@ -139,26 +139,27 @@ impl History {
 
     /// Appends an entry and trims the history to its size limit. The cost depends on the number of queues, not on the number of entries.
     pub(crate) fn add(&mut self, mut entry: HistoryEntry) {
-        let newest = self.lanes.values().filter_map(|lane| lane.entries.back());
-        entry.order_ms = newest.map(|(other, _)| other.order_ms).fold(entry.time_ms, u64::max);
-        let mut bytes = 0;
-        let all_items = entry.items.len();
+        let newest_entries = self.lanes.values().filter_map(|lane| lane.entries.back());
+        entry.order_ms =
+            newest_entries.map(|(other, _)| other.order_ms).fold(entry.time_ms, u64::max);
+        let mut total_bytes = 0;
+        let item_count = entry.items.len();
         entry.items.retain(|item| {
-            bytes += item.bytes();
-            bytes <= MAX_ITEMS_BYTES
+            total_bytes += item.bytes();
+            total_bytes <= MAX_ITEMS_BYTES
         });
         entry.items.shrink_to_fit();
-        entry.omitted_items = all_items - entry.items.len();
+        entry.omitted_items = item_count - entry.items.len();
         self.push(entry);
         self.trim();
     }
 
-    /// Adds the entries from `theirs` whose changes are not included in `our_position`.
-    pub(crate) fn merge(&mut self, theirs: &Self, our_position: &Position) {
-        let unknown = theirs.unsorted().filter(|entry| !our_position.has(entry.change));
+    /// Adds the entries from `joiner` whose changes are not included in `local_position`.
+    pub(crate) fn merge(&mut self, joiner: &Self, local_position: &Position) {
+        let new_entries = joiner.unsorted().filter(|entry| !local_position.has(entry.change));
         *self = Self::from(StoredHistory {
-            entries: self.unsorted().chain(unknown).cloned().collect(),
-            dropped_until_ms: self.dropped_until_ms.max(theirs.dropped_until_ms),
+            entries: self.unsorted().chain(new_entries).cloned().collect(),
+            dropped_until_ms: self.dropped_until_ms.max(joiner.dropped_until_ms),
         });
         self.trim();
     }
@@ -183,9 +184,9 @@ impl History {
             let Some(lane) = self.lanes.values_mut().max_by_key(|lane| lane.trim_priority()) else {
                 return;
             };
-            if let Some((dropped, bytes)) = lane.entries.pop_front() {
+            if let Some((dropped_entry, bytes)) = lane.entries.pop_front() {
                 lane.bytes -= bytes;
-                self.dropped_until_ms = self.dropped_until_ms.max(Some(dropped.time_ms));
+                self.dropped_until_ms = self.dropped_until_ms.max(Some(dropped_entry.time_ms));
             }
             self.lanes.retain(|_, lane| !lane.entries.is_empty());
         }
@@ -204,12 +205,12 @@ impl HistoryEntry {
     }
 
     fn lane(&self) -> LaneId {
-        let breadth = match self.items.len() {
+        let size_class = match self.items.len() {
             0 => Breadth::Nothing,
             1..=MAX_SMALL_ENTRY_ITEMS => Breadth::Few,
             _ => Breadth::Many,
         };
-        (self.action, self.token.clone(), breadth)
+        (self.action, self.token.clone(), size_class)
     }
 
     fn bytes(&self) -> usize {
@@ -285,8 +286,8 @@ impl Lane {
     /// Ranks this queue for trimming. The highest-ranked queue loses entries first. The rank is the queue's size without its newest entry,
     /// so that a large new entry does not evict itself. On a tie, the least recently used queue ranks higher.
     fn trim_priority(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
-        let (newest, bytes) = self.entries.back()?;
-        Some((self.bytes - bytes, Reverse((newest.order_ms, newest.change))))
+        let (newest_entry, newest_bytes) = self.entries.back()?;
+        Some((self.bytes - newest_bytes, Reverse((newest_entry.order_ms, newest_entry.change))))
     }
 }
 

@@ -83,7 +83,7 @@ impl Item {
     /// Iterates over the item's files in cache key order. If a merge left several entries for a key, returns only the newest.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         let by_key = self.files.facts().chunk_by(|fact, next| fact.value.key == next.value.key);
-        by_key.filter_map(|same| Some(&same.iter().max_by_key(|fact| fact.made_by)?.value))
+        by_key.filter_map(|group| Some(&group.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
     /// Returns the holds that protect this item from eviction. After a ledger merge, one owner may have several holds.
@@ -100,12 +100,12 @@ impl Item {
     pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
         let by_index =
             self.records.facts().chunk_by(|fact, next| fact.value.index == next.value.index);
-        by_index.filter_map(|same| {
-            let newest_first = same.iter().rev().map(|fact| &fact.value.json);
+        by_index.filter_map(|group| {
+            let newest_first = group.iter().rev().map(|fact| &fact.value.json);
             let artifacts =
                 newest_first.filter_map(|json| serde_json::from_str::<ArtifactRecord>(json).ok());
-            artifacts.reduce(|mut newest, earlier| {
-                newest.extend(&earlier);
+            artifacts.reduce(|mut newest, older| {
+                newest.extend(&older);
                 newest
             })
         })
@@ -168,8 +168,8 @@ impl Item {
         self.files.facts().len() + self.records.facts().len() + self.holds.facts().len()
     }
 
-    pub(crate) fn has_file_unknown_to(&self, copy: &Position) -> bool {
-        self.files.unknown_to(copy).next().is_some()
+    pub(crate) fn has_file_unknown_to(&self, position: &Position) -> bool {
+        self.files.unknown_to(position).next().is_some()
     }
 
     /// Iterates over all of the item's file entries. Unlike [`Self::files`], this includes duplicates that a ledger merge left under one
@@ -182,38 +182,38 @@ impl Item {
         self.all_files().flat_map(File::keys).map(|(key, _)| key)
     }
 
-    pub(crate) fn is_own_unknown_to(&self, copy: &Position) -> bool {
-        self.records.unknown_to(copy).any(|record| record.is_own)
+    pub(crate) fn is_own_unknown_to(&self, position: &Position) -> bool {
+        self.records.unknown_to(position).any(|record| record.is_own)
     }
 
-    pub(crate) fn is_held_unknown_to(&self, copy: &Position) -> bool {
-        self.holds.unknown_to(copy).next().is_some()
+    pub(crate) fn is_held_unknown_to(&self, position: &Position) -> bool {
+        self.holds.unknown_to(position).next().is_some()
     }
 
     /// Adds `files`. Each replaces any existing entry with the same cache key, and inherits missing details from that entry.
     pub(crate) fn add_files(&mut self, files: Vec<File>, change: ChangeId) {
-        let mut added = BTreeMap::new();
+        let mut new_files = BTreeMap::new();
         for mut file in files {
-            if let Some(earlier) = added.remove(&file.key) {
-                file.complete_from(&earlier);
+            if let Some(old_file) = new_files.remove(&file.key) {
+                file.complete_from(&old_file);
             }
-            added.insert(file.key.clone(), file);
+            new_files.insert(file.key.clone(), file);
         }
-        self.files.remove(|earlier| {
-            added.get_mut(&earlier.key).map(|file| file.complete_from(earlier)).is_some()
+        self.files.remove(|old_file| {
+            new_files.get_mut(&old_file.key).map(|file| file.complete_from(old_file)).is_some()
         });
-        self.files.add(added.into_values(), change);
+        self.files.add(new_files.into_values(), change);
     }
 
     /// Adds `record`. It replaces each record that has the same package index and already existed at the ledger position `as_of`. The old
     /// and new JSON are not merged here, because members on different releases would produce different results.
     pub(crate) fn add_record(&mut self, mut record: Record, as_of: &Position, change: ChangeId) {
         record.number = change.number;
-        self.records.remove_known_to(as_of, |earlier| {
-            let is_replaced = earlier.index == record.index;
+        self.records.remove_known_to(as_of, |old_record| {
+            let is_replaced = old_record.index == record.index;
             if is_replaced {
-                record.reason = record.reason.max(earlier.reason);
-                record.is_own |= earlier.is_own;
+                record.reason = record.reason.max(old_record.reason);
+                record.is_own |= old_record.is_own;
             }
             is_replaced
         });
@@ -224,11 +224,11 @@ impl Item {
     /// replaces all earlier holds. The item's content is also marked as newly added by `change`, so that it survives a merge with a ledger
     /// that removed it concurrently.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
-        self.holds.remove(|earlier| {
+        self.holds.remove(|old_hold| {
             let replaces =
-                |hold: &&mut Hold| hold.owner == Owner::Exact || hold.owner == earlier.owner;
+                |hold: &&mut Hold| hold.owner == Owner::Exact || hold.owner == old_hold.owner;
             let Some(successor) = holds.iter_mut().find(replaces) else { return false };
-            successor.typed_names.extend(earlier.typed_names.iter().cloned());
+            successor.typed_names.extend(old_hold.typed_names.iter().cloned());
             true
         });
         self.holds.add(holds, change);
@@ -251,11 +251,11 @@ impl Item {
         purge_tags: &BTreeMap<&Text, &BTreeSet<Text>>,
         change: ChangeId,
     ) {
-        let retagged = |file: &File| {
+        let with_new_tags = |file: &File| {
             Some(File { purge_tags: (*purge_tags.get(&file.key)?).clone(), ..file.clone() })
         };
-        let files: Vec<_> = self.files().filter_map(retagged).collect();
-        self.files.remove(|earlier| purge_tags.contains_key(&earlier.key));
+        let files: Vec<_> = self.files().filter_map(with_new_tags).collect();
+        self.files.remove(|old_file| purge_tags.contains_key(&old_file.key));
         self.files.add(files, change);
     }
 
@@ -263,18 +263,18 @@ impl Item {
     /// of this item's highest-ranked files are purged, the remaining files lose their protection from eviction too.
     pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
         let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
-        let earlier_role = highest_role(&self.files);
+        let old_highest_role = highest_role(&self.files);
         self.files.remove(is_purged);
-        if highest_role(&self.files) != earlier_role {
+        if highest_role(&self.files) != old_highest_role {
             self.end_holds(|_| true);
         }
     }
 
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
-        self.files.merge(&theirs.files, sides);
-        self.records.merge(&theirs.records, sides);
-        self.holds.merge(&theirs.holds, sides);
-        self.arrivals.merge(&theirs.arrivals, sides);
+    pub(crate) fn merge(&mut self, joiner: &Self, sides: MergeSides<'_>) {
+        self.files.merge(&joiner.files, sides);
+        self.records.merge(&joiner.records, sides);
+        self.holds.merge(&joiner.holds, sides);
+        self.arrivals.merge(&joiner.arrivals, sides);
     }
 }
 

@@ -65,10 +65,10 @@ impl Lease {
 
     /// Whether the lease already covers `file`, so that adding it again would protect nothing more.
     pub fn has(&self, file: &File) -> bool {
-        self.files.get(&file.key).is_some_and(|leased| {
-            (file.blob.is_none() || leased.blob == file.blob)
-                && leased.bytes >= file.bytes
-                && leased.is_indivisible >= file.is_indivisible
+        self.files.get(&file.key).is_some_and(|leased_file| {
+            (file.blob.is_none() || leased_file.blob == file.blob)
+                && leased_file.bytes >= file.bytes
+                && leased_file.is_indivisible >= file.is_indivisible
         })
     }
 

@@ -49,9 +49,10 @@ impl Address {
     /// Returns the new value of `former_paths` for when the route moves to `path`.
     fn former_paths_after_move(&self, path: &Text) -> Vec<Text> {
         let paths = [&self.ends.path].into_iter().chain(&self.former_paths);
-        let others =
-            paths.filter(|former| *former != path && Some(*former) != self.key_path.as_ref());
-        others.take(MAX_FORMER_PATHS).cloned().collect()
+        let former_paths = paths.filter(|former_path| {
+            *former_path != path && Some(*former_path) != self.key_path.as_ref()
+        });
+        former_paths.take(MAX_FORMER_PATHS).cloned().collect()
     }
 }
 
@@ -61,14 +62,13 @@ type Mirror<'a> = (&'a Text, Vec<&'a Address>);
 /// Chooses the [`RouteKeys`] for each route. Each origin gets a distinct key prefix, and each route a distinct key path. Otherwise routes
 /// could serve each other's responses.
 pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
-    let mut inherited: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
+    let mut assignments: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
     for route in routes {
         let (root, predecessor) = inherited_keys(mirrors, route, routes);
-        let is_shared = routes
-            .iter()
-            .zip(&inherited)
-            .any(|(other, (taken, _))| *taken == root && other.origin != route.origin);
-        inherited.push(if is_shared && root.is_some() {
+        let is_shared = routes.iter().zip(&assignments).any(|(other, (assigned_root, _))| {
+            *assigned_root == root && other.origin != route.origin
+        });
+        assignments.push(if is_shared && root.is_some() {
             (None, None)
         } else {
             (root, predecessor)
@@ -76,10 +76,10 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
     }
     let keys_of =
         |(route, (root, predecessor)): (&RouteEnds, &(Option<&Text>, Option<&Address>))| {
-            let is_root_taken = routes.iter().zip(&inherited).any(|(heir, (root, _))| {
-                *root == Some(&route.origin) && heir.origin != route.origin
+            let is_root_taken = routes.iter().zip(&assignments).any(|(other_route, (root, _))| {
+                *root == Some(&route.origin) && other_route.origin != route.origin
             });
-            let is_path_taken = inherited
+            let is_path_taken = assignments
                 .iter()
                 .filter_map(|(_, address)| *address)
                 .any(|address| address.key_path.as_ref() == Some(&route.path));
@@ -98,7 +98,7 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
                     .unwrap_or_default(),
             }
         };
-    routes.iter().zip(&inherited).map(keys_of).collect()
+    routes.iter().zip(&assignments).map(keys_of).collect()
 }
 
 /// Looks up the cache key prefix and previous address of `route`, if the ledger has them. A match by origin takes precedence over a match
@@ -114,24 +114,25 @@ fn inherited_keys<'a>(
             .flat_map(|(root, addresses)| addresses.iter().map(move |address| (*root, *address)))
     };
     // After a ledger merge, several mirrors may match one route. Prefer the mirror whose key prefix equals the route's origin.
-    let find = |is_such: &dyn Fn(&RouteEnds) -> bool| {
+    let find = |predicate: &dyn Fn(&RouteEnds) -> bool| {
         addresses()
-            .filter(|(_, address)| is_such(&address.ends))
+            .filter(|(_, address)| predicate(&address.ends))
             .min_by_key(|(root, _)| **root != route.origin)
     };
-    let is_left = |ends: &RouteEnds| ends.origin == route.origin && !routes.contains(ends);
-    let is_new =
+    let is_removed_route = |ends: &RouteEnds| ends.origin == route.origin && !routes.contains(ends);
+    let is_new_route =
         |other: &&RouteEnds| other.origin == route.origin && find(&|ends| ends == *other).is_none();
-    let is_renamed = addresses().filter(|(_, address)| is_left(&address.ends)).count() == 1
-        && routes.iter().filter(is_new).count() == 1;
-    let of_origin = find(&|ends| ends.origin == route.origin);
-    let has_lost_its_origin =
+    let is_renamed = addresses().filter(|(_, address)| is_removed_route(&address.ends)).count()
+        == 1
+        && routes.iter().filter(is_new_route).count() == 1;
+    let origin_match = find(&|ends| ends.origin == route.origin);
+    let is_origin_unused =
         |ends: &RouteEnds| routes.iter().all(|other| other.origin != ends.origin);
     let predecessor = find(&|ends| ends == route)
-        .or_else(|| find(&is_left).filter(|_| is_renamed))
-        .or_else(|| find(&|ends| ends.path == route.path && has_lost_its_origin(ends)));
+        .or_else(|| find(&is_removed_route).filter(|_| is_renamed))
+        .or_else(|| find(&|ends| ends.path == route.path && is_origin_unused(ends)));
     match predecessor {
         Some((root, address)) => (Some(root), Some(address)),
-        None => (of_origin.map(|(root, _)| root), None),
+        None => (origin_match.map(|(root, _)| root), None),
     }
 }

@@ -25,7 +25,7 @@ impl Position {
     }
 
     pub(crate) fn has(&self, change: ChangeId) -> bool {
-        self.0.get(&change.ledger).is_some_and(|last| change.number <= *last)
+        self.0.get(&change.ledger).is_some_and(|last_number| change.number <= *last_number)
     }
 
     pub(crate) fn knows(&self, ledger: LedgerId) -> bool {
@@ -33,8 +33,8 @@ impl Position {
     }
 
     pub(crate) fn advance(&mut self, change: ChangeId) {
-        let last = self.0.entry(change.ledger).or_default();
-        *last = change.number.max(*last);
+        let last_number = self.0.entry(change.ledger).or_default();
+        *last_number = change.number.max(*last_number);
     }
 
     pub(crate) fn last_changes(&self) -> impl Iterator<Item = ChangeId> {

@@ -45,16 +45,16 @@ impl TagHistory {
     }
 
     /// Whether the given ledger copy has seen every entry in this tag history.
-    pub(crate) fn is_known_to(&self, copy: &Position) -> bool {
-        self.0.iter().all(|fact| copy.has(fact.made_by))
+    pub(crate) fn is_known_to(&self, position: &Position) -> bool {
+        self.0.iter().all(|fact| position.has(fact.made_by))
     }
 
     /// Appends `entries`, retaining only the newest entry for each version.
     pub(crate) fn extend(&mut self, entries: Vec<TagEntry>, change: ChangeId) {
         self.0.extend(entries.into_iter().map(|value| Fact { value, made_by: change }));
-        let mut versions = BTreeSet::new();
+        let mut seen_versions = BTreeSet::new();
         self.0.reverse();
-        self.0.retain(|fact| versions.insert(fact.value.version.clone()));
+        self.0.retain(|fact| seen_versions.insert(fact.value.version.clone()));
         self.0.reverse();
     }
 
@@ -62,32 +62,32 @@ impl TagHistory {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Merges the tag history `theirs` into this one, preserving the order within each. If both sides moved the tag concurrently, the local
+    /// Merges the tag history `joiner` into this one, preserving the order within each. If both sides moved the tag concurrently, the local
     /// entries are placed last, so the local change wins.
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
-        let ours = std::mem::take(&mut self.0);
-        let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();
+    pub(crate) fn merge(&mut self, joiner: &Self, sides: MergeSides<'_>) {
+        let local = std::mem::take(&mut self.0);
+        let local_indices: BTreeMap<_, _> = local.iter().zip(0..).collect();
         let last_known_before =
-            |end: usize| ours[..end].iter().rposition(|fact| sides.theirs.has(fact.made_by));
-        // Each entry's sort key is `(index in ours, index in theirs)`. A new entry from `theirs` takes the index of the local entry that it
+            |end: usize| local[..end].iter().rposition(|fact| sides.joiner.has(fact.made_by));
+        // Each entry's sort key is `(index in ours, index in theirs)`. A new entry from `joiner` takes the index of the local entry that it
         // follows.
-        let mut merged = Vec::new();
-        let mut is_shared = vec![false; ours.len()];
-        let mut follows = last_known_before(ours.len());
-        for (their_place, fact) in theirs.0.iter().enumerate().rev() {
-            if let Some(&our_place) = our_places.get(fact) {
-                is_shared[our_place] = true;
-                follows = follows.min(last_known_before(our_place));
-            } else if !sides.ours.has(fact.made_by) {
-                merged.push(((follows, Some(their_place)), fact));
+        let mut merged_entries = Vec::new();
+        let mut is_shared = vec![false; local.len()];
+        let mut insert_after = last_known_before(local.len());
+        for (joiner_index, fact) in joiner.0.iter().enumerate().rev() {
+            if let Some(&local_index) = local_indices.get(fact) {
+                is_shared[local_index] = true;
+                insert_after = insert_after.min(last_known_before(local_index));
+            } else if !sides.local.has(fact.made_by) {
+                merged_entries.push(((insert_after, Some(joiner_index)), fact));
             }
         }
-        for (our_place, fact) in ours.iter().enumerate() {
-            if is_shared[our_place] || !sides.theirs.has(fact.made_by) {
-                merged.push(((Some(our_place), None), fact));
+        for (local_index, fact) in local.iter().enumerate() {
+            if is_shared[local_index] || !sides.joiner.has(fact.made_by) {
+                merged_entries.push(((Some(local_index), None), fact));
             }
         }
-        merged.sort_by_key(|(place, _)| *place);
-        self.0 = merged.into_iter().map(|(_, fact)| fact.clone()).collect();
+        merged_entries.sort_by_key(|(sort_key, _)| *sort_key);
+        self.0 = merged_entries.into_iter().map(|(_, fact)| fact.clone()).collect();
     }
 }
