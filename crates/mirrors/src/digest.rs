@@ -41,9 +41,9 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Parses a hex digest. Returns `None` if `digits` is not valid hex of the right length for `algorithm`.
-    pub fn from_hex(algorithm: Algorithm, digits: &str) -> Option<Self> {
-        Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)
+    /// Parses a hex digest. Returns `None` if `hex` is not valid hex of the right length for `algorithm`.
+    pub fn from_hex(algorithm: Algorithm, hex: &str) -> Option<Self> {
+        Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?)
     }
 
     /// Returns an all-zero placeholder digest, for creating a [`Hasher`] when the expected digest is unknown.
@@ -58,9 +58,9 @@ impl Digest {
     }
 
     fn new(algorithm: Algorithm, bytes: Vec<u8>) -> Option<Self> {
-        let fits =
+        let has_valid_len =
             ALGORITHMS.iter().any(|(known, _, len)| *known == algorithm && *len == bytes.len());
-        fits.then(|| Self { algorithm, bytes: bytes.into() })
+        has_valid_len.then(|| Self { algorithm, bytes: bytes.into() })
     }
 
     /// The digest's hash function.
@@ -93,7 +93,7 @@ impl Digest {
             }
             Algorithm::Blake2b256 => State::Blake2b256(blake2::Blake2b256::new()),
         };
-        Some(Hasher { promised: self.clone(), state, hashed_bytes: 0 })
+        Some(Hasher { expected: self.clone(), state, hashed_bytes: 0 })
     }
 }
 
@@ -108,16 +108,16 @@ impl FromStr for Digest {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (name, digits) = text.split_once(':').ok_or(())?;
+        let (name, hex) = text.split_once(':').ok_or(())?;
         let (algorithm, ..) = ALGORITHMS.iter().find(|(_, known, _)| *known == name).ok_or(())?;
-        Self::from_hex(*algorithm, digits).ok_or(())
+        Self::from_hex(*algorithm, hex).ok_or(())
     }
 }
 
 /// Checks bytes against a [`Digest`].
 #[derive(Debug, Clone)]
 pub struct Hasher {
-    promised: Digest,
+    expected: Digest,
     state: State,
     hashed_bytes: u64,
 }
@@ -157,12 +157,12 @@ impl Hasher {
 
     /// Whether the bytes hashed so far match the expected digest.
     pub fn matches(&self) -> bool {
-        self.actual() == self.promised
+        self.actual() == self.expected
     }
 
     /// Whether a digest mismatch is an error. False for a SHA-1 uploaded by the publisher, which may itself be wrong.
     pub fn is_binding(&self) -> bool {
-        self.promised.algorithm != Algorithm::UploadedSha1
+        self.expected.algorithm != Algorithm::UploadedSha1
     }
 
     /// The digest of the bytes so far.
@@ -172,6 +172,6 @@ impl Hasher {
             State::Sha1(state) => state.finalize()[..].into(),
             State::Blake2b256(state) => state.finalize()[..].into(),
         };
-        Digest { algorithm: self.promised.algorithm, bytes }
+        Digest { algorithm: self.expected.algorithm, bytes }
     }
 }

@@ -58,14 +58,14 @@ impl ServiceEntry {
                 value,
             )
         };
-        let mut measured: Vec<_> = fields.into_iter().map(measure).collect();
-        measured.sort_by_key(|(len, ..)| *len);
-        let mut total = "{".len();
-        let fitting = measured.into_iter().map_while(|(len, name, value)| {
-            total += len;
-            (total <= max_bytes).then_some((name, value))
+        let mut sized_fields: Vec<_> = fields.into_iter().map(measure).collect();
+        sized_fields.sort_by_key(|(len, ..)| *len);
+        let mut total_bytes = "{".len();
+        let retained_fields = sized_fields.into_iter().map_while(|(len, name, value)| {
+            total_bytes += len;
+            (total_bytes <= max_bytes).then_some((name, value))
         });
-        fitting.collect()
+        retained_fields.collect()
     }
 
     /// Parses the entry.
@@ -100,11 +100,13 @@ fn remove_secrets(value: &mut Value) {
                 url.truncate(path.len());
             }
             if let Some((scheme, rest)) = url.split_once("://")
-                && ["http", "https"].iter().any(|end| scheme.to_ascii_lowercase().ends_with(end))
-                && let Some(at) =
+                && ["http", "https"]
+                    .iter()
+                    .any(|suffix| scheme.to_ascii_lowercase().ends_with(suffix))
+                && let Some(at_sign_index) =
                     rest.split(['/', '?', '#']).next().and_then(|host| host.rfind('@'))
             {
-                *url = format!("{scheme}://{}", &rest[at + 1..]);
+                *url = format!("{scheme}://{}", &rest[at_sign_index + 1..]);
             }
         }
         _ => {}
@@ -113,7 +115,7 @@ fn remove_secrets(value: &mut Value) {
 
 fn is_secret(parameter: &str) -> bool {
     let parameter = parameter.to_ascii_lowercase();
-    SECRET_PARAM_SUFFIXES.iter().any(|word| parameter.trim_end_matches('_').ends_with(word))
+    SECRET_PARAM_SUFFIXES.iter().any(|suffix| parameter.trim_end_matches('_').ends_with(suffix))
 }
 
 impl FromIterator<(String, Value)> for ServiceEntry {
@@ -123,15 +125,15 @@ impl FromIterator<(String, Value)> for ServiceEntry {
 }
 
 impl Serialize for ServiceEntry {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.fields().serialize(to)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.fields().serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ServiceEntry {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut text = JsonText(String::new());
-        from.deserialize_map(&mut text)?;
+        deserializer.deserialize_map(&mut text)?;
         Ok(Self(text.0.into()))
     }
 }
@@ -163,8 +165,8 @@ impl JsonText {
 impl<'de> DeserializeSeed<'de> for &mut JsonText {
     type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
-        from.deserialize_any(self)
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
     }
 }
 

@@ -24,14 +24,14 @@ pub(crate) fn parse_api_path(path: &str) -> Option<(bool, Vec<&str>)> {
 /// Splits `path` into `(kind prefix, rest starting at the repository name, is an API path)`. The kind prefix is, for example, `datasets/`,
 /// and is empty for models.
 pub(crate) fn split_kind(path: &str) -> Option<(&'static str, &str, bool)> {
-    let of_kind = |path| {
+    let strip_kind = |path| {
         KIND_PREFIXES.into_iter().find_map(|kind| Some((kind, str::strip_prefix(path, kind)?)))
     };
     let Some(rest) = path.strip_prefix("api/") else {
-        let (kind, rest) = of_kind(path).unwrap_or(("", path));
+        let (kind, rest) = strip_kind(path).unwrap_or(("", path));
         return Some((kind, rest, false));
     };
-    let (kind, rest) = of_kind(rest).or_else(|| Some(("", rest.strip_prefix("models/")?)))?;
+    let (kind, rest) = strip_kind(rest).or_else(|| Some(("", rest.strip_prefix("models/")?)))?;
     Some((kind, rest, true))
 }
 
@@ -49,12 +49,12 @@ pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
 /// Whether `path` is a valid repository name of the form `[datasets/][OWNER/]NAME`.
 pub(crate) fn is_repository(path: &str) -> bool {
     let name = KIND_PREFIXES.iter().find_map(|kind| path.strip_prefix(kind)).unwrap_or(path);
-    let is_part = |part: &str| is_name(part) && !part.starts_with(['.', '-']);
+    let is_valid_segment = |segment: &str| is_name(segment) && !segment.starts_with(['.', '-']);
     match name.split_once('/') {
         Some((owner, name)) => {
-            is_part(owner) && is_part(name) && !owner.eq_ignore_ascii_case("api")
+            is_valid_segment(owner) && is_valid_segment(name) && !owner.eq_ignore_ascii_case("api")
         }
-        None => is_part(name),
+        None => is_valid_segment(name),
     }
 }
 

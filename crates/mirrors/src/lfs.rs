@@ -86,8 +86,10 @@ impl LfsObject {
         let object = Self { oid: oid.to_owned(), size: size.parse().ok()? };
         // Accept only the canonical spelling, with no `.git` suffix and no leading zeros in the size. The path then starts with
         // `REPOSITORY/`, so the repository's access rules and purges apply to it.
-        let is_plain = repository.strip_suffix(".git").is_none() && object.size.to_string() == size;
-        (is_plain && is_repository(repository) && is_hex(oid, 64)).then_some((repository, object))
+        let is_canonical =
+            repository.strip_suffix(".git").is_none() && object.size.to_string() == size;
+        (is_canonical && is_repository(repository) && is_hex(oid, 64))
+            .then_some((repository, object))
     }
 }
 
@@ -129,7 +131,7 @@ impl LfsBatch {
         may_see_links: bool,
         (url, authorization): (&str, Option<&str>),
     ) -> String {
-        let mut granted: std::collections::HashMap<_, _> = links
+        let mut upstream: std::collections::HashMap<_, _> = links
             .iter()
             .flat_map(|links| &links.objects)
             .map(|object| (&object.oid, object))
@@ -138,19 +140,19 @@ impl LfsBatch {
         let objects = self.objects.iter().map(|LfsObject { oid, size }| {
             // Remove each upstream result as it is used. A batch that repeats an object could otherwise inflate the response with many
             // copies of the same upstream text.
-            let granted = granted.remove(oid);
-            if let Some(error) = granted.and_then(|object| object.error.as_ref()) {
+            let upstream = upstream.remove(oid);
+            if let Some(error) = upstream.and_then(|object| object.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }
             let path = format!("{OBJECTS_PATH}{oid}/{size}");
             // A link that ends in `path` comes from another Straightway node, and is never passed to the client. It needs only the
             // `Authorization` header, which this node sends when it follows the link.
-            let is_of_service = |action: &&Action| !action.href.ends_with(&path);
-            let download = match granted.and_then(|object| object.download()).filter(is_of_service)
-            {
-                Some(action) if may_see_links && action.needs_fields() => json!(action),
-                _ => json!({ "href": format!("{url}{path}"), "header": header }),
-            };
+            let is_upstream_link = |action: &&Action| !action.href.ends_with(&path);
+            let download =
+                match upstream.and_then(|object| object.download()).filter(is_upstream_link) {
+                    Some(action) if may_see_links && action.needs_fields() => json!(action),
+                    _ => json!({ "href": format!("{url}{path}"), "header": header }),
+                };
             let actions: Value = json!({ "download": download });
             json!({ "oid": oid, "size": size, "actions": actions }).to_string()
         });
@@ -162,13 +164,14 @@ impl LfsBatch {
         &'a self,
         links: Option<&'a LfsLinks>,
     ) -> impl Iterator<Item = (&'a LfsObject, Option<&'a str>)> {
-        let granted = links
+        let available_objects = links
             .into_iter()
             .flat_map(|links| &links.objects)
             .filter(|object| object.error.is_none());
-        let by_oid: std::collections::HashMap<_, _> =
-            granted.filter_map(|object| Some((&object.oid, &*object.download()?.href))).collect();
-        self.objects.iter().map(move |object| (object, by_oid.get(&object.oid).copied()))
+        let url_by_oid: std::collections::HashMap<_, _> = available_objects
+            .filter_map(|object| Some((&object.oid, &*object.download()?.href)))
+            .collect();
+        self.objects.iter().map(move |object| (object, url_by_oid.get(&object.oid).copied()))
     }
 
     /// The number of the batch's objects.
@@ -188,9 +191,9 @@ impl LfsLinks {
     /// # Errors
     /// If upstream provided no link, returns the HTTP status that corresponds to its reason.
     pub fn link(&self, oid: &str) -> Result<&str, StatusCode> {
-        let granted = self.objects.iter().find(|object| object.oid == oid);
-        let granted = granted.ok_or(StatusCode::NOT_FOUND)?;
-        match (&granted.error, granted.download()) {
+        let upstream_object = self.objects.iter().find(|object| object.oid == oid);
+        let upstream_object = upstream_object.ok_or(StatusCode::NOT_FOUND)?;
+        match (&upstream_object.error, upstream_object.download()) {
             (Some(error), _) => Err(StatusCode::from_u16(error.code)
                 .ok()
                 .filter(StatusCode::is_client_error)
@@ -209,6 +212,6 @@ impl Granted {
 
 impl Action {
     fn needs_fields(&self) -> bool {
-        self.header.as_ref().is_some_and(|fields| !fields.is_empty())
+        self.header.as_ref().is_some_and(|headers| !headers.is_empty())
     }
 }

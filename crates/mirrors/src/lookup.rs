@@ -45,29 +45,36 @@ pub trait Search: Send {
 pub(crate) fn search_document(
     parse: impl FnOnce(&[u8], &Entry) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(InDocument { parse, bytes: Record::default() })
+    Box::new(InDocument { parse, buffer: Record::default() })
 }
 
 /// Creates a search that calls `parse` on each line, until `parse` returns an entry.
 pub(crate) fn search_lines(
     parse: impl FnMut(&[u8]) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(InLines { parse, line: Record::default(), found: None })
+    Box::new(InLines { parse, line: Record::default(), result: None })
 }
 
-/// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `text`, until `parse` returns an entry.
+/// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `needle`, until `parse` returns an entry.
 pub(crate) fn search_around(
-    text: String,
+    needle: String,
     parse: impl Fn(&[u8], usize) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(Around { text, parse, window: Vec::new(), searched: 0, attempts: 0, found: None })
+    Box::new(Around {
+        needle,
+        parse,
+        window: Vec::new(),
+        resume_offset: 0,
+        attempts: 0,
+        result: None,
+    })
 }
 
 /// Limits `search` to the start of a possibly gzipped file. This avoids decompressing a distribution's whole package list for every
 /// package.
 pub(crate) fn search_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
     let filter = Some(DocumentFilter::new(is_gzip, None));
-    Box::new(InBeginning { filter, search, left: MAX_BEGINNING_BYTES })
+    Box::new(InBeginning { filter, search, remaining: MAX_BEGINNING_BYTES })
 }
 
 impl Entry {
@@ -75,9 +82,9 @@ impl Entry {
         Self { link, digest, needs_login: false }
     }
 
-    /// Merges the result of another lookup into this entry. Returns whether `found` was `Some`.
-    pub(crate) fn add(&mut self, found: Option<Self>) -> bool {
-        let Some(Self { link, digest, needs_login }) = found else { return false };
+    /// Merges the result of another lookup into this entry. Returns whether `other` was `Some`.
+    pub(crate) fn add(&mut self, other: Option<Self>) -> bool {
+        let Some(Self { link, digest, needs_login }) = other else { return false };
         self.needs_login |= needs_login;
         self.link = link.or(self.link.take());
         self.digest = digest.or(self.digest.take());
@@ -107,67 +114,71 @@ impl Record {
 
 struct InDocument<P> {
     parse: P,
-    bytes: Record,
+    buffer: Record,
 }
 
 impl<P: FnOnce(&[u8], &Entry) -> Option<Entry> + Send> Search for InDocument<P> {
     fn feed(&mut self, bytes: &[u8]) {
-        self.bytes.push(bytes);
+        self.buffer.push(bytes);
     }
 
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
-        let found = self.bytes.take().and_then(|bytes| (self.parse)(&bytes, entry));
-        entry.add(found)
+        let result = self.buffer.take().and_then(|bytes| (self.parse)(&bytes, entry));
+        entry.add(result)
     }
 }
 
 struct InLines<P> {
     parse: P,
     line: Record,
-    found: Option<Entry>,
+    result: Option<Entry>,
 }
 
 impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
     fn feed(&mut self, mut bytes: &[u8]) {
-        while self.found.is_none() {
+        while self.result.is_none() {
             let Some(end) = memchr::memchr(b'\n', bytes) else { return self.line.push(bytes) };
             self.line.push(&bytes[..end]);
-            self.found = self.line.take().and_then(|line| (self.parse)(&line));
+            self.result = self.line.take().and_then(|line| (self.parse)(&line));
             bytes = &bytes[end + 1..];
         }
     }
 
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
         self.feed(b"\n");
-        entry.add(self.found)
+        entry.add(self.result)
     }
 }
 
 struct Around<P> {
-    text: String,
+    needle: String,
     /// The parser. It receives the bytes around a match, and the match's offset within them.
     parse: P,
     window: Vec<u8>,
     /// The offset in `window` at which the search resumes.
-    searched: usize,
+    resume_offset: usize,
     attempts: usize,
-    found: Option<Entry>,
+    result: Option<Entry>,
 }
 
 impl<P: Fn(&[u8], usize) -> Option<Entry>> Around<P> {
     /// Parses the matches that start before the offset `end`, and drops the buffered bytes that later matches cannot need.
     fn search(&mut self, end: usize) {
-        let places = memchr::memmem::find_iter(&self.window[self.searched..], &self.text);
-        for at in places.map(|at| self.searched + at).take_while(|at| *at < end) {
-            if self.found.is_none() && self.attempts < MAX_ATTEMPTS {
+        let match_offsets =
+            memchr::memmem::find_iter(&self.window[self.resume_offset..], &self.needle);
+        for offset in match_offsets
+            .map(|offset| self.resume_offset + offset)
+            .take_while(|offset| *offset < end)
+        {
+            if self.result.is_none() && self.attempts < MAX_ATTEMPTS {
                 self.attempts += 1;
-                let start = at.saturating_sub(CONTEXT_BYTES);
-                let context = &self.window[start..self.window.len().min(at + CONTEXT_BYTES)];
-                self.found = (self.parse)(context, at - start);
+                let start = offset.saturating_sub(CONTEXT_BYTES);
+                let context = &self.window[start..self.window.len().min(offset + CONTEXT_BYTES)];
+                self.result = (self.parse)(context, offset - start);
             }
         }
         self.window.drain(..end.saturating_sub(CONTEXT_BYTES));
-        self.searched = end.min(CONTEXT_BYTES);
+        self.resume_offset = end.min(CONTEXT_BYTES);
     }
 }
 
@@ -181,7 +192,7 @@ impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
 
     fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
         self.search(self.window.len());
-        entry.add(self.found)
+        entry.add(self.result)
     }
 }
 
@@ -189,13 +200,13 @@ struct InBeginning {
     /// The decompressor. `None` after a decoding error, or once the search has reached its size limit.
     filter: Option<DocumentFilter>,
     search: Box<dyn Search>,
-    left: usize,
+    remaining: usize,
 }
 
 impl InBeginning {
     fn feed_decoded(&mut self, decoded: &[u8]) {
-        let decoded = &decoded[..decoded.len().min(self.left)];
-        self.left -= decoded.len();
+        let decoded = &decoded[..decoded.len().min(self.remaining)];
+        self.remaining -= decoded.len();
         self.search.feed(decoded);
     }
 }
@@ -204,10 +215,10 @@ impl Search for InBeginning {
     fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(filter) = self.filter.as_mut().filter(|_| !bytes.is_empty()) {
             let mut decoded = Vec::new();
-            let taken = filter.step(bytes, &mut decoded);
+            let consumed_bytes = filter.step(bytes, &mut decoded);
             self.feed_decoded(&decoded);
-            match taken {
-                Ok(taken) if self.left > 0 => bytes = &bytes[taken..],
+            match consumed_bytes {
+                Ok(consumed_bytes) if self.remaining > 0 => bytes = &bytes[consumed_bytes..],
                 _ => self.filter = None,
             }
         }

@@ -68,30 +68,30 @@ impl ArtifactName {
         }
         // Normalize the prefix as if it were a full name. A prefix may end in a slash or a dash, which a full name cannot, so append `x`
         // first and strip it afterwards.
-        let completed = kind.repository_named(&format!("{repository}x"));
-        let completed = completed.as_deref().and_then(|name| name.strip_suffix('x'));
-        let repository = completed.unwrap_or(repository).to_owned();
-        let is_plain =
+        let normalized = kind.repository_named(&format!("{repository}x"));
+        let normalized = normalized.as_deref().and_then(|name| name.strip_suffix('x'));
+        let repository = normalized.unwrap_or(repository).to_owned();
+        let is_valid =
             repository.len() <= MAX_NAME_BYTES && !repository.contains(is_forbidden_char);
-        is_plain
+        is_valid
             .then(|| Self { repository, ..Self::all(kind) })
             .ok_or_else(|| malformed(text, kind))
     }
 
     /// Whether this name or prefix matches `repository`, either in full or in its short form (`alpine` for `library/alpine`).
     pub fn selects(&self, repository: &str) -> bool {
-        let wanted = self.repository.as_bytes();
-        let is_short = self.is_beginning;
-        let fits = |name: &str| {
+        let pattern = self.repository.as_bytes();
+        let is_prefix = self.is_beginning;
+        let matches_name = |name: &str| {
             let name = name.as_bytes();
-            let name = if is_short { name.get(..wanted.len()).unwrap_or(name) } else { name };
+            let name = if is_prefix { name.get(..pattern.len()).unwrap_or(name) } else { name };
             if self.kind.ignores_case() {
-                name.eq_ignore_ascii_case(wanted)
+                name.eq_ignore_ascii_case(pattern)
             } else {
-                name == wanted
+                name == pattern
             }
         };
-        fits(repository) || self.kind.short_name(repository).is_some_and(fits)
+        matches_name(repository) || self.kind.short_name(repository).is_some_and(matches_name)
     }
 }
 
@@ -101,10 +101,10 @@ impl FromStr for ArtifactName {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let (kind, rest) = split(text).ok_or(NameError::NoKind)?;
         let (repository, version) = kind.split_name(&rest);
-        let is_plain = rest.len() <= MAX_NAME_BYTES
+        let is_valid = rest.len() <= MAX_NAME_BYTES
             && !rest.contains(is_forbidden_char)
             && version.is_none_or(|version| kind.is_version(version));
-        let repository = kind.repository_named(repository).filter(|_| is_plain);
+        let repository = kind.repository_named(repository).filter(|_| is_valid);
         let repository = repository.ok_or_else(|| malformed(text, kind))?;
         Ok(Self { kind, repository, version: version.map(str::to_owned), is_beginning: false })
     }

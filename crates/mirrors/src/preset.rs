@@ -46,18 +46,18 @@ pub enum Service {
 }
 
 impl About {
-    /// Creates the properties of a package registry that has no default upstream URL. `path` is the mirror's default route, and `found_by`
+    /// Creates the properties of a package registry that has no default upstream URL. `path` is the mirror's default route, and `url_hint`
     /// tells the operator where to find the upstream URL.
     pub(crate) const fn registry(
         name: &'static str,
         path: &'static str,
-        found_by: &'static str,
+        url_hint: &'static str,
     ) -> Self {
         Self {
             name,
             path,
             has_fixed_path: false,
-            service: Service::Given { found_by },
+            service: Service::Given { found_by: url_hint },
             has_large_files: false,
             kept_headers: &[],
         }
@@ -127,7 +127,7 @@ pub trait Preset: fmt::Debug + Sync {
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
     /// Given the `Accept` value for one format of a document (such as HTML), returns the value for its alternative format (such as JSON).
-    fn other_form(&self, _form: &str) -> Option<&'static str> {
+    fn other_form(&self, _accept: &str) -> Option<&'static str> {
         None
     }
 
@@ -165,13 +165,13 @@ pub trait Preset: fmt::Debug + Sync {
     }
 
     /// Returns the model, image or package that a request refers to, if any. This also covers requests that are not cached.
-    fn subject(&self, _place: &Place) -> Option<Subject> {
+    fn subject(&self, _location: &Place) -> Option<Subject> {
         None
     }
 
     /// Returns the other repositories that an ambiguous request could refer to. For example, a registry may resolve `alpine` to
     /// `library/alpine`. If an access rule denies any of these repositories, the request is rejected.
-    fn other_repositories(&self, _place: &Place) -> Vec<String> {
+    fn other_repositories(&self, _location: &Place) -> Vec<String> {
         Vec::new()
     }
 
@@ -181,33 +181,36 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Builds a 403 response with the message `why`, in a format that the service's clients display to users.
-    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
-        forbidden("text/plain; charset=utf-8", format!("{why}\n"))
+    /// Builds a 403 response with the message `message`, in a format that the service's clients display to users.
+    fn refusal(&self, _path: &str, message: &str) -> Response<String> {
+        forbidden("text/plain; charset=utf-8", format!("{message}\n"))
     }
 
-    /// Builds a 404 response with the message `why`, in a format that the service's clients display to users.
-    fn absence(&self, path: &str, why: &str) -> Response<String> {
-        let mut response = self.refusal(path, why);
+    /// Builds a 404 response with the message `message`, in a format that the service's clients display to users.
+    fn absence(&self, path: &str, message: &str) -> Response<String> {
+        let mut response = self.refusal(path, message);
         *response.status_mut() = StatusCode::NOT_FOUND;
         response
     }
 
     /// Strips the leading host from an artifact name, if that host refers to the mirror's origin.
-    fn name_at_origin<'a>(&self, _typed: &'a str, _origin: Origin<'_>) -> Option<&'a str> {
+    fn name_at_origin<'a>(&self, _input: &'a str, _origin: Origin<'_>) -> Option<&'a str> {
         None
     }
 
     /// Splits the part of an artifact name after `KIND:` into the repository and an optional version.
-    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
         // A leading `@` starts a scope, as in `@scope/name`, and does not introduce a version.
-        let split = typed.rsplit_once('@').filter(|(repository, _)| !repository.is_empty());
-        split.map_or((typed, None), |(repository, version)| (repository, Some(version)))
+        let split = input.rsplit_once('@').filter(|(repository, _)| !repository.is_empty());
+        split.map_or((input, None), |(repository, version)| (repository, Some(version)))
     }
 
     /// Normalizes a repository name. Returns `None` if the name is invalid for this service.
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        typed.split('/').all(|word| !matches!(word, "" | "." | "..")).then(|| typed.to_owned())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        input
+            .split('/')
+            .all(|segment| !matches!(segment, "" | "." | ".."))
+            .then(|| input.to_owned())
     }
 
     /// Returns the repository's abbreviated name, if any, such as `alpine` for `library/alpine`.
@@ -221,8 +224,8 @@ pub trait Preset: fmt::Debug + Sync {
     }
 
     /// Whether the string is a valid version in an artifact name.
-    fn is_version(&self, typed: &str) -> bool {
-        !typed.contains('=') && typed.split('/').all(|word| !matches!(word, "" | "." | ".."))
+    fn is_version(&self, input: &str) -> bool {
+        !input.contains('=') && input.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
     }
 
     /// The branch or tag that clients get by default, such as `main` or `latest`.
@@ -283,10 +286,10 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Whether a 404 for the path as the client spelled it (`typed`) also applies to all equivalent spellings. By default, this is false if
+    /// Whether a 404 for the path as the client spelled it (`raw_path`) also applies to all equivalent spellings. By default, this is false if
     /// the file name contains `+`. Object stores read `+` as a space, so they may still find the file under `%2B`.
-    fn is_unambiguous(&self, typed: &str) -> bool {
-        !file_name(typed).contains('+')
+    fn is_unambiguous(&self, raw_path: &str) -> bool {
+        !file_name(raw_path).contains('+')
     }
 
     /// Returns the mirror-relative path that reaches `path` on another `host`. This is the inverse of [`Self::locate`].
@@ -302,7 +305,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Returns the index documents that may contain a file's URL. The caller searches them in order until it finds the URL. `wanted` is the
     /// file's full path on the node, as it appears in rewritten links.
-    fn lookups(&self, _path: &str, _wanted: &str) -> Vec<Lookup> {
+    fn lookups(&self, _path: &str, _node_path: &str) -> Vec<Lookup> {
         Vec::new()
     }
 
@@ -339,7 +342,12 @@ pub trait Preset: fmt::Debug + Sync {
     /// Creates a search for the entry of the file `path` in the index document `index`. `wanted` is the file's full path on the node, as it
     /// appears in rewritten links. Returns `None` if the index cannot be searched. The caller must then assume that any index update may
     /// have changed the file.
-    fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+    fn search_in(
+        &self,
+        _index_path: &str,
+        _path: &str,
+        _node_path: &str,
+    ) -> Option<Box<dyn Search>> {
         None
     }
 
@@ -418,9 +426,9 @@ impl Eq for dyn Preset {}
 
 impl Place {
     pub(crate) fn from_path(path: &str, query: Option<&str>) -> Self {
-        let named = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
-        let named = named.and_then(|(host, path)| Some((parse_host(host)?, path)));
-        let (host, path) = named.map_or((None, path), |(host, path)| (Some(host), path));
+        let host_and_path = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
+        let host_and_path = host_and_path.and_then(|(host, path)| Some((parse_host(host)?, path)));
+        let (host, path) = host_and_path.map_or((None, path), |(host, path)| (Some(host), path));
         Self { host, path: path.to_owned(), query: query.map(str::to_owned) }
     }
 }

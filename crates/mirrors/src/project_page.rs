@@ -56,25 +56,26 @@ impl ProjectFile {
 
     fn from_element(element: &[u8]) -> Option<Self> {
         let file: Value = serde_json::from_slice(element).ok()?;
-        let has = |name| !matches!(file[name], Value::Null | Value::Bool(false));
+        let has_field = |name| !matches!(file[name], Value::Null | Value::Bool(false));
         Some(Self {
             len: file["size"].as_u64(),
             digest: file["hashes"]["sha256"]
                 .as_str()
                 .and_then(|hex| Digest::from_hex(Algorithm::Sha256, hex)),
-            is_yanked: has("yanked"),
-            has_metadata: has("core-metadata") || has("dist-info-metadata"),
+            is_yanked: has_field("yanked"),
+            has_metadata: has_field("core-metadata") || has_field("dist-info-metadata"),
             ..Self::from_link(file["url"].as_str()?)
         })
     }
 
     fn from_tag(tag: &[u8]) -> Option<Self> {
-        let has = |name| attribute(tag, name).is_some_and(|value| value != "false");
+        let has_attribute = |name| attribute(tag, name).is_some_and(|value| value != "false");
         // Search for `data-yanked` as a word, because the attribute may have no value and `attribute` would then miss it.
         let mut words = tag.split(|byte| byte.is_ascii_whitespace() || b"=>".contains(byte));
         Some(Self {
             is_yanked: words.any(|word| word.eq_ignore_ascii_case(b"data-yanked")),
-            has_metadata: has("data-core-metadata") || has("data-dist-info-metadata"),
+            has_metadata: has_attribute("data-core-metadata")
+                || has_attribute("data-dist-info-metadata"),
             ..Self::from_link(&attribute(tag, "href")?)
         })
     }

@@ -52,11 +52,11 @@ pub enum EntryStep {
 pub struct EntryReader {
     expected: Expected,
     /// The number of padding bytes after the previous entry, up to the next block boundary.
-    padding: usize,
-    headers: usize,
+    padding_len: usize,
+    header_count: usize,
     /// The path that an extension header has given the next entry.
-    path: Option<Vec<u8>>,
-    len: Option<u64>,
+    next_path: Option<Vec<u8>>,
+    next_len: Option<u64>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -72,30 +72,31 @@ impl EntryReader {
     pub fn wanted(&self) -> usize {
         match self.expected {
             Expected::Extension(_, len) => len,
-            Expected::Header | Expected::LastBlock => self.padding + BLOCK_BYTES,
+            Expected::Header | Expected::LastBlock => self.padding_len + BLOCK_BYTES,
         }
     }
 
     /// Consumes the next [`Self::wanted`] bytes. Passing fewer bytes signals the end of the stream.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<EntryStep, BundleError> {
         if bytes.len() != self.wanted() {
-            let is_first = self.headers == 0 && matches!(self.expected, Expected::Header);
-            return Err(if is_first {
+            let is_first_header =
+                self.header_count == 0 && matches!(self.expected, Expected::Header);
+            return Err(if is_first_header {
                 BundleError::Archive("it is too short")
             } else {
                 BundleError::Cut
             });
         }
-        let block = &bytes[std::mem::take(&mut self.padding)..];
-        let is_empty = || block.iter().all(|byte| *byte == 0);
+        let block = &bytes[std::mem::take(&mut self.padding_len)..];
+        let is_zero_block = || block.iter().all(|byte| *byte == 0);
         match std::mem::take(&mut self.expected) {
             Expected::Extension(kind, len) => {
-                self.padding = padding(len as u64).len();
+                self.padding_len = padding(len as u64).len();
                 self.read_extended_header(kind, block).map(|()| EntryStep::More)
             }
-            Expected::LastBlock if is_empty() => Ok(EntryStep::End),
+            Expected::LastBlock if is_zero_block() => Ok(EntryStep::End),
             Expected::LastBlock => Err(BundleError::Archive("a header is empty")),
-            Expected::Header if is_empty() => {
+            Expected::Header if is_zero_block() => {
                 self.expected = Expected::LastBlock;
                 Ok(EntryStep::More)
             }
@@ -104,34 +105,35 @@ impl EntryReader {
     }
 
     fn begin(&mut self, header: &Header) -> Result<EntryStep, BundleError> {
-        let mut summed = header.clone();
-        summed.set_cksum();
-        if header.cksum().ok() != summed.cksum().ok() {
-            let is_gzip = self.headers == 0 && header.as_bytes().starts_with(&[0x1f, 0x8b]);
-            let why = if is_gzip { "decompress it first" } else { "a header has a wrong checksum" };
-            return Err(BundleError::Archive(why));
+        let mut recomputed_header = header.clone();
+        recomputed_header.set_cksum();
+        if header.cksum().ok() != recomputed_header.cksum().ok() {
+            let is_gzip = self.header_count == 0 && header.as_bytes().starts_with(&[0x1f, 0x8b]);
+            let reason =
+                if is_gzip { "decompress it first" } else { "a header has a wrong checksum" };
+            return Err(BundleError::Archive(reason));
         }
-        self.headers += 1;
-        if self.headers > MAX_HEADERS {
+        self.header_count += 1;
+        if self.header_count > MAX_HEADERS {
             return Err(BundleError::Limit("more than 250,000 entries"));
         }
-        let stated =
+        let declared_len =
             header.entry_size().map_err(|_| BundleError::Archive("a size is no number"))?;
         let kind = header.entry_type();
         if matches!(kind, EntryType::XHeader | EntryType::XGlobalHeader | EntryType::GNULongName) {
-            let len = usize::try_from(stated).ok().filter(|len| *len <= MAX_EXTENSION_BYTES);
+            let len = usize::try_from(declared_len).ok().filter(|len| *len <= MAX_EXTENSION_BYTES);
             let len = len.ok_or(BundleError::Archive("an extended header is too long"))?;
             self.expected = Expected::Extension(kind, len);
             return Ok(EntryStep::More);
         }
-        let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
+        let path = self.next_path.take().unwrap_or_else(|| header.path_bytes().into_owned());
         let path = String::from_utf8_lossy(&path);
-        let len = self.len.take().unwrap_or(stated);
+        let len = self.next_len.take().unwrap_or(declared_len);
         let name = EntryName::from_path(&path)?;
         match kind {
             EntryType::Directory if len == 0 => Ok(EntryStep::More),
             EntryType::Regular if len <= MAX_ENTRY_BYTES => {
-                self.padding = padding(len).len();
+                self.padding_len = padding(len).len();
                 Ok(EntryStep::File(name, len))
             }
             EntryType::Regular => Err(BundleError::entry(&path, "is too long")),
@@ -144,16 +146,16 @@ impl EntryReader {
         const MALFORMED: BundleError = BundleError::Archive("an extended header is malformed");
         match kind {
             EntryType::GNULongName => {
-                self.path = bytes.split(|byte| *byte == 0).next().map(Vec::from);
+                self.next_path = bytes.split(|byte| *byte == 0).next().map(Vec::from);
             }
             // Skip pax records that cannot be parsed. They hold binary file attributes, which are not needed.
             EntryType::XHeader => {
                 for record in PaxExtensions::new(bytes).flatten() {
                     match record.key_bytes() {
-                        b"path" => self.path = Some(record.value_bytes().into()),
+                        b"path" => self.next_path = Some(record.value_bytes().into()),
                         b"size" => {
                             let len = record.value().ok().and_then(|text| text.parse().ok());
-                            self.len = Some(len.ok_or(MALFORMED)?);
+                            self.next_len = Some(len.ok_or(MALFORMED)?);
                         }
                         _ => {}
                     }
@@ -205,8 +207,8 @@ impl EntryName {
 /// One tar header. It has no time and no owner, so that the same content gives the same bytes.
 fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK_BYTES] {
     let mut header = Header::new_gnu();
-    for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
-        *place = byte;
+    for (slot, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
+        *slot = byte;
     }
     header.set_entry_type(kind);
     header.set_mode(0o644);
@@ -232,8 +234,8 @@ impl fmt::Display for EntryName {
 
 /// Returns the zero bytes that pad a file of `len` bytes to a whole number of tar blocks.
 pub fn padding(len: u64) -> &'static [u8] {
-    let rest = len.wrapping_neg() % BLOCK_BYTES as u64;
-    &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]
+    let padding_len = len.wrapping_neg() % BLOCK_BYTES as u64;
+    &END_OF_ARCHIVE[..usize::try_from(padding_len).unwrap_or_default()]
 }
 
 /// Returns the tar block with which every exported bundle begins. An archive that starts differently was packed by another tool, and its

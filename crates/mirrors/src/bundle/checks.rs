@@ -53,15 +53,15 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         require(rules.is_repository(alias) && is_path(alias), "the name of a repository", alias)?;
     }
     // Reject signatures and referrers on a model or package, because they can only come from an image's manifests.
-    let mut attached = record.signatures.keys().chain(record.referrers.keys());
-    attached.try_for_each(|attachment| {
+    let mut attachments = record.signatures.keys().chain(record.referrers.keys());
+    attachments.try_for_each(|attachment| {
         require(record.kind.shape() == ArtifactShape::Image, "a signature", attachment)
     })?;
-    let mut names = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
     record.files.iter().try_for_each(|file| {
         let is_valid = is_path(&file.name)
             && file.size <= MAX_ENTRY_BYTES
-            && names.insert(&file.name)
+            && seen_names.insert(&file.name)
             && file.path.as_deref().is_none_or(is_safe_relative_path)
             && rules.may_have(record, file);
         require(is_valid, "a file of its artifact", &file.name)
@@ -72,6 +72,6 @@ pub(super) fn is_lock_digest(text: &str) -> bool {
     text.len() == OWNER_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn require(holds: bool, what: &'static str, text: &str) -> Result<(), BundleError> {
-    if holds { Ok(()) } else { Err(BundleError::invalid_name(what, text)) }
+fn require(is_valid: bool, expected: &'static str, text: &str) -> Result<(), BundleError> {
+    if is_valid { Ok(()) } else { Err(BundleError::invalid_name(expected, text)) }
 }

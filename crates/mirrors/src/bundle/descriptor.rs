@@ -16,13 +16,13 @@ pub(super) fn new_image_record(
     root: &Descriptor,
     version: String,
 ) -> Result<ArtifactRecord, BundleError> {
-    let Some(full) = name_of(root) else {
+    let Some(reference) = name_of(root) else {
         return Err(BundleError::Unnamed(version));
     };
     let (name, digest) =
-        full.split_once('@').map_or((full, None), |(name, digest)| (name, Some(digest)));
+        reference.split_once('@').map_or((reference, None), |(name, digest)| (name, Some(digest)));
     if digest.is_some_and(|digest| digest != version) {
-        return Err(BundleError::invalid_name("the name of another image", full));
+        return Err(BundleError::invalid_name("the name of another image", reference));
     }
     let (repository, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
         Some((repository, tag)) => (repository, Some(tag)),

@@ -55,17 +55,17 @@ pub enum BundleError {
 }
 
 impl BundleError {
-    pub(super) fn malformed(what: &str, why: impl std::fmt::Display) -> Self {
-        Self::Malformed(truncate_for_message(what), truncate_for_message(&why.to_string()))
+    pub(super) fn malformed(document: &str, reason: impl std::fmt::Display) -> Self {
+        Self::Malformed(truncate_for_message(document), truncate_for_message(&reason.to_string()))
     }
 
-    pub(super) fn invalid_name(what: &'static str, text: &str) -> Self {
-        Self::Name(what, truncate_for_message(text))
+    pub(super) fn invalid_name(expected: &'static str, text: &str) -> Self {
+        Self::Name(expected, truncate_for_message(text))
     }
 
     /// Creates the error for a disallowed archive entry at the given path.
-    pub fn entry(path: &str, why: &'static str) -> Self {
-        Self::Entry(truncate_for_message(path), why)
+    pub fn entry(path: &str, reason: &'static str) -> Self {
+        Self::Entry(truncate_for_message(path), reason)
     }
 }
 

@@ -11,19 +11,19 @@ use crate::record::{ArtifactRecord, ArtifactShape};
 /// Expands a short image name as Docker and Kubernetes do, such as `alpine` to `docker.io/library/alpine`.
 pub(super) fn full_name(name: &str) -> String {
     match name.split_once('/') {
-        Some((first, _)) if parse_host(first).is_some() => name.to_owned(),
+        Some((first_segment, _)) if parse_host(first_segment).is_some() => name.to_owned(),
         Some(_) => format!("docker.io/{name}"),
         None => format!("docker.io/library/{name}"),
     }
 }
 
 /// Merges the record of each signature or OCI referrer into the records of the images that it refers to. A record whose image is missing
-/// stays separate. `spend` receives the cost of each merge, counted in files, and can return an error to limit the work.
+/// stays separate. `charge_cost` receives the cost of each merge, counted in files, and can return an error to limit the work.
 pub(super) fn attach_referrers<E>(
     records: Vec<ArtifactRecord>,
-    mut spend: impl FnMut(usize) -> Result<(), E>,
+    mut charge_cost: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<ArtifactRecord>, E> {
-    let mut whole = Vec::new();
+    let mut artifacts = Vec::new();
     let mut attachments = BTreeMap::<_, Vec<_>>::new();
     for record in records {
         match subject_of(&record) {
@@ -31,33 +31,33 @@ pub(super) fn attach_referrers<E>(
                 .entry(format!("{}/manifests/{digest}", record.repository))
                 .or_default()
                 .push(record),
-            None => whole.push(record),
+            None => artifacts.push(record),
         }
     }
-    let mut used = BTreeSet::new();
-    for image in whole.iter_mut().filter(|record| record.kind.shape() == ArtifactShape::Image) {
+    let mut attached_subjects = BTreeSet::new();
+    for image in artifacts.iter_mut().filter(|record| record.kind.shape() == ArtifactShape::Image) {
         // Iterate by index, because the loop appends each referrer's files to `image.files`. The new files must be visited too, since a
         // referrer may itself be signed.
-        for at in 0..usize::MAX {
-            let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
+        for index in 0..usize::MAX {
+            let Some(path) = image.files.get(index).map(|file| image.path_of(file)) else { break };
             for attachment in attachments.get(&path).into_iter().flatten() {
-                let copied: usize = attachment
+                let descriptor_cost: usize = attachment
                     .referrers
                     .values()
                     .map(|referrer| referrer.descriptor.to_string().len() / 256)
                     .sum();
-                spend(copied + attachment.files.len() + image.files.len() / 256)?;
+                charge_cost(descriptor_cost + attachment.files.len() + image.files.len() / 256)?;
                 image.extend(attachment);
                 image.signatures.extend(
                     attachment.tags.iter().map(|tag| (tag.clone(), attachment.version.clone())),
                 );
-                used.insert(path.clone());
+                attached_subjects.insert(path.clone());
             }
         }
     }
-    attachments.retain(|subject, _| !used.contains(subject));
-    whole.extend(attachments.into_values().flatten());
-    Ok(whole)
+    attachments.retain(|subject, _| !attached_subjects.contains(subject));
+    artifacts.extend(attachments.into_values().flatten());
+    Ok(artifacts)
 }
 
 /// Returns the digest of the image manifest that `record` is attached to, if `record` is a signature or another OCI referrer. A referrer

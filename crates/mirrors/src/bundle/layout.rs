@@ -86,13 +86,13 @@ pub(super) struct LayoutReader {
     index: Vec<u8>,
     roots: Vec<Descriptor>,
     /// The blobs that list the files reused from earlier bundles. Each contains an [`EarlierList`].
-    lists: Vec<BundleBlob>,
+    earlier_lists: Vec<BundleBlob>,
     /// Maps the hex digest of each document that is still needed to `(length, is_manifest)`.
-    wanted: BTreeMap<String, (u64, bool)>,
+    pending_documents: BTreeMap<String, (u64, bool)>,
     documents: Vec<(String, Vec<u8>)>,
     /// Maps the hex digest of each document read so far to `(index in documents, parsed manifest)`. The second value is `None` unless the
     /// document is a manifest.
-    known: BTreeMap<String, (usize, Option<ImageParts>)>,
+    documents_by_digest: BTreeMap<String, (usize, Option<ImageParts>)>,
     total_bytes: u64,
 }
 
@@ -120,11 +120,11 @@ impl BundleContents {
         mut load: impl FnMut(&BundleBlob) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<Self, E> {
         let mut layout = LayoutReader::new(index)?;
-        while let Some((hex, (len, _))) = layout.wanted.first_key_value() {
+        while let Some((hex, (len, _))) = layout.pending_documents.first_key_value() {
             let blob = BundleBlob { hex: hex.clone(), len: *len };
             match load(&blob)? {
                 Some(bytes) => layout.add(&blob.hex, bytes)?,
-                None => drop(layout.wanted.pop_first()),
+                None => drop(layout.pending_documents.pop_first()),
             }
         }
         Ok(layout.finish(mode)?)
@@ -134,12 +134,12 @@ impl BundleContents {
     /// artifacts are protected from eviction.
     pub fn digest(&self) -> String {
         let names = self.artifacts.iter().map(ArtifactRecord::name);
-        let texts: BTreeSet<_> =
+        let identifiers: BTreeSet<_> =
             names.chain(self.reused.iter().map(|reused| reused.blob.hex.clone())).collect();
-        let bytes: Vec<u8> = texts.iter().flat_map(|text| text.bytes().chain([0])).collect();
-        let mut digits = BundleBlob::of(&bytes).hex;
-        digits.truncate(OWNER_DIGITS);
-        digits
+        let bytes: Vec<u8> = identifiers.iter().flat_map(|text| text.bytes().chain([0])).collect();
+        let mut hex = BundleBlob::of(&bytes).hex;
+        hex.truncate(OWNER_DIGITS);
+        hex
     }
 
     /// Returns the files that a later incremental bundle may omit because this bundle provides them.
@@ -153,10 +153,11 @@ impl BundleContents {
     /// bytes.
     pub fn head(&self) -> Vec<u8> {
         let mut head = Vec::new();
-        let first = [(EntryName::Marker, OCI_LAYOUT_JSON), (EntryName::Index, &self.index[..])];
-        let others =
+        let layout_entries =
+            [(EntryName::Marker, OCI_LAYOUT_JSON), (EntryName::Index, &self.index[..])];
+        let document_entries =
             self.documents.iter().map(|(hex, bytes)| (EntryName::Blob(hex.clone()), &bytes[..]));
-        for (name, bytes) in first.into_iter().chain(others) {
+        for (name, bytes) in layout_entries.into_iter().chain(document_entries) {
             let len = bytes.len() as u64;
             head.extend([&name.header(len)[..], bytes, padding(len)].concat());
         }
@@ -188,13 +189,13 @@ impl ImageParts {
             subject: Option<Descriptor>,
             config: Option<Descriptor>,
         }
-        let what = format!("the manifest {}", digest_text(hex));
-        let shape: Shape = parse(&what, bytes)?;
-        let implied = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
-        let stated = shape.media_type.as_deref().unwrap_or(implied);
-        let media_type = MANIFEST_TYPES.into_iter().find(|known| *known == stated);
+        let document_name = format!("the manifest {}", digest_text(hex));
+        let shape: Shape = parse(&document_name, bytes)?;
+        let inferred_type = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
+        let declared_type = shape.media_type.as_deref().unwrap_or(inferred_type);
+        let media_type = MANIFEST_TYPES.into_iter().find(|known_type| *known_type == declared_type);
         let media_type =
-            media_type.ok_or_else(|| BundleError::Unknown(truncate_for_message(stated)))?;
+            media_type.ok_or_else(|| BundleError::Unknown(truncate_for_message(declared_type)))?;
         let referrer = shape.subject.map(|subject| {
             let mut descriptor =
                 json!({ "mediaType": media_type, "digest": digest_text(hex), "size": bytes.len() });
@@ -211,13 +212,13 @@ impl ImageParts {
         let mut parts =
             Self { media_type, manifests: Vec::new(), blobs: Vec::new(), titles: None, referrer };
         if [OCI_INDEX, DOCKER_LIST].contains(&media_type) {
-            let index: ImageIndex = parse(&what, bytes)?;
+            let index: ImageIndex = parse(&document_name, bytes)?;
             parts.manifests = index.manifests().iter().map(blob_of).collect::<Result<_, _>>()?;
             return Ok(parts);
         }
-        let manifest: ImageManifest = parse(&what, bytes)?;
-        let is_here = |layer: &&Descriptor| layer.urls().as_ref().is_none_or(Vec::is_empty);
-        let layers = || manifest.layers().iter().filter(is_here);
+        let manifest: ImageManifest = parse(&document_name, bytes)?;
+        let is_bundled = |layer: &&Descriptor| layer.urls().as_ref().is_none_or(Vec::is_empty);
+        let layers = || manifest.layers().iter().filter(is_bundled);
         let blobs = [manifest.config()].into_iter().chain(layers()).map(blob_of);
         parts.blobs = blobs.collect::<Result<_, _>>()?;
         let config_type = manifest.config().media_type().to_string();
@@ -234,39 +235,39 @@ impl ImageParts {
 impl LayoutReader {
     pub(super) fn new(index: Vec<u8>) -> Result<Self, BundleError> {
         let roots = parse::<ImageIndex>("index.json", &index)?.manifests().clone();
-        let (lists, roots): (Vec<_>, Vec<_>) =
+        let (earlier_lists, roots): (Vec<_>, Vec<_>) =
             roots.into_iter().partition(|root| root.media_type().to_string() == EARLIER_TYPE);
         if roots.is_empty() {
             return Err(BundleError::malformed("index.json", "it names nothing"));
         }
         let total_bytes = index.len() as u64;
         let blobs: Vec<_> = roots.iter().map(blob_of).collect::<Result<_, _>>()?;
-        let lists: Vec<_> = lists.iter().map(blob_of).collect::<Result<_, _>>()?;
+        let earlier_lists: Vec<_> = earlier_lists.iter().map(blob_of).collect::<Result<_, _>>()?;
         let mut layout = Self {
             index,
             roots,
-            lists: lists.clone(),
-            wanted: BTreeMap::new(),
+            earlier_lists: earlier_lists.clone(),
+            pending_documents: BTreeMap::new(),
             documents: Vec::new(),
-            known: BTreeMap::new(),
+            documents_by_digest: BTreeMap::new(),
             total_bytes,
         };
-        lists.iter().try_for_each(|blob| layout.mark_wanted(blob, false))?;
+        earlier_lists.iter().try_for_each(|blob| layout.mark_wanted(blob, false))?;
         blobs.iter().try_for_each(|blob| layout.mark_wanted(blob, true))?;
         Ok(layout)
     }
 
     /// Returns the expected length of the blob `hex` if it is a manifest or other document that the reader still needs.
     pub(super) fn wanted_len(&self, hex: &str) -> Option<u64> {
-        self.wanted.get(hex).map(|(len, _)| *len)
+        self.pending_documents.get(hex).map(|(len, _)| *len)
     }
 
     fn mark_wanted(&mut self, blob: &BundleBlob, is_manifest: bool) -> Result<(), BundleError> {
         if blob.len > MAX_DOCUMENT_BYTES {
             return Err(BundleError::Limit("a manifest or configuration of more than 16 MiB"));
         }
-        if !self.known.contains_key(&blob.hex) {
-            self.wanted.entry(blob.hex.clone()).or_insert((blob.len, is_manifest));
+        if !self.documents_by_digest.contains_key(&blob.hex) {
+            self.pending_documents.entry(blob.hex.clone()).or_insert((blob.len, is_manifest));
         }
         Ok(())
     }
@@ -274,7 +275,7 @@ impl LayoutReader {
     /// Verifies and stores the metadata document with the digest `hex`, and marks the documents that it refers to as needed. Ignores a
     /// document that the reader does not [want](Self::wanted_len).
     pub(super) fn add(&mut self, hex: &str, bytes: Vec<u8>) -> Result<(), BundleError> {
-        let Some((len, is_manifest)) = self.wanted.remove(hex) else { return Ok(()) };
+        let Some((len, is_manifest)) = self.pending_documents.remove(hex) else { return Ok(()) };
         if bytes.len() as u64 != len {
             return Err(BundleError::WrongSize(hex.to_owned()));
         }
@@ -292,7 +293,7 @@ impl LayoutReader {
                 self.mark_wanted(config, false)?;
             }
         }
-        self.known.insert(hex.to_owned(), (self.documents.len(), parts));
+        self.documents_by_digest.insert(hex.to_owned(), (self.documents.len(), parts));
         self.documents.push((hex.to_owned(), bytes));
         Ok(())
     }
@@ -301,7 +302,7 @@ impl LayoutReader {
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let mut artifacts = Vec::new();
         let mut budget = MAX_FILES;
-        let mut unnamed = BTreeMap::<_, Vec<_>>::new();
+        let mut unnamed_signatures = BTreeMap::<_, Vec<_>>::new();
         for root in &self.roots {
             let blob = blob_of(root)?;
             let parts = self.parts(&blob)?.ok_or_else(|| missing_blob_error(&blob))?;
@@ -309,7 +310,7 @@ impl LayoutReader {
                 && mode == ImportMode::Artifacts
                 && name_of(root).is_none()
             {
-                unnamed.entry(subject).or_default().push(root);
+                unnamed_signatures.entry(subject).or_default().push(root);
                 continue;
             }
             let artifact = match &parts.titles {
@@ -326,30 +327,30 @@ impl LayoutReader {
             }
             artifacts.push(artifact);
         }
-        self.add_unnamed_signatures(&mut artifacts, &unnamed, &mut budget)?;
-        let mut lens = BTreeMap::new();
+        self.add_unnamed_signatures(&mut artifacts, &unnamed_signatures, &mut budget)?;
+        let mut len_by_digest = BTreeMap::new();
         let mut blobs = Vec::new();
-        lens.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
+        len_by_digest.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
         for file in artifacts.iter().flat_map(|artifact| &artifact.files) {
             let Some(hex) = &file.blob else { continue };
-            match lens.insert(hex, file.size) {
+            match len_by_digest.insert(hex, file.size) {
                 None => blobs.push(BundleBlob { hex: hex.clone(), len: file.size }),
                 Some(len) if len != file.size => return Err(BundleError::WrongSize(hex.clone())),
                 Some(_) => {}
             }
         }
         let artifacts = attach_referrers(artifacts, |files| spend(&mut budget, files))?;
-        let mut earlier = self.earlier_files()?;
-        let mut reused = Vec::new();
+        let mut earlier_files = self.earlier_files()?;
+        let mut reused_blobs = Vec::new();
         blobs.retain(|blob| {
-            let Some(files) = earlier.remove(&blob.hex) else { return true };
-            reused.push(ReusedBlob { blob: blob.clone(), files });
+            let Some(files) = earlier_files.remove(&blob.hex) else { return true };
+            reused_blobs.push(ReusedBlob { blob: blob.clone(), files });
             false
         });
         Ok(BundleContents {
             artifacts,
             blobs,
-            reused,
+            reused: reused_blobs,
             documents: self.documents,
             index: self.index,
         })
@@ -364,27 +365,27 @@ impl LayoutReader {
         by_subject: &BTreeMap<&str, Vec<&Descriptor>>,
         budget: &mut usize,
     ) -> Result<(), BundleError> {
-        let Some(first) = by_subject.values().flatten().next() else { return Ok(()) };
+        let Some(first_signature) = by_subject.values().flatten().next() else { return Ok(()) };
         if artifacts.is_empty() {
-            return Err(BundleError::Unnamed(first.digest().clone()));
+            return Err(BundleError::Unnamed(first_signature.digest().clone()));
         }
-        let mut seen = BTreeSet::new();
-        let mut at = 0;
+        let mut seen_paths = BTreeSet::new();
+        let mut index = 0;
         // Iterate by index, because the loop appends to `artifacts`. The new records must be visited too, since an attestation may itself
         // be signed.
-        while let Some(image) = artifacts.get(at) {
+        while let Some(image) = artifacts.get(index) {
             let manifests = image
                 .files
                 .iter()
-                .filter(|file| file.media_type.is_some() && seen.insert(image.path_of(file)));
+                .filter(|file| file.media_type.is_some() && seen_paths.insert(image.path_of(file)));
             let roots = manifests
                 .filter_map(|file| by_subject.get(file.digest.to_string().as_str()))
                 .flatten();
-            let found: Vec<_> = roots
+            let signatures: Vec<_> = roots
                 .map(|root| self.image_record(root, Some(&image.repository), budget))
                 .collect::<Result<_, _>>()?;
-            artifacts.extend(found);
-            at += 1;
+            artifacts.extend(signatures);
+            index += 1;
         }
         Ok(())
     }
@@ -392,10 +393,11 @@ impl LayoutReader {
     /// Returns the files reused from earlier bundles, grouped by blob digest.
     fn earlier_files(&self) -> Result<BTreeMap<String, Vec<EarlierFile>>, BundleError> {
         let mut files = BTreeMap::<_, Vec<_>>::new();
-        let mut seen = BTreeSet::new();
-        for blob in self.lists.iter().filter(|blob| seen.insert(blob.hex.clone())) {
-            let (at, _) = self.known.get(&blob.hex).ok_or_else(|| missing_blob_error(blob))?;
-            let list: EarlierList = parse("a list of earlier files", &self.documents[*at].1)?;
+        let mut seen_lists = BTreeSet::new();
+        for blob in self.earlier_lists.iter().filter(|blob| seen_lists.insert(blob.hex.clone())) {
+            let (index, _) =
+                self.documents_by_digest.get(&blob.hex).ok_or_else(|| missing_blob_error(blob))?;
+            let list: EarlierList = parse("a list of earlier files", &self.documents[*index].1)?;
             for file in list.files {
                 if !file.is_valid() {
                     return Err(BundleError::invalid_name(
@@ -410,11 +412,11 @@ impl LayoutReader {
     }
 
     fn parts(&self, blob: &BundleBlob) -> Result<Option<&ImageParts>, BundleError> {
-        match self.known.get(&blob.hex) {
-            Some((at, _)) if self.documents[*at].1.len() as u64 != blob.len => {
+        match self.documents_by_digest.get(&blob.hex) {
+            Some((index, _)) if self.documents[*index].1.len() as u64 != blob.len => {
                 Err(BundleError::WrongSize(blob.hex.clone()))
             }
-            known => Ok(known.and_then(|(_, parts)| parts.as_ref())),
+            entry => Ok(entry.and_then(|(_, parts)| parts.as_ref())),
         }
     }
 
@@ -427,16 +429,20 @@ impl LayoutReader {
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
-        let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing_blob_error(config))?;
-        let bytes = &self.documents[*at].1;
-        let what = format!("the blob {}", config.digest_text());
+        let (index, _) =
+            self.documents_by_digest.get(&config.hex).ok_or_else(|| missing_blob_error(config))?;
+        let bytes = &self.documents[*index].1;
+        let document_name = format!("the blob {}", config.digest_text());
         // Charge at least one file per 256 bytes of configuration, because the configuration is parsed again for every manifest that refers
         // to it.
         spend(budget, layers.len().max(bytes.len() / 256))?;
-        let mut artifact: ArtifactRecord = parse(&what, bytes)?;
+        let mut artifact: ArtifactRecord = parse(&document_name, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
         if artifact.kind.shape() == ArtifactShape::Image {
-            return Err(BundleError::malformed(&what, "an image has no such configuration"));
+            return Err(BundleError::malformed(
+                &document_name,
+                "an image has no such configuration",
+            ));
         }
         let mut layers: BTreeMap<_, _> = titles.iter().zip(layers).collect();
         for file in &mut artifact.files {
@@ -473,17 +479,18 @@ impl LayoutReader {
             Some(name) => ArtifactRecord::new(RecordKind::Docker, name.to_owned(), version),
             None => new_image_record(root, version)?,
         };
-        let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT_ANNOTATION, OMITTED_ANNOTATION]
-            .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
-        let mut open = vec![blob];
-        let mut seen = BTreeSet::new();
+        let [absent_digests, omitted_digests]: [BTreeSet<_>; 2] =
+            [ABSENT_ANNOTATION, OMITTED_ANNOTATION]
+                .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
+        let mut pending_manifests = vec![blob];
+        let mut seen_names = BTreeSet::new();
         let mut has_platform = false;
-        let mut add = |folder: &str, blob: &BundleBlob, media_type| {
+        let mut add_file = |folder: &str, blob: &BundleBlob, media_type| {
             let digest = blob.digest()?;
-            let is_absent = absent.contains(&*digest.to_string());
+            let is_absent = absent_digests.contains(&*digest.to_string());
             let name = format!("{folder}/{digest}");
-            let is_omitted = is_absent && omitted.contains(&*digest.to_string());
-            seen.insert(name.clone()).then(|| {
+            let is_omitted = is_absent && omitted_digests.contains(&*digest.to_string());
+            seen_names.insert(name.clone()).then(|| {
                 let file = RecordedFile::new(name, blob.len, digest);
                 let blob = blob.hex.clone();
                 image.files.push(RecordedFile {
@@ -494,11 +501,11 @@ impl LayoutReader {
                 });
             })
         };
-        while let Some(manifest) = open.pop() {
+        while let Some(manifest) = pending_manifests.pop() {
             let Some(parts) = self.parts(&manifest)? else { continue };
-            if add("manifests", &manifest, Some(parts.media_type)).is_some() {
+            if add_file("manifests", &manifest, Some(parts.media_type)).is_some() {
                 spend(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
-                open.extend(parts.manifests.iter().rev().cloned());
+                pending_manifests.extend(parts.manifests.iter().rev().cloned());
                 if let Some(referrer) = &parts.referrer {
                     // Charge the budget for the referrer's size, because its annotations are copied into every record that includes it.
                     spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
@@ -508,7 +515,7 @@ impl LayoutReader {
                 // annotations, because it has no platform that could be missing.
                 has_platform |= parts.manifests.is_empty();
                 for blob in &parts.blobs {
-                    add("blobs", blob, None);
+                    add_file("blobs", blob, None);
                 }
             }
         }
@@ -519,9 +526,9 @@ impl LayoutReader {
     }
 }
 
-fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
+fn spend(budget: &mut usize, file_count: usize) -> Result<(), BundleError> {
     *budget = budget
-        .checked_sub(files)
+        .checked_sub(file_count)
         .ok_or(BundleError::Limit("more than 200,000 files and folders"))?;
     Ok(())
 }
@@ -531,16 +538,16 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
 fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
     let mut seen = BTreeSet::new();
     let folders = model.files.iter().flat_map(RecordedFile::folders);
-    let mut distinct = folders.filter(|folder| seen.insert(*folder));
-    distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
+    let mut unique_folders = folders.filter(|folder| seen.insert(*folder));
+    unique_folders.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
 }
 
 fn missing_blob_error(blob: &BundleBlob) -> BundleError {
     BundleError::Missing(EntryName::Blob(blob.hex.clone()).to_string())
 }
 
-fn parse<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, BundleError> {
-    serde_json::from_slice(bytes).map_err(|error| BundleError::malformed(what, error))
+fn parse<T: DeserializeOwned>(document_name: &str, bytes: &[u8]) -> Result<T, BundleError> {
+    serde_json::from_slice(bytes).map_err(|error| BundleError::malformed(document_name, error))
 }
 
 #[cfg(test)]

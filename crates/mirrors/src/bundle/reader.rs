@@ -23,10 +23,10 @@ pub enum BundleStep {
 #[derive(Debug)]
 pub struct BundleReader {
     mode: ImportMode,
-    entries: EntryReader,
+    entry_reader: EntryReader,
     phase: ReadPhase,
     /// The name and length of the metadata document that comes next in the stream, if any.
-    document: Option<(EntryName, usize)>,
+    next_document: Option<(EntryName, usize)>,
     contents: Option<BundleContents>,
 }
 
@@ -42,13 +42,13 @@ enum ReadPhase {
 impl BundleReader {
     /// Creates a reader positioned at the start of a bundle.
     pub fn new(mode: ImportMode) -> Self {
-        let entries = EntryReader::default();
-        Self { mode, entries, phase: ReadPhase::Marker, document: None, contents: None }
+        let entry_reader = EntryReader::default();
+        Self { mode, entry_reader, phase: ReadPhase::Marker, next_document: None, contents: None }
     }
 
     /// The number of bytes that [`Self::feed`] takes next. At most [`MAX_DOCUMENT_BYTES`].
     pub fn wanted(&self) -> usize {
-        self.document.as_ref().map_or_else(|| self.entries.wanted(), |(_, len)| *len)
+        self.next_document.as_ref().map_or_else(|| self.entry_reader.wanted(), |(_, len)| *len)
     }
 
     /// Takes the bundle's metadata. It is available once, after [`Self::feed`] first returns something other than [`BundleStep::More`].
@@ -59,7 +59,7 @@ impl BundleReader {
     /// Consumes the next [`Self::wanted`] bytes. Passing fewer bytes signals the end of the stream. The reader must not be used after an
     /// error.
     pub fn feed(&mut self, bytes: Vec<u8>) -> Result<BundleStep, BundleError> {
-        if let Some((name, len)) = self.document.take() {
+        if let Some((name, len)) = self.next_document.take() {
             if bytes.len() != len {
                 return Err(BundleError::Cut);
             }
@@ -75,7 +75,7 @@ impl BundleReader {
             }
             return Ok(BundleStep::More);
         }
-        match self.entries.feed(&bytes)? {
+        match self.entry_reader.feed(&bytes)? {
             EntryStep::More => Ok(BundleStep::More),
             EntryStep::File(name, len) => self.begin(name, len),
             EntryStep::End => match self.begin_blobs()?.pop_first() {
@@ -86,7 +86,7 @@ impl BundleReader {
     }
 
     fn begin(&mut self, name: EntryName, len: u64) -> Result<BundleStep, BundleError> {
-        let unexpected = || BundleError::entry(&name.to_string(), OUT_OF_ORDER);
+        let out_of_order_error = || BundleError::entry(&name.to_string(), OUT_OF_ORDER);
         match (&self.phase, &name) {
             (ReadPhase::Marker, EntryName::Marker) | (ReadPhase::Index, EntryName::Index) => {}
             (ReadPhase::Documents(layout), EntryName::Blob(hex))
@@ -98,19 +98,19 @@ impl BundleReader {
             }
             (ReadPhase::Documents(_) | ReadPhase::Blobs(_), EntryName::Blob(hex)) => {
                 return match self.begin_blobs()?.remove(hex) {
-                    Some(expected) if expected == len => {
+                    Some(expected_len) if expected_len == len => {
                         Ok(BundleStep::Blob(BundleBlob { hex: hex.clone(), len }))
                     }
                     Some(_) => Err(BundleError::WrongSize(hex.clone())),
-                    None => Err(unexpected()),
+                    None => Err(out_of_order_error()),
                 };
             }
-            _ => return Err(unexpected()),
+            _ => return Err(out_of_order_error()),
         }
         let len = usize::try_from(len).ok().filter(|_| len <= MAX_DOCUMENT_BYTES);
         let len =
             len.ok_or_else(|| BundleError::entry(&name.to_string(), "is longer than 16 MiB"))?;
-        self.document = Some((name, len));
+        self.next_document = Some((name, len));
         Ok(BundleStep::More)
     }
 

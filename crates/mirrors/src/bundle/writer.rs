@@ -99,10 +99,11 @@ impl LayoutWriter {
             (ABSENT_ANNOTATION, left_out.absent.join(",")),
             (OMITTED_ANNOTATION, left_out.omitted.join(",")),
         ];
-        let absent = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        let blob_annotations = lists.into_iter().filter(|(_, list)| !list.is_empty());
         // Also record the fully qualified name. Kubernetes looks images up only by that name, and containerd does not expand a short one.
-        let names = [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME_ANNOTATION, full_name(&name))];
-        let annotations = names.into_iter().chain(absent);
+        let name_annotations =
+            [(ANNOTATION_REF_NAME, name.clone()), (FULL_NAME_ANNOTATION, full_name(&name))];
+        let annotations = name_annotations.into_iter().chain(blob_annotations);
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
 
@@ -112,22 +113,22 @@ impl LayoutWriter {
         self.take_contents()
     }
 
-    /// Builds the metadata of an incremental bundle, which omits the content of the `earlier` files from previous bundles. If no content
+    /// Builds the metadata of an incremental bundle, which omits the content of the `earlier_files` files from previous bundles. If no content
     /// can be omitted, the result is an ordinary bundle.
     pub fn finish_since(
         mut self,
-        mut earlier: BTreeSet<EarlierFile>,
+        mut earlier_files: BTreeSet<EarlierFile>,
     ) -> Result<BundleContents, BundleError> {
-        let whole = self.take_contents()?;
+        let full_bundle = self.take_contents()?;
         // Never omit an empty file, because that would add a dependency on an earlier bundle without saving any content.
-        let needed: BTreeSet<_> =
-            whole.blobs.iter().filter(|blob| blob.len > 0).map(|blob| &blob.hex).collect();
-        earlier.retain(|file| needed.contains(&file.blob) && file.is_valid());
-        if earlier.is_empty() {
-            return Ok(whole);
+        let needed_digests: BTreeSet<_> =
+            full_bundle.blobs.iter().filter(|blob| blob.len > 0).map(|blob| &blob.hex).collect();
+        earlier_files.retain(|file| needed_digests.contains(&file.blob) && file.is_valid());
+        if earlier_files.is_empty() {
+            return Ok(full_bundle);
         }
-        self.documents.extend(whole.documents);
-        for files in Vec::from_iter(earlier).chunks(MAX_FILES_PER_LIST) {
+        self.documents.extend(full_bundle.documents);
+        for files in Vec::from_iter(earlier_files).chunks(MAX_FILES_PER_LIST) {
             let list = EarlierList { media_type: EARLIER_TYPE.to_owned(), files: files.to_vec() };
             let blob = self.add_document(to_sorted_json(&list)?);
             // The leading space sorts these lists to the start of the index, because no artifact name begins with a space.

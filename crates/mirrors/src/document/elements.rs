@@ -9,16 +9,16 @@ const ELEMENT_DEPTH: usize = 3;
 #[derive(Debug, Default)]
 pub(crate) struct JsonElements {
     /// The buffered bytes of the current array element.
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
 impl JsonElements {
-    pub(crate) fn push(&mut self, bytes: &[u8], mut take: impl FnMut(&[u8])) {
+    pub(crate) fn push(&mut self, bytes: &[u8], mut on_element: impl FnMut(&[u8])) {
         for &byte in bytes {
-            let before = self.depth;
+            let previous_depth = self.depth;
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
                 b'"' => self.is_in_string = !self.is_in_string,
@@ -27,14 +27,16 @@ impl JsonElements {
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 _ => {}
             }
-            if before.max(self.depth) >= ELEMENT_DEPTH && self.held.len() <= MAX_ELEMENT_BYTES {
-                self.held.push(byte);
+            if previous_depth.max(self.depth) >= ELEMENT_DEPTH
+                && self.buffer.len() <= MAX_ELEMENT_BYTES
+            {
+                self.buffer.push(byte);
             }
-            if before == ELEMENT_DEPTH && self.depth < ELEMENT_DEPTH {
-                if self.held.len() <= MAX_ELEMENT_BYTES {
-                    take(&self.held);
+            if previous_depth == ELEMENT_DEPTH && self.depth < ELEMENT_DEPTH {
+                if self.buffer.len() <= MAX_ELEMENT_BYTES {
+                    on_element(&self.buffer);
                 }
-                self.held.clear();
+                self.buffer.clear();
             }
         }
     }

@@ -9,14 +9,14 @@ const MAX_ENTRY_BYTES: usize = 64 * 1024;
 /// Rewrites a streamed JSON array of file entries, except for the entries whose `size` field exceeds a limit.
 #[derive(Debug)]
 pub(super) struct EntryScanner {
-    pub(super) members: JsonScanner,
+    pub(super) json_scanner: JsonScanner,
     /// Entries whose `size` field exceeds this limit are not rewritten.
-    limit: u64,
+    max_file_size: u64,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
     /// The buffered bytes of the current array entry.
-    held: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 #[derive(Deserialize)]
@@ -25,22 +25,29 @@ struct SizedEntry {
 }
 
 impl EntryScanner {
-    pub(super) fn new(members: JsonScanner, limit: u64) -> Self {
-        Self { members, limit, depth: 0, is_in_string: false, is_escaped: false, held: Vec::new() }
+    pub(super) fn new(json_scanner: JsonScanner, max_file_size: u64) -> Self {
+        Self {
+            json_scanner,
+            max_file_size,
+            depth: 0,
+            is_in_string: false,
+            is_escaped: false,
+            buffer: Vec::new(),
+        }
     }
 
     pub(super) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         for byte in bytes {
-            let is_first = !self.is_in_string && self.depth == 1 && *byte == b'{';
+            let starts_entry = !self.is_in_string && self.depth == 1 && *byte == b'{';
             self.track_nesting(*byte);
-            if self.held.is_empty() && !is_first {
-                self.members.push(&[*byte], &|_| None, out);
+            if self.buffer.is_empty() && !starts_entry {
+                self.json_scanner.push(&[*byte], &|_| None, out);
                 continue;
             }
-            self.held.push(*byte);
+            self.buffer.push(*byte);
             if self.depth == 1 && self.holds_large_file() {
-                out.append(&mut self.held);
-            } else if self.depth == 1 || self.held.len() > MAX_ENTRY_BYTES {
+                out.append(&mut self.buffer);
+            } else if self.depth == 1 || self.buffer.len() > MAX_ENTRY_BYTES {
                 self.flush(out);
             }
         }
@@ -48,8 +55,8 @@ impl EntryScanner {
 
     /// Rewrites the buffered bytes and appends them to the output.
     pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
-        self.members.push(&self.held, &|_| None, out);
-        self.held.clear();
+        self.json_scanner.push(&self.buffer, &|_| None, out);
+        self.buffer.clear();
     }
 
     fn track_nesting(&mut self, byte: u8) {
@@ -63,6 +70,7 @@ impl EntryScanner {
     }
 
     fn holds_large_file(&self) -> bool {
-        serde_json::from_slice(&self.held).is_ok_and(|SizedEntry { size }| size > self.limit)
+        serde_json::from_slice(&self.buffer)
+            .is_ok_and(|SizedEntry { size }| size > self.max_file_size)
     }
 }

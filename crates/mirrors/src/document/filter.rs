@@ -39,16 +39,16 @@ pub enum DocumentError {
 pub struct DocumentFilter {
     decoder: Option<Box<MultiGzDecoder<Vec<u8>>>>,
     rewriter: Option<Rewriter>,
-    taken: u64,
-    decoded: u64,
-    given: u64,
+    input_bytes: u64,
+    decoded_bytes: u64,
+    output_bytes: u64,
 }
 
 impl DocumentFilter {
     /// Creates a filter for one document. It decompresses the input if `is_gzip` is set, and then applies `rewriter`, if any.
     pub fn new(is_gzip: bool, rewriter: Option<Rewriter>) -> Self {
         let decoder = is_gzip.then(|| Box::new(MultiGzDecoder::new(Vec::new())));
-        Self { decoder, rewriter, taken: 0, decoded: 0, given: 0 }
+        Self { decoder, rewriter, input_bytes: 0, decoded_bytes: 0, output_bytes: 0 }
     }
 
     /// Processes a prefix of `input`, and returns the number of bytes consumed. Appends any output to `out`.
@@ -57,18 +57,18 @@ impl DocumentFilter {
         let Some(decoder) = &mut self.decoder else {
             return self.write_decoded(input.len(), input, out).map(|()| input.len());
         };
-        let taken = decoder.write(input)?;
-        if taken == 0 && !input.is_empty() {
+        let consumed_bytes = decoder.write(input)?;
+        if consumed_bytes == 0 && !input.is_empty() {
             return Err(io::Error::other("it has bytes after its end").into());
         }
         let decoded = std::mem::take(decoder.get_mut());
-        self.write_decoded(taken, &decoded, out).map(|()| taken)
+        self.write_decoded(consumed_bytes, &decoded, out).map(|()| consumed_bytes)
     }
 
     /// Flushes the remaining output to `out`. Call this after the last input byte.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), DocumentError> {
         // Skip the decoder if it got no input. An origin may label an empty body as gzip, although that is not a valid gzip stream.
-        if let Some(decoder) = self.decoder.take().filter(|_| self.taken > 0) {
+        if let Some(decoder) = self.decoder.take().filter(|_| self.input_bytes > 0) {
             self.write_decoded(0, &decoder.finish()?, out)?;
         }
         if let Some(rewriter) = self.rewriter {
@@ -79,11 +79,11 @@ impl DocumentFilter {
 
     fn write_decoded(
         &mut self,
-        taken: usize,
+        consumed_bytes: usize,
         decoded: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), DocumentError> {
-        let before = out.len();
+        let len_before = out.len();
         let limit = if let Some(rewriter) = &mut self.rewriter {
             rewriter.push(decoded, out);
             MAX_REWRITTEN_BYTES
@@ -91,15 +91,15 @@ impl DocumentFilter {
             out.extend_from_slice(decoded);
             MAX_BYTES
         };
-        self.taken += taken as u64;
-        self.decoded += decoded.len() as u64;
-        self.given += (out.len() - before) as u64;
-        let longest = self.taken.max(self.decoded).max(self.given);
-        if longest > limit {
+        self.input_bytes += consumed_bytes as u64;
+        self.decoded_bytes += decoded.len() as u64;
+        self.output_bytes += (out.len() - len_before) as u64;
+        let largest_total = self.input_bytes.max(self.decoded_bytes).max(self.output_bytes);
+        if largest_total > limit {
             Err(DocumentError::TooLong(limit))
-        } else if longest > RATIO_EXEMPT_BYTES.max(self.taken * MAX_COMPRESSION_RATIO) {
+        } else if largest_total > RATIO_EXEMPT_BYTES.max(self.input_bytes * MAX_COMPRESSION_RATIO) {
             Err(DocumentError::TooCompressed)
-        } else if self.taken > 2 * self.decoded + MAX_PADDING_BYTES {
+        } else if self.input_bytes > 2 * self.decoded_bytes + MAX_PADDING_BYTES {
             Err(io::Error::other("it goes on without any content").into())
         } else {
             Ok(())

@@ -16,7 +16,7 @@ pub(crate) enum HtmlPiece<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct HtmlScanner {
     /// The buffered bytes of the current tag. Empty between tags.
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     /// The quote character that will close the current attribute value, or `None` outside a quoted value.
     quote: Option<u8>,
     /// True after an `=`, where a quote starts an attribute value. Elsewhere, such as in a comment, a quote is an ordinary character.
@@ -24,25 +24,25 @@ pub(crate) struct HtmlScanner {
 }
 
 impl HtmlScanner {
-    pub(crate) fn push(&mut self, mut bytes: &[u8], mut take: impl FnMut(HtmlPiece<'_>)) {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], mut on_piece: impl FnMut(HtmlPiece<'_>)) {
         while !bytes.is_empty() {
-            if self.held.is_empty() {
+            if self.buffer.is_empty() {
                 let (text, rest) =
                     bytes.split_at(memchr::memchr(b'<', bytes).unwrap_or(bytes.len()));
-                take(HtmlPiece::Text(text));
+                on_piece(HtmlPiece::Text(text));
                 bytes = rest;
             }
-            let max_len = bytes.len().min(MAX_TAG_BYTES - self.held.len());
+            let max_len = bytes.len().min(MAX_TAG_BYTES - self.buffer.len());
             let end = bytes[..max_len].iter().position(|byte| self.ends_tag(*byte));
-            let (of_tag, rest) = bytes.split_at(end.map_or(max_len, |end| end + 1));
-            self.held.extend_from_slice(of_tag);
-            if end.is_some() || self.held.len() == MAX_TAG_BYTES {
-                take(if end.is_some() {
-                    HtmlPiece::Tag(&self.held)
+            let (tag_bytes, rest) = bytes.split_at(end.map_or(max_len, |end| end + 1));
+            self.buffer.extend_from_slice(tag_bytes);
+            if end.is_some() || self.buffer.len() == MAX_TAG_BYTES {
+                on_piece(if end.is_some() {
+                    HtmlPiece::Tag(&self.buffer)
                 } else {
-                    HtmlPiece::Text(&self.held)
+                    HtmlPiece::Text(&self.buffer)
                 });
-                self.held.clear();
+                self.buffer.clear();
                 self.quote = None;
                 self.is_after_equals = false;
             }
@@ -51,7 +51,7 @@ impl HtmlScanner {
     }
 
     pub(super) fn into_buffered(self) -> Vec<u8> {
-        self.held
+        self.buffer
     }
 
     fn ends_tag(&mut self, byte: u8) -> bool {
@@ -79,13 +79,13 @@ pub(super) fn map_attribute(
     map: &dyn Fn(&str) -> Option<String>,
     out: &mut Vec<u8>,
 ) {
-    let mapped = find_value_range(tag, name).and_then(|at| {
-        let old = value_of(&tag[at.clone()])?;
-        Some((map(&old).filter(|new| *new != old)?, at))
+    let replacement = find_value_range(tag, name).and_then(|range| {
+        let old_value = value_of(&tag[range.clone()])?;
+        Some((map(&old_value).filter(|new_value| *new_value != old_value)?, range))
     });
-    let Some((new, at)) = mapped else { return out.extend_from_slice(tag) };
-    let escaped = new.replace('&', "&amp;").replace('"', "&quot;");
-    for part in [&tag[..at.start], b"\"", escaped.as_bytes(), b"\"", &tag[at.end..]] {
+    let Some((new_value, range)) = replacement else { return out.extend_from_slice(tag) };
+    let escaped = new_value.replace('&', "&amp;").replace('"', "&quot;");
+    for part in [&tag[..range.start], b"\"", escaped.as_bytes(), b"\"", &tag[range.end..]] {
         out.extend_from_slice(part);
     }
 }
@@ -102,57 +102,59 @@ pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, st
 
 /// Returns the byte range of the attribute's value within `tag`, including quotes.
 fn find_value_range(tag: &[u8], name: &str) -> Option<Range<usize>> {
-    attribute_ranges(tag)
-        .find_map(|(found, value)| value.filter(|_| found.eq_ignore_ascii_case(name.as_bytes())))
+    attribute_ranges(tag).find_map(|(attribute_name, value)| {
+        value.filter(|_| attribute_name.eq_ignore_ascii_case(name.as_bytes()))
+    })
 }
 
 /// Returns each attribute's name and the byte range of its value, if any.
 fn attribute_ranges(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
-    let until = move |from: usize, ends: &dyn Fn(u8) -> bool| {
-        tag[from..].iter().position(|byte| ends(*byte)).map(|len| from + len)
+    let find_from = move |from: usize, predicate: &dyn Fn(u8) -> bool| {
+        tag[from..].iter().position(|byte| predicate(*byte)).map(|len| from + len)
     };
-    let is_gap = |byte: u8| byte.is_ascii_whitespace() || byte == b'>';
-    let after_space = move |from| until(from, &|byte| !byte.is_ascii_whitespace());
-    let mut at = until(0, &is_gap).unwrap_or(tag.len());
+    let is_delimiter = |byte: u8| byte.is_ascii_whitespace() || byte == b'>';
+    let skip_whitespace = move |from| find_from(from, &|byte| !byte.is_ascii_whitespace());
+    let mut offset = find_from(0, &is_delimiter).unwrap_or(tag.len());
     std::iter::from_fn(move || {
-        let start = after_space(at).filter(|start| tag[*start] != b'>')?;
-        let end = until(start + 1, &|byte| is_gap(byte) || byte == b'=')?;
-        at = after_space(end)?;
-        if tag[at] != b'=' {
-            return Some((&tag[start..end], None));
+        let name_start = skip_whitespace(offset).filter(|name_start| tag[*name_start] != b'>')?;
+        let name_end = find_from(name_start + 1, &|byte| is_delimiter(byte) || byte == b'=')?;
+        offset = skip_whitespace(name_end)?;
+        if tag[offset] != b'=' {
+            return Some((&tag[name_start..name_end], None));
         }
-        let value = after_space(at + 1)?;
-        at = match tag[value] {
-            quote @ (b'"' | b'\'') => until(value + 1, &|byte| byte == quote)? + 1,
-            _ => until(value, &is_gap)?,
+        let value_start = skip_whitespace(offset + 1)?;
+        offset = match tag[value_start] {
+            quote @ (b'"' | b'\'') => find_from(value_start + 1, &|byte| byte == quote)? + 1,
+            _ => find_from(value_start, &is_delimiter)?,
         };
-        Some((&tag[start..end], Some(value..at)))
+        Some((&tag[name_start..name_end], Some(value_start..offset)))
     })
 }
 
-fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {
-    let ([b'"' | b'\'', bare @ .., _] | bare) = typed;
-    let text = std::str::from_utf8(bare).ok()?;
+fn value_of(raw_value: &[u8]) -> Option<Cow<'_, str>> {
+    let ([b'"' | b'\'', unquoted @ .., _] | unquoted) = raw_value;
+    let text = std::str::from_utf8(unquoted).ok()?;
     if !text.contains('&') {
         return Some(text.into());
     }
     let mut parts = text.split('&');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
+    let mut decoded = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let escape =
+        let entity =
             part.split_once(';').and_then(|(name, rest)| Some((decode_entity(name)?, rest)));
-        let (first, rest) = escape.unwrap_or(('&', part));
-        plain.push(first);
-        plain.push_str(rest);
+        let (character, rest) = entity.unwrap_or(('&', part));
+        decoded.push(character);
+        decoded.push_str(rest);
     }
-    Some(plain.into())
+    Some(decoded.into())
 }
 
 /// The character that `&NAME;` stands for.
 fn decode_entity(name: &str) -> Option<char> {
     let Some(number) = name.strip_prefix('#') else {
-        let named = [("amp", '&'), ("quot", '"'), ("apos", '\''), ("lt", '<'), ("gt", '>')];
-        return named
+        let named_entities =
+            [("amp", '&'), ("quot", '"'), ("apos", '\''), ("lt", '<'), ("gt", '>')];
+        return named_entities
             .into_iter()
             .find(|(entity, _)| *entity == name)
             .map(|(_, character)| character);

@@ -15,11 +15,11 @@ pub(super) enum MemberEdit {
 /// Edits all object members with a given name in streamed JSON.
 #[derive(Debug)]
 pub(super) struct JsonScanner {
-    name: &'static str,
-    change: MemberEdit,
+    member_name: &'static str,
+    edit: MemberEdit,
     state: State,
     /// The current JSON string, including quotes. It is buffered only while it may still need rewriting.
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     /// Whether the last byte began an escape in a string.
     is_escaped: bool,
 }
@@ -38,8 +38,14 @@ enum State {
 }
 
 impl JsonScanner {
-    pub(super) fn new(name: &'static str, change: MemberEdit) -> Self {
-        Self { name, change, state: State::BetweenStrings, held: Vec::new(), is_escaped: false }
+    pub(super) fn new(member_name: &'static str, edit: MemberEdit) -> Self {
+        Self {
+            member_name,
+            edit,
+            state: State::BetweenStrings,
+            buffer: Vec::new(),
+            is_escaped: false,
+        }
     }
 
     pub(super) fn push(
@@ -63,7 +69,7 @@ impl JsonScanner {
     }
 
     pub(super) fn into_buffered(self) -> Vec<u8> {
-        self.held
+        self.buffer
     }
 
     fn push_byte(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
@@ -75,25 +81,28 @@ impl JsonScanner {
             // unbounded buffer.
             (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
             (State::BeforeColon, b':') => {
-                if let MemberEdit::Name(new) = self.change {
-                    self.held = format!("\"{new}\"").into_bytes();
+                if let MemberEdit::Name(new_name) = self.edit {
+                    self.buffer = format!("\"{new_name}\"").into_bytes();
                 }
-                out.append(&mut self.held);
+                out.append(&mut self.buffer);
                 out.push(byte);
-                self.state = match self.change {
+                self.state = match self.edit {
                     MemberEdit::Value => State::BeforeValue,
                     MemberEdit::Name(_) => State::BetweenStrings,
                 };
             }
             (State::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),
-            (before, b'"') => {
-                out.append(&mut self.held);
-                self.held.push(byte);
-                self.state =
-                    if before == State::BeforeValue { State::InValue } else { State::InName };
+            (previous_state, b'"') => {
+                out.append(&mut self.buffer);
+                self.buffer.push(byte);
+                self.state = if previous_state == State::BeforeValue {
+                    State::InValue
+                } else {
+                    State::InName
+                };
             }
             _ => {
-                out.append(&mut self.held);
+                out.append(&mut self.buffer);
                 out.push(byte);
                 self.state = State::BetweenStrings;
             }
@@ -106,29 +115,29 @@ impl JsonScanner {
         map: &dyn Fn(&str) -> Option<String>,
         out: &mut Vec<u8>,
     ) {
-        let is_end = byte == b'"' && !self.is_escaped;
+        let ends_string = byte == b'"' && !self.is_escaped;
         self.is_escaped = byte == b'\\' && !self.is_escaped;
-        self.held.push(byte);
+        self.buffer.push(byte);
         self.state = match self.state {
-            State::InName if is_end && self.holds_name() => State::BeforeColon,
-            State::InValue if is_end => {
-                let link = serde_json::from_slice::<String>(&self.held).ok();
-                if let Some(new) = link.and_then(|link| map(&link)) {
-                    self.held = serde_json::Value::String(new).to_string().into_bytes();
+            State::InName if ends_string && self.holds_name() => State::BeforeColon,
+            State::InValue if ends_string => {
+                let link = serde_json::from_slice::<String>(&self.buffer).ok();
+                if let Some(new_link) = link.and_then(|link| map(&link)) {
+                    self.buffer = serde_json::Value::String(new_link).to_string().into_bytes();
                 }
                 State::BetweenStrings
             }
-            _ if is_end => State::BetweenStrings,
-            State::InName if self.held.len() <= self.name.len() + 1 => State::InName,
-            State::InValue if self.held.len() <= MAX_VALUE_BYTES => State::InValue,
+            _ if ends_string => State::BetweenStrings,
+            State::InName if self.buffer.len() <= self.member_name.len() + 1 => State::InName,
+            State::InValue if self.buffer.len() <= MAX_VALUE_BYTES => State::InValue,
             _ => State::InOther,
         };
         if matches!(self.state, State::BetweenStrings | State::InOther) {
-            out.append(&mut self.held);
+            out.append(&mut self.buffer);
         }
     }
 
     fn holds_name(&self) -> bool {
-        self.held[1..self.held.len() - 1] == *self.name.as_bytes()
+        self.buffer[1..self.buffer.len() - 1] == *self.member_name.as_bytes()
     }
 }

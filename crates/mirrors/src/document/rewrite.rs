@@ -33,7 +33,7 @@ pub type LinkMap = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// Rewrites one document. The result does not depend on how the input is split.
 pub struct Rewriter {
     syntax: Syntax,
-    map: LinkMap,
+    map_link: LinkMap,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ enum Syntax {
 
 impl Rewriter {
     /// A rewriter for a document of this media type.
-    pub fn new(rewrite: Rewrite, content_type: &str, map: LinkMap) -> Self {
+    pub fn new(rewrite: Rewrite, content_type: &str, map_link: LinkMap) -> Self {
         let syntax = match rewrite {
             Rewrite::Paths(_) if !content_type.to_ascii_lowercase().contains("json") => {
                 Syntax::Html(HtmlScanner::default())
@@ -53,35 +53,37 @@ impl Rewriter {
             Rewrite::Paths(name) | Rewrite::Urls(name) | Rewrite::Fixed(name, _) => {
                 Syntax::Json(JsonScanner::new(name, MemberEdit::Value))
             }
-            Rewrite::Rename(name, new) => {
-                Syntax::Json(JsonScanner::new(name, MemberEdit::Name(new)))
+            Rewrite::Rename(name, new_name) => {
+                Syntax::Json(JsonScanner::new(name, MemberEdit::Name(new_name)))
             }
         };
-        let map: LinkMap = match rewrite {
-            Rewrite::Urls(_) => Box::new(move |value| is_link(value).then(|| map(value))?),
-            _ => map,
+        let map_link: LinkMap = match rewrite {
+            Rewrite::Urls(_) => Box::new(move |value| is_link(value).then(|| map_link(value))?),
+            _ => map_link,
         };
-        Self { syntax, map }
+        Self { syntax, map_link }
     }
 
-    /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `limit` stay unchanged. Has no effect
-    /// if `limit` is `None`.
+    /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `max_file_size` stay unchanged. Has no effect
+    /// if `max_file_size` is `None`.
     #[must_use]
-    pub fn sparing_above(self, limit: Option<u64>) -> Self {
-        let syntax = match (self.syntax, limit) {
-            (Syntax::Json(members), Some(limit)) => Syntax::List(EntryScanner::new(members, limit)),
+    pub fn sparing_above(self, max_file_size: Option<u64>) -> Self {
+        let syntax = match (self.syntax, max_file_size) {
+            (Syntax::Json(scanner), Some(max_file_size)) => {
+                Syntax::List(EntryScanner::new(scanner, max_file_size))
+            }
             (syntax, _) => syntax,
         };
-        Self { syntax, map: self.map }
+        Self { syntax, map_link: self.map_link }
     }
 
     /// Rewrites the next chunk into `out`. An incomplete token at the end is buffered until more input arrives.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         match &mut self.syntax {
-            Syntax::Json(members) => members.push(bytes, &self.map, out),
-            Syntax::List(entries) => entries.push(bytes, out),
-            Syntax::Html(tags) => tags.push(bytes, |piece| match piece {
-                HtmlPiece::Tag(tag) => html::map_attribute(tag, "href", &self.map, out),
+            Syntax::Json(json_scanner) => json_scanner.push(bytes, &self.map_link, out),
+            Syntax::List(entry_scanner) => entry_scanner.push(bytes, out),
+            Syntax::Html(html_scanner) => html_scanner.push(bytes, |piece| match piece {
+                HtmlPiece::Tag(tag) => html::map_attribute(tag, "href", &self.map_link, out),
                 HtmlPiece::Text(text) => out.extend_from_slice(text),
             }),
         }
@@ -89,21 +91,23 @@ impl Rewriter {
 
     /// Ends the document, and appends any buffered bytes to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
-        let held = match self.syntax {
-            Syntax::Json(members) => members.into_buffered(),
-            Syntax::List(mut entries) => {
-                entries.flush(out);
-                entries.members.into_buffered()
+        let buffer = match self.syntax {
+            Syntax::Json(json_scanner) => json_scanner.into_buffered(),
+            Syntax::List(mut entry_scanner) => {
+                entry_scanner.flush(out);
+                entry_scanner.json_scanner.into_buffered()
             }
-            Syntax::Html(tags) => tags.into_buffered(),
+            Syntax::Html(html_scanner) => html_scanner.into_buffered(),
         };
-        out.extend(held);
+        out.extend(buffer);
     }
 }
 
 fn is_link(value: &str) -> bool {
-    let begins_with = |start: &str| {
-        value.get(..start.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(start))
+    let begins_with = |link_prefix: &str| {
+        value
+            .get(..link_prefix.len())
+            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(link_prefix))
     };
     ["https://", "http://", "/"].into_iter().any(begins_with)
 }

@@ -39,10 +39,10 @@ pub struct ListSearch<'a> {
     commit: &'a str,
     /// The decoded path of the file or folder that is asked for.
     path: String,
-    pages: usize,
+    page_count: usize,
     read_bytes: usize,
     /// The matching entries as JSON, each preceded by a comma.
-    found: String,
+    matches_json: String,
     file: Option<ListEntry>,
     has_folder: bool,
     description: JsonFields,
@@ -98,9 +98,9 @@ impl ListedFile {
     pub fn all_in(page: &[u8]) -> Result<Vec<Self>, ListError> {
         let entries: Vec<ListEntry> =
             serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
-        let file =
+        let to_listed_file =
             |entry: ListEntry| Self { digest: entry.digest(), len: entry.size, path: entry.path };
-        Ok(entries.into_iter().filter(ListEntry::is_file).map(file).collect())
+        Ok(entries.into_iter().filter(ListEntry::is_file).map(to_listed_file).collect())
     }
 }
 
@@ -120,9 +120,9 @@ impl<'a> ListSearch<'a> {
             commit,
             has_folder: path.is_empty(),
             path,
-            pages: 0,
+            page_count: 0,
             read_bytes: 0,
-            found: String::new(),
+            matches_json: String::new(),
             file: None,
             description: JsonFields::new(),
             siblings: HashMap::new(),
@@ -137,16 +137,16 @@ impl<'a> ListSearch<'a> {
         };
         self.description = description.fields();
         if let Some(Value::Array(siblings)) = self.description.remove("siblings") {
-            let named =
+            let with_file_name =
                 |sibling: Value| Some((sibling.get("rfilename")?.as_str()?.to_owned(), sibling));
-            self.siblings = siblings.into_iter().filter_map(named).collect();
+            self.siblings = siblings.into_iter().filter_map(with_file_name).collect();
         }
     }
 
     /// The maximum allowed size of the next page, in bytes.
     pub fn room(&self) -> usize {
-        let left = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
-        if self.pages < MAX_PAGES { left.min(Self::MAX_PAGE_BYTES) } else { 0 }
+        let remaining = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
+        if self.page_count < MAX_PAGES { remaining.min(Self::MAX_PAGE_BYTES) } else { 0 }
     }
 
     /// Scans the next page of the file listing.
@@ -158,14 +158,15 @@ impl<'a> ListSearch<'a> {
         if page.len() > self.room() {
             return Err(ListError::TooLong);
         }
-        self.pages += 1;
+        self.page_count += 1;
         self.read_bytes += page.len();
-        let mut json = serde_json::Deserializer::from_slice(page);
-        let read = json.deserialize_seq(&mut *self).and_then(|()| json.end());
-        if self.found.len() > MAX_LIST_BYTES {
+        let mut deserializer = serde_json::Deserializer::from_slice(page);
+        let parse_result =
+            deserializer.deserialize_seq(&mut *self).and_then(|()| deserializer.end());
+        if self.matches_json.len() > MAX_LIST_BYTES {
             return Err(ListError::TooLong);
         }
-        read.map_err(|_| ListError::Malformed)
+        parse_result.map_err(|_| ListError::Malformed)
     }
 
     /// Whether the answer may depend on the entry with this path.
@@ -183,7 +184,7 @@ impl<'a> ListSearch<'a> {
     }
 
     fn process_entry(&mut self, entry: ListEntry) -> serde_json::Result<()> {
-        let text = match &self.request.question {
+        let entry_json = match &self.request.question {
             HubQuestion::File(_) if entry.is_file() && entry.path == self.path => {
                 self.file = Some(entry);
                 return Ok(());
@@ -195,16 +196,18 @@ impl<'a> ListSearch<'a> {
                 serde_json::to_string(&entry)?
             }
             HubQuestion::Tree { is_recursive, .. } => {
-                let Some(inner) = strip_folder(&entry.path, &self.path) else { return Ok(()) };
+                let Some(relative_path) = strip_folder(&entry.path, &self.path) else {
+                    return Ok(());
+                };
                 self.has_folder = true;
-                if !is_recursive && inner.contains('/') {
+                if !is_recursive && relative_path.contains('/') {
                     return Ok(());
                 }
                 serde_json::to_string(&entry)?
             }
             _ => return Ok(()),
         };
-        self.found.extend([",", &text]);
+        self.matches_json.extend([",", &entry_json]);
         Ok(())
     }
 
@@ -212,27 +215,26 @@ impl<'a> ListSearch<'a> {
     /// headers, as for `HEAD`.
     pub fn finish(self) -> Response<String> {
         let commit = json!(self.commit);
-        let found = self.found.get(1..).unwrap_or_default();
+        let matches_json = self.matches_json.get(1..).unwrap_or_default();
         let mut response = match (&self.request.question, &self.file) {
             (HubQuestion::File(_), Some(file)) => file.head_response(),
             (HubQuestion::File(_), None) => not_found_response(),
             (HubQuestion::Tree { .. }, _) if !self.has_folder => not_found_response(),
             (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => {
-                json_response(format!("[{found}]"))
+                json_response(format!("[{matches_json}]"))
             }
             (HubQuestion::Info { .. }, _) => {
                 let mut fields = self.description;
                 fields.entry("id").or_insert(json!(self.request.repository.name));
                 fields.insert("sha".into(), commit);
-                let mut unclosed = Value::Object(fields).to_string();
-                unclosed.pop();
-                json_response(format!(r#"{unclosed},"siblings":[{found}]}}"#))
+                let mut unclosed_json = Value::Object(fields).to_string();
+                unclosed_json.pop();
+                json_response(format!(r#"{unclosed_json},"siblings":[{matches_json}]}}"#))
             }
             (HubQuestion::Refs, _) => {
                 let name = HubRequest::MAIN;
-                let main = json!({ "name": name, "ref": format!("refs/heads/{name}"), "targetCommit": commit });
-                let refs =
-                    json!({ "branches": [main], "tags": [], "converts": [], "pullRequests": [] });
+                let main_branch = json!({ "name": name, "ref": format!("refs/heads/{name}"), "targetCommit": commit });
+                let refs = json!({ "branches": [main_branch], "tags": [], "converts": [], "pullRequests": [] });
                 json_response(refs.to_string())
             }
         };
@@ -250,7 +252,7 @@ impl<'de> Visitor<'de> for &mut ListSearch<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
-        while self.found.len() <= MAX_LIST_BYTES
+        while self.matches_json.len() <= MAX_LIST_BYTES
             && let Some(entry) = entries.next_element()?
         {
             self.process_entry(entry).map_err(serde::de::Error::custom)?;
@@ -276,8 +278,8 @@ impl ListEntry {
             ..Self::default()
         };
         if digest.algorithm() == Algorithm::Sha256 {
-            let (pointer, id) = lfs_pointer(&oid, size);
-            entry.oid = id;
+            let (pointer, pointer_oid) = lfs_pointer(&oid, size);
+            entry.oid = pointer_oid;
             entry.lfs = Some(LargeFile {
                 oid,
                 size,
@@ -294,9 +296,9 @@ impl ListEntry {
         if !self.has_content_of(derived) {
             return JsonFields::new();
         }
-        let known = derived.fields();
+        let derived_fields = derived.fields();
         let mut fields = self.fields();
-        fields.retain(|name, value| known.get(name) != Some(&*value));
+        fields.retain(|name, value| derived_fields.get(name) != Some(&*value));
         if let Some(hash) = fields.remove(HIDDEN_HASH) {
             fields.insert("xetHash".into(), hash);
         }
@@ -311,18 +313,22 @@ impl ListEntry {
         fields.extend(entry.fields());
         serde_json::from_value::<Self>(fields.into())
             .ok()
-            .filter(|whole| whole.has_content_of(&self))
+            .filter(|merged| merged.has_content_of(&self))
             .unwrap_or(self)
     }
 
-    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than `len` bytes
+    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than `size_threshold` bytes
     /// gets the hub's hash, or its own SHA-256 if the hub gave none. Any other file's hash is moved to a field that clients ignore. If
-    /// `len` is `None`, no file gets `xetHash`.
-    pub(crate) fn with_xet_above(mut self, len: Option<u64>) -> Self {
-        let stated = self.xet_hash.take();
-        if let Some(large) = self.lfs.as_ref().filter(|_| len.is_some_and(|len| self.size > len)) {
-            self.xet_hash = stated.or_else(|| Some(large.oid.clone()));
-        } else if let Some(hash) = stated {
+    /// `size_threshold` is `None`, no file gets `xetHash`.
+    pub(crate) fn with_xet_above(mut self, size_threshold: Option<u64>) -> Self {
+        let hub_hash = self.xet_hash.take();
+        if let Some(lfs) = self
+            .lfs
+            .as_ref()
+            .filter(|_| size_threshold.is_some_and(|size_threshold| self.size > size_threshold))
+        {
+            self.xet_hash = hub_hash.or_else(|| Some(lfs.oid.clone()));
+        } else if let Some(hash) = hub_hash {
             self.others.insert(HIDDEN_HASH.into(), hash.into());
         }
         self
@@ -342,7 +348,7 @@ impl ListEntry {
 
     fn digest(&self) -> Option<Digest> {
         match &self.lfs {
-            Some(large) => Digest::from_hex(Algorithm::Sha256, &large.oid),
+            Some(lfs) => Digest::from_hex(Algorithm::Sha256, &lfs.oid),
             None => Digest::from_hex(Algorithm::GitSha1, &self.oid),
         }
     }
@@ -351,10 +357,10 @@ impl ListEntry {
         self.kind == "file"
     }
 
-    /// Formats this file as an element of `siblings`, the file list in the repository metadata. `stated` is the hub's own element for the
+    /// Formats this file as an element of `siblings`, the file list in the repository metadata. `hub_sibling` is the hub's own element for the
     /// file, if known. `has_blobs` adds the file's size and digests.
-    fn to_sibling_json(&self, stated: Option<Value>, has_blobs: bool) -> String {
-        let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
+    fn to_sibling_json(&self, hub_sibling: Option<Value>, has_blobs: bool) -> String {
+        let mut sibling = hub_sibling.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {
             sibling["size"] = json!(self.size);
             sibling["blobId"] = json!(self.oid);
@@ -368,14 +374,15 @@ impl ListEntry {
 
     fn head_response(&self) -> Response<String> {
         let mut response = Response::new(String::new());
-        let fields = response.headers_mut();
-        let digest = self.lfs.as_ref().map_or(&self.oid, |large| &large.oid);
-        if let Ok(tag) = HeaderValue::try_from(format!("\"{digest}\"")) {
-            fields.extend([(ETAG, tag.clone()), (HeaderName::from_static("x-linked-etag"), tag)]);
+        let headers = response.headers_mut();
+        let digest = self.lfs.as_ref().map_or(&self.oid, |lfs| &lfs.oid);
+        if let Ok(etag) = HeaderValue::try_from(format!("\"{digest}\"")) {
+            headers
+                .extend([(ETAG, etag.clone()), (HeaderName::from_static("x-linked-etag"), etag)]);
         }
-        fields.insert(CONTENT_LENGTH, self.size.into());
-        fields.insert("x-linked-size", self.size.into());
-        fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        headers.insert(CONTENT_LENGTH, self.size.into());
+        headers.insert("x-linked-size", self.size.into());
+        headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         response
     }
 }

@@ -13,35 +13,35 @@ pub fn file_of_raw(path: &str) -> Option<String> {
     }
     let (kind, rest, false) = split_kind(path)? else { return None };
     let mut segments: Vec<_> = rest.split('/').collect();
-    let action = match segments[..] {
+    let action_index = match segments[..] {
         [_, _, "raw", _, _, ..] => 2,
         [_, "raw", _, _, ..] => 1,
         _ => return None,
     };
     // Reject alternative spellings of a repository name, such as `NAME.git`. Access rights are checked against the returned path, so such a
     // spelling could bypass the rules for a private repository.
-    let name = &segments[..action];
-    if !is_repository(&name.join("/"))
-        || name.iter().any(|part| part.strip_suffix(".git").is_some())
+    let name_segments = &segments[..action_index];
+    if !is_repository(&name_segments.join("/"))
+        || name_segments.iter().any(|part| part.strip_suffix(".git").is_some())
     {
         return None;
     }
-    segments[action] = "resolve";
-    let file = format!("{kind}{}", segments.join("/"));
-    revision_of_file(&file).is_some().then_some(file)
+    segments[action_index] = "resolve";
+    let resolve_path = format!("{kind}{}", segments.join("/"));
+    revision_of_file(&resolve_path).is_some().then_some(resolve_path)
 }
 
 /// Builds the Git LFS pointer response for a `raw/` request from the file's response headers. Returns `None` if the file is not in LFS.
-pub fn raw_pointer(head: &HeaderMap) -> Option<Response<String>> {
-    let tag = header(head, "x-linked-etag").or_else(|| header(head, "etag"))?;
-    let sha256 = Some(tag.trim_matches('"')).filter(|digits| is_hex(digits, 64))?;
-    let size = header(head, "x-linked-size").or_else(|| header(head, "content-length"))?;
-    let (pointer, id) = lfs_pointer(sha256, size.parse().ok()?);
+pub fn raw_pointer(headers: &HeaderMap) -> Option<Response<String>> {
+    let etag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
+    let sha256 = Some(etag.trim_matches('"')).filter(|digits| is_hex(digits, 64))?;
+    let size = header(headers, "x-linked-size").or_else(|| header(headers, "content-length"))?;
+    let (pointer, pointer_oid) = lfs_pointer(sha256, size.parse().ok()?);
     let mut response = Response::builder()
         .header(CONTENT_TYPE, "text/plain; charset=utf-8")
         .header(CACHE_CONTROL, "no-store")
-        .header(ETAG, format!("\"{id}\""));
-    if let Some(commit) = head.get(COMMIT_HEADER) {
+        .header(ETAG, format!("\"{pointer_oid}\""));
+    if let Some(commit) = headers.get(COMMIT_HEADER) {
         response = response.header(COMMIT_HEADER, commit);
     }
     response.body(pointer).ok()
@@ -49,10 +49,10 @@ pub fn raw_pointer(head: &HeaderMap) -> Option<Response<String>> {
 
 /// Returns the Git LFS pointer text for a file, and the pointer's Git object ID.
 pub(super) fn lfs_pointer(sha256: &str, size: u64) -> (String, String) {
-    let text =
+    let pointer =
         format!("version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {size}\n");
-    let id = Sha1::digest(format!("blob {}\0{text}", text.len()));
-    (text, data_encoding::HEXLOWER.encode(&id))
+    let pointer_oid = Sha1::digest(format!("blob {}\0{pointer}", pointer.len()));
+    (pointer, data_encoding::HEXLOWER.encode(&pointer_oid))
 }
 
 #[cfg(test)]

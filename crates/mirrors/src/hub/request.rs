@@ -60,13 +60,13 @@ impl HubRequest {
     /// An alias of the default branch. Request parsing replaces it with [`Self::MAIN`].
     pub const HEAD: &str = "HEAD";
 
-    /// Parses the path and query in `place`. Returns `None` if a file listing cannot answer the request. The caller must have checked that
+    /// Parses the path and query in `location`. Returns `None` if a file listing cannot answer the request. The caller must have checked that
     /// `preset` treats the request as cacheable or as a read-only `POST`.
-    pub fn of(preset: &dyn Preset, place: &Place) -> Option<Self> {
+    pub fn of(preset: &dyn Preset, location: &Place) -> Option<Self> {
         if !preset.is_hub() {
             return None;
         }
-        let segments: Vec<_> = place.path.split('/').collect();
+        let segments: Vec<_> = location.path.split('/').collect();
         let kind_of = |segment: &str| KINDS.into_iter().find(|kind| *kind == segment);
         let (kind, rest, is_api) = match &segments[..] {
             ["api", kind, rest @ ..] => (kind_of(kind)?, rest, true),
@@ -77,11 +77,13 @@ impl HubRequest {
             [] => return None,
         };
         // Try `OWNER/NAME` (two segments) before `NAME` alone, because only old repositories have no owner.
-        [2, 1].into_iter().find_map(|len| {
-            let (name, rest) = rest.split_at_checked(len)?;
+        [2, 1].into_iter().find_map(|name_len| {
+            let (name, rest) = rest.split_at_checked(name_len)?;
             let (revision, question) = match rest {
-                [] if len == 2 && name.ends_with(&["refs"]) => return None,
-                _ if is_api => parse_api_request(rest, place.query.as_deref().unwrap_or_default())?,
+                [] if name_len == 2 && name.ends_with(&["refs"]) => return None,
+                _ if is_api => {
+                    parse_api_request(rest, location.query.as_deref().unwrap_or_default())?
+                }
                 ["resolve", revision, file @ ..] if !file.is_empty() => {
                     (*revision, HubQuestion::File(file.join("/")))
                 }
@@ -109,9 +111,9 @@ impl HubRequest {
     /// so `A` may itself be the repository. Returns the request for the repository `A`, and the leftover segment `B`.
     pub fn without_owner(&self) -> Option<(Self, &str)> {
         let HubQuestion::Info { .. } = self.question else { return None };
-        let (name, entry) = self.repository.name.split_once('/')?;
+        let (name, leftover_segment) = self.repository.name.split_once('/')?;
         let repository = HubRepository { kind: self.repository.kind, name: name.to_owned() };
-        Some((Self { repository, ..self.clone() }, entry))
+        Some((Self { repository, ..self.clone() }, leftover_segment))
     }
 
     /// Adds the paths from `body` to a `paths-info` request. The body is JSON or form-encoded. Returns `None` if it is malformed, or if
@@ -138,29 +140,30 @@ impl HubRequest {
     }
 
     /// Reads the commit hash from a file's `x-repo-commit` response header.
-    pub fn commit_of(head: &HeaderMap) -> Option<&str> {
-        header(head, COMMIT_HEADER).filter(|commit| is_hex(commit, 40))
+    pub fn commit_of(headers: &HeaderMap) -> Option<&str> {
+        header(headers, COMMIT_HEADER).filter(|commit| is_hex(commit, 40))
     }
 
     /// Sets the `x-repo-commit` response header to `commit`.
-    pub fn set_commit(head: &mut HeaderMap, commit: &str) {
+    pub fn set_commit(headers: &mut HeaderMap, commit: &str) {
         if let Ok(commit) = HeaderValue::from_str(commit) {
-            head.insert(COMMIT_HEADER, commit);
+            headers.insert(COMMIT_HEADER, commit);
         }
     }
 
     /// Whether the response is a 404 for a missing file or folder in an accessible repository. Other 404s may hide a private repository.
-    pub fn is_absent(status: StatusCode, head: &HeaderMap) -> bool {
-        status == StatusCode::NOT_FOUND && header(head, ERROR_CODE_HEADER) == Some(ENTRY_NOT_FOUND)
+    pub fn is_absent(status: StatusCode, headers: &HeaderMap) -> bool {
+        status == StatusCode::NOT_FOUND
+            && header(headers, ERROR_CODE_HEADER) == Some(ENTRY_NOT_FOUND)
     }
 
-    /// Whether the hub's response means that the client may no longer list the repository's files. `has_login` is true if the request had
+    /// Whether the hub's response means that the client may no longer list the repository's files. `has_credentials` is true if the request had
     /// credentials. A `GatedRepo` error for an anonymous request does not count, because the listing of a gated repository is public.
-    pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
-        match (status, header(head, ERROR_CODE_HEADER)) {
+    pub fn is_withdrawn(status: StatusCode, headers: &HeaderMap, has_credentials: bool) -> bool {
+        match (status, header(headers, ERROR_CODE_HEADER)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
-            (StatusCode::UNAUTHORIZED, code) => has_login || code != Some("GatedRepo"),
-            (status, _) => has_login && status == StatusCode::FORBIDDEN,
+            (StatusCode::UNAUTHORIZED, code) => has_credentials || code != Some("GatedRepo"),
+            (status, _) => has_credentials && status == StatusCode::FORBIDDEN,
         }
     }
 }
@@ -198,10 +201,10 @@ impl HubRepository {
 
     /// Parses a repository name of the form `[KIND/][OWNER/]NAME`. Without a kind such as `datasets`, the repository is a model.
     pub fn named(name: &str) -> Self {
-        let mut others = KINDS[1..].iter();
-        let typed =
-            others.find_map(|kind| Some((*kind, name.strip_prefix(kind)?.strip_prefix('/')?)));
-        let (kind, name) = typed.unwrap_or((KINDS[0], name));
+        let mut prefixed_kinds = KINDS[1..].iter();
+        let kind_and_name = prefixed_kinds
+            .find_map(|kind| Some((*kind, name.strip_prefix(kind)?.strip_prefix('/')?)));
+        let (kind, name) = kind_and_name.unwrap_or((KINDS[0], name));
         Self { kind, name: name.to_owned() }
     }
 
@@ -236,10 +239,11 @@ impl HubRepository {
         format!("{}/tree/{revision}?recursive=true&expand=false", self.api_path())
     }
 
-    /// Returns the path of the next listing page, from the `Link` header in `head`. Only the link's query is used, so credentials are never
+    /// Returns the path of the next listing page, from the `Link` header in `headers`. Only the link's query is used, so credentials are never
     /// sent to another path.
-    pub fn next_page(&self, revision: &str, head: &HeaderMap) -> Option<String> {
-        let lines = head.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+    pub fn next_page(&self, revision: &str, headers: &HeaderMap) -> Option<String> {
+        let lines =
+            headers.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
         let links = lines.collect::<Vec<_>>().join(",");
         let is_next = |part: &str| matches!(part.trim(), "rel=\"next\"" | "rel=next");
         let mut links = links.split('<').filter_map(|link| link.split_once('>'));
@@ -251,10 +255,10 @@ impl HubRepository {
     /// Returns the API paths whose responses may tell which commit the branch or tag `revision` points to. The first path returns the
     /// metadata of that revision.
     pub fn pointer_paths(&self, revision: &str) -> Vec<String> {
-        let api = self.api_path();
-        let mut paths = vec![format!("{api}/revision/{revision}"), format!("{api}/refs")];
+        let api_path = self.api_path();
+        let mut paths = vec![format!("{api_path}/revision/{revision}"), format!("{api_path}/refs")];
         if revision == HubRequest::MAIN {
-            paths.extend([api.clone(), format!("{api}/revision/{}", HubRequest::HEAD)]);
+            paths.extend([api_path.clone(), format!("{api_path}/revision/{}", HubRequest::HEAD)]);
         }
         paths
     }
@@ -287,10 +291,11 @@ impl HubRepository {
         }
         let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;
         let revision = percent_decode(revision);
-        let is_named = |pointer: &Pointer| {
-            pointer.name == revision || pointer.full_name.as_deref() == Some(&revision)
+        let matches_revision = |git_ref: &Pointer| {
+            git_ref.name == revision || git_ref.full_name.as_deref() == Some(&revision)
         };
-        let commit = [branches, tags, converts].into_iter().flatten().find(is_named)?.target_commit;
+        let commit =
+            [branches, tags, converts].into_iter().flatten().find(matches_revision)?.target_commit;
         is_hex(&commit, 40).then_some((commit, false))
     }
 }

@@ -12,15 +12,15 @@ const BATCH_FILES: usize = 8;
 pub struct SortedFiles {
     files: Arc<[ListedFile]>,
     /// A stack of the index ranges still to visit, with the next range on top.
-    ahead: Vec<Range<usize>>,
+    pending_ranges: Vec<Range<usize>>,
 }
 
 impl SortedFiles {
     /// Sorts `files` by path, and creates a cursor at the first file.
     pub fn new(mut files: Vec<ListedFile>) -> Self {
         files.sort_by(|left, right| left.path.cmp(&right.path));
-        let all = 0..files.len();
-        Self { files: files.into(), ahead: vec![all] }
+        let full_range = 0..files.len();
+        Self { files: files.into(), pending_ranges: vec![full_range] }
     }
 
     /// The memory used by the shared file list, in bytes.
@@ -28,20 +28,23 @@ impl SortedFiles {
         self.files.iter().map(|file| size_of::<ListedFile>() + file.path.len()).sum()
     }
 
-    /// Returns the next batch of files. `wants` is called with the first and last path of a range of files, and returns `false` to skip
+    /// Returns the next batch of files. `wants_range` is called with the first and last path of a range of files, and returns `false` to skip
     /// that range.
-    pub fn next_batch(&mut self, wants: impl Fn(&str, &str) -> bool) -> Option<&[ListedFile]> {
+    pub fn next_batch(
+        &mut self,
+        wants_range: impl Fn(&str, &str) -> bool,
+    ) -> Option<&[ListedFile]> {
         loop {
-            let part = self.ahead.pop()?;
-            let files = &self.files[part.clone()];
-            if !wants(&files.first()?.path, &files.last()?.path) {
+            let range = self.pending_ranges.pop()?;
+            let files = &self.files[range.clone()];
+            if !wants_range(&files.first()?.path, &files.last()?.path) {
                 continue;
             }
             if files.len() <= BATCH_FILES {
                 return Some(files);
             }
-            let middle = part.start.midpoint(part.end);
-            self.ahead.extend([middle..part.end, part.start..middle]);
+            let middle = range.start.midpoint(range.end);
+            self.pending_ranges.extend([middle..range.end, range.start..middle]);
         }
     }
 }

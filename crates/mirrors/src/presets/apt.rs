@@ -36,33 +36,34 @@ impl Preset for Apt {
         format!("in /etc/apt/auth.conf.d/straightway.conf: machine {url} login team password TOKEN")
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;
         let (package, rest) = file.split_once('_')?;
-        let marks =
+        let delimiters =
             ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGE_EXTENSIONS);
-        let end = marks.filter_map(|mark| rest.find(mark)).min()?;
-        Some(Subject::for_repository(package).with_version(&rest[..end]).with_file(file))
+        let version_end = delimiters.filter_map(|delimiter| rest.find(delimiter)).min()?;
+        Some(Subject::for_repository(package).with_version(&rest[..version_end]).with_file(file))
     }
 
     fn is_of_service(&self, path: &str) -> bool {
         let name = file_name(path);
         let is_list = ["InRelease", "Release", "Packages", "Sources", "Contents", "Translation"]
             .iter()
-            .any(|start| name.starts_with(start));
+            .any(|prefix| name.starts_with(prefix));
         let is_key = matches!(name.rsplit('.').next(), Some("gpg" | "asc" | "key" | "pub"));
         let is_index = path.split('/').any(|folder| matches!(folder, "dists" | "by-hash"));
-        (is_list || is_key || is_index) && !PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end))
+        (is_list || is_key || is_index)
+            && !PACKAGE_EXTENSIONS.iter().any(|suffix| name.ends_with(suffix))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         let name = Some(file_name(path)).filter(|name| !name.is_empty())?;
-        if let Some((_, hashed)) = path.split_once("/by-hash/")
+        if let Some((_, hash_path)) = path.split_once("/by-hash/")
             && name.len() >= 32
             && is_hex(name, name.len())
         {
-            let algorithm = match hashed.split('/').next()? {
+            let algorithm = match hash_path.split('/').next()? {
                 "SHA256" => Some(Algorithm::Sha256),
                 "SHA512" => Some(Algorithm::Sha512),
                 _ => None,
@@ -80,7 +81,7 @@ impl Preset for Apt {
             .is_some_and(|version| version.starts_with(|first: char| first.is_ascii_digit()));
         let is_package = is_source
             || (is_in_pool || has_version)
-                && PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end));
+                && PACKAGE_EXTENSIONS.iter().any(|suffix| name.ends_with(suffix));
         Some(if is_package { Resource::package() } else { Resource::changing_file() })
     }
 
@@ -88,18 +89,19 @@ impl Preset for Apt {
         if is_release(file_name(path)) {
             return ["InRelease", "Release"].map(|name| format!("{}{name}", parent(path))).into();
         }
-        let forms = |stem: &str| Vec::from(COMPRESSION_SUFFIXES.map(|end| format!("{stem}{end}")));
+        let with_suffixes =
+            |stem: &str| Vec::from(COMPRESSION_SUFFIXES.map(|suffix| format!("{stem}{suffix}")));
         if let Some((folder, _)) = path.split_once("/by-hash/") {
-            let list = if file_name(folder) == "source" { "Sources" } else { "Packages" };
-            return forms(&format!("{folder}/{list}"));
+            let list_name = if file_name(folder) == "source" { "Sources" } else { "Packages" };
+            return with_suffixes(&format!("{folder}/{list_name}"));
         }
         let stem = [".diff/Index"]
             .into_iter()
             .chain(COMPRESSION_SUFFIXES)
-            .find_map(|end| path.strip_suffix(end));
+            .find_map(|suffix| path.strip_suffix(suffix));
         let is_list =
-            |stem: &&str| INDEX_PREFIXES.iter().any(|start| file_name(stem).starts_with(start));
-        stem.filter(is_list).map(forms).unwrap_or_default()
+            |stem: &&str| INDEX_PREFIXES.iter().any(|prefix| file_name(stem).starts_with(prefix));
+        stem.filter(is_list).map(with_suffixes).unwrap_or_default()
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {
@@ -109,9 +111,10 @@ impl Preset for Apt {
         let family = |folder: &str| format!("/{folder}");
         let name = file_name(path);
         if is_release(name) {
-            let describes = vec![POOL_FAMILY.to_owned(), family(parent(path)), path.to_owned()];
+            let described_families =
+                vec![POOL_FAMILY.to_owned(), family(parent(path)), path.to_owned()];
             return Some(PathTies {
-                describes,
+                describes: described_families,
                 duty: Some(NodeDuty::RenewMembers),
                 ..PathTies::default()
             });
@@ -130,14 +133,15 @@ impl Preset for Apt {
         })
     }
 
-    fn search_in(&self, index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
-        let name = file_name(index);
+    fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Box<dyn Search>> {
+        let name = file_name(index_path);
         if self.classify(path, "")?.class == Class::Immutable {
-            let is_readable = matches!(name, "Packages" | "Packages.gz");
-            return is_readable
-                .then(|| search_beginning(name != "Packages", search_packages(index, path)));
+            let is_searchable = matches!(name, "Packages" | "Packages.gz");
+            return is_searchable
+                .then(|| search_beginning(name != "Packages", search_packages(index_path, path)));
         }
-        let member = path.strip_prefix(parent(index)).filter(|member| *member != "Release.gpg")?;
+        let member =
+            path.strip_prefix(parent(index_path)).filter(|member| *member != "Release.gpg")?;
         let member = percent_decode(member).into_owned();
         Some(search_lines(move |line| {
             let (digest, _) = parse_release_line(line).filter(|(_, name)| *name == member)?;
@@ -146,12 +150,12 @@ impl Preset for Apt {
     }
 
     fn members(&self, path: &str, index: &[u8]) -> Vec<IndexMember> {
-        let is_plain = |name: &str| {
+        let is_safe_name = |name: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
             name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) && !name.contains("..")
         };
         let lines = index.split(|byte| *byte == b'\n').filter_map(parse_release_line);
-        let members = lines.filter(|(_, name)| is_plain(name) && !is_release(file_name(name)));
+        let members = lines.filter(|(_, name)| is_safe_name(name) && !is_release(file_name(name)));
         let members = members.map(|(digest, name)| {
             let path = format!("{}{name}", parent(path));
             IndexMember {
@@ -174,36 +178,38 @@ fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
     Some((digest, words.nth(1)?.trim_start_matches("./")))
 }
 
-/// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index`. A stanza matches if its `Filename` is a
+/// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index_path`. A stanza matches if its `Filename` is a
 /// suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
-fn search_packages(index: &str, path: &str) -> Box<dyn Search> {
-    let index = format!("/{}", percent_decode(index));
+fn search_packages(index_path: &str, path: &str) -> Box<dyn Search> {
+    let index_path = format!("/{}", percent_decode(index_path));
     let path = format!("/{}", percent_decode(path));
-    let mut is_named = false;
+    let mut filename_matches = false;
     let mut digest = None;
     search_lines(move |line| {
-        let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
+        let field_value =
+            |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
         if line.trim_ascii().is_empty() {
-            is_named = false;
+            filename_matches = false;
             digest = None;
-        } else if let Some(name) = value(b"Filename:") {
+        } else if let Some(name) = field_value(b"Filename:") {
             let name = name.trim_start_matches("./");
             let root = path.strip_suffix(name).filter(|root| root.ends_with('/'));
             // Check that the index and the package are in the same repository. Another repository on this origin may have a different file
             // with the same name.
-            let list = root.and_then(|root| index.strip_prefix(root));
-            is_named = list
-                .is_some_and(|list| list.starts_with("dists/") || name.starts_with(parent(list)));
-        } else if let Some(digits) = value(b"SHA256:") {
-            digest = Digest::from_hex(Algorithm::Sha256, digits);
+            let relative_index = root.and_then(|root| index_path.strip_prefix(root));
+            filename_matches = relative_index.is_some_and(|relative_index| {
+                relative_index.starts_with("dists/") || name.starts_with(parent(relative_index))
+            });
+        } else if let Some(hex) = field_value(b"SHA256:") {
+            digest = Digest::from_hex(Algorithm::Sha256, hex);
         }
-        (is_named && digest.is_some()).then(|| Entry::new(None, digest.take()))
+        (filename_matches && digest.is_some()).then(|| Entry::new(None, digest.take()))
     })
 }
 
 /// Whether a file is a binary package, or a part of a source package.
 fn is_package_file(name: &str) -> bool {
-    PACKAGE_EXTENSIONS.iter().any(|end| name.ends_with(end))
+    PACKAGE_EXTENSIONS.iter().any(|suffix| name.ends_with(suffix))
         || name.contains(".tar.")
         || name.contains(".diff.")
 }

@@ -22,7 +22,7 @@ impl Preset for Conda {
 
     fn ties(&self, path: &str) -> Option<PathTies> {
         let name = file_name(path);
-        if [".conda", ".tar.bz2"].iter().any(|end| name.ends_with(end)) {
+        if [".conda", ".tar.bz2"].iter().any(|suffix| name.ends_with(suffix)) {
             return Some(PathTies::file(parent(path)));
         }
         name.contains("repodata").then(|| PathTies::index(parent(path)))
@@ -31,26 +31,28 @@ impl Preset for Conda {
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
         // Clients try `.jlap` right after the sharded index (position 0), so both have the same fallbacks. It is never a fallback itself,
         // because it contains only patches.
-        let mut forms = INDEX_SUFFIXES.into_iter().enumerate().chain([(0, ".jlap")]);
-        let asked = forms.find_map(|(at, end)| {
-            Some((file_name(path).strip_suffix(end)?, &INDEX_SUFFIXES[at + 1..]))
+        let mut formats = INDEX_SUFFIXES.into_iter().enumerate().chain([(0, ".jlap")]);
+        let requested_format = formats.find_map(|(index, suffix)| {
+            Some((file_name(path).strip_suffix(suffix)?, &INDEX_SUFFIXES[index + 1..]))
         });
-        let later = match asked {
-            Some((stem @ "current_repodata", ends)) => {
-                vec![(stem, ends), ("repodata", &INDEX_SUFFIXES[1..])]
+        let fallbacks = match requested_format {
+            Some((stem @ "current_repodata", suffixes)) => {
+                vec![(stem, suffixes), ("repodata", &INDEX_SUFFIXES[1..])]
             }
-            Some((stem, ends)) if stem.starts_with("repodata") => vec![(stem, ends)],
+            Some((stem, suffixes)) if stem.starts_with("repodata") => vec![(stem, suffixes)],
             _ => Vec::new(),
         };
         let folder = parent(path);
-        later
+        fallbacks
             .into_iter()
-            .flat_map(|(stem, ends)| ends.iter().map(move |end| format!("{folder}{stem}{end}")))
+            .flat_map(|(stem, suffixes)| {
+                suffixes.iter().map(move |suffix| format!("{folder}{stem}{suffix}"))
+            })
             .collect()
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
         let platform = segments.pop().unwrap_or_default();
@@ -78,7 +80,7 @@ impl Preset for Conda {
     fn is_of_service(&self, path: &str) -> bool {
         [".json", ".json.zst", ".json.bz2", ".jlap", ".msgpack.zst"]
             .iter()
-            .any(|end| path.ends_with(end))
+            .any(|suffix| path.ends_with(suffix))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

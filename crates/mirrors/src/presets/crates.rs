@@ -57,28 +57,28 @@ impl Preset for Crates {
         "cargo sends none with this setting, so list its machines in allow_clients".to_owned()
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let named = |name| self.repository_named(name).map(Subject::for_repository);
-        if let Some((name, version)) = parse_download_path(&place.path) {
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let subject_for = |name| self.repository_named(name).map(Subject::for_repository);
+        if let Some((name, version)) = parse_download_path(&location.path) {
             let subject = Subject::for_repository(self.repository_named(&name)?);
             return Some(
                 subject.with_file(format!("{name}-{version}.crate")).with_version(version),
             );
         }
-        match place.path.split('/').collect::<Vec<_>>()[..] {
+        match location.path.split('/').collect::<Vec<_>>()[..] {
             ["api", "v1", "crates", "new"] | [] => None,
-            ["api", "v1", "crates", name, ..] => named(name),
-            [.., name] => named(name).filter(|_| place.path == index_path(name)),
+            ["api", "v1", "crates", name, ..] => subject_for(name),
+            [.., name] => subject_for(name).filter(|_| location.path == index_path(name)),
         }
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        is_name(typed).then(|| typed.to_ascii_lowercase())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        is_name(input).then(|| input.to_ascii_lowercase())
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
         // Registries treat `-` and `_` in a crate name as equal, so access rules must check both spellings.
-        let name = self.subject(place).map(|subject| subject.repository);
+        let name = self.subject(location).map(|subject| subject.repository);
         name.into_iter().flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]).collect()
     }
 
@@ -97,22 +97,27 @@ impl Preset for Crates {
         }
     }
 
-    fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
         let Some((name, version)) = parse_download_path(path) else { return Vec::new() };
         let index = index_path(&name);
-        let checksum = search_index(version.clone());
-        let link = search_document(move |bytes, found| {
-            let Config { dl, needs_login } = serde_json::from_slice(bytes).ok()?;
-            let dl = Some(dl).filter(|dl| dl.len() <= MAX_TEMPLATE_BYTES)?;
+        let checksum_search = search_index(version.clone());
+        let link_search = search_document(move |bytes, entry| {
+            let Config { dl: template, needs_login } = serde_json::from_slice(bytes).ok()?;
+            let template =
+                Some(template).filter(|template| template.len() <= MAX_TEMPLATE_BYTES)?;
             Some(Entry {
-                link: Some(build_download_url(&dl, &name, &version, found.digest.as_ref()?)),
+                link: Some(build_download_url(&template, &name, &version, entry.digest.as_ref()?)),
                 digest: None,
                 needs_login: needs_login == Some(true),
             })
         });
         vec![
-            Lookup { path: index, resource: Resource::index(None), search: checksum },
-            Lookup { path: CONFIG.to_owned(), resource: Resource::index(None), search: link },
+            Lookup { path: index, resource: Resource::index(None), search: checksum_search },
+            Lookup {
+                path: CONFIG.to_owned(),
+                resource: Resource::index(None),
+                search: link_search,
+            },
         ]
     }
 
@@ -126,15 +131,20 @@ impl Preset for Crates {
         })
     }
 
-    fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+    fn search_in(
+        &self,
+        _index_path: &str,
+        path: &str,
+        _node_path: &str,
+    ) -> Option<Box<dyn Search>> {
         parse_download_path(path).map(|(_, version)| search_index(version))
     }
 
     fn with_login(&self, document: &[u8], is_required: bool) -> Option<String> {
         let mut config: serde_json::Value = serde_json::from_slice(document).ok()?;
-        let members = config.as_object_mut()?;
-        members.remove("auth-required");
-        members.extend(is_required.then(|| ("auth-required".to_owned(), true.into())));
+        let fields = config.as_object_mut()?;
+        fields.remove("auth-required");
+        fields.extend(is_required.then(|| ("auth-required".to_owned(), true.into())));
         Some(config.to_string())
     }
 }
@@ -180,15 +190,17 @@ fn index_path(name: &str) -> String {
 
 /// Builds a download URL by expanding the placeholders in the registry's `dl` template, as cargo does.
 fn build_download_url(template: &str, name: &str, version: &str, digest: &Digest) -> String {
-    let markers = [
+    let placeholders = [
         ("{crate}", name.to_owned()),
         ("{version}", version.to_owned()),
         ("{prefix}", index_prefix(name)),
         ("{lowerprefix}", index_prefix(name).to_ascii_lowercase()),
         ("{sha256-checksum}", digest.hex()),
     ];
-    if !markers.iter().any(|(marker, _)| template.contains(marker)) {
+    if !placeholders.iter().any(|(placeholder, _)| template.contains(placeholder)) {
         return format!("{}/{name}/{version}/download", template.trim_end_matches('/'));
     }
-    markers.iter().fold(template.to_owned(), |link, (marker, value)| link.replace(marker, value))
+    placeholders
+        .iter()
+        .fold(template.to_owned(), |link, (placeholder, value)| link.replace(placeholder, value))
 }

@@ -64,14 +64,15 @@ impl Preset for Docker {
     }
 
     fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> Place {
-        let (namespaces, others): (Vec<_>, Vec<_>) = query
+        let (namespaces, other_parameters): (Vec<_>, Vec<_>) = query
             .into_iter()
             .flat_map(|query| query.split('&'))
             .partition(|parameter| parameter.starts_with("ns="));
         let (host, path) = match (namespaces.first(), split_registry_host(path)) {
-            (Some(named), _) => {
-                (Some(percent_decode(&named["ns=".len()..]).to_ascii_lowercase()), path.to_owned())
-            }
+            (Some(ns_parameter), _) => (
+                Some(percent_decode(&ns_parameter["ns=".len()..]).to_ascii_lowercase()),
+                path.to_owned(),
+            ),
             (None, Some((host, rest))) => (Some(host), rest),
             (None, None) => (None, path.to_owned()),
         };
@@ -82,7 +83,7 @@ impl Preset for Docker {
         Place {
             host,
             path: if is_official { format!("library/{path}") } else { path },
-            query: (!others.is_empty()).then(|| others.join("&")),
+            query: (!other_parameters.is_empty()).then(|| other_parameters.join("&")),
         }
     }
 
@@ -95,8 +96,8 @@ impl Preset for Docker {
         // A first segment that looks like a host may be an owner name with a dot. That is impossible on Docker Hub, whose owner names have
         // no dots.
         let may_be_name = origin.host != HUB && namespace(query).is_none();
-        let place = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
-        (may_be_name && parse_endpoint(path).is_some()).then_some(place)
+        let location = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
+        (may_be_name && parse_endpoint(path).is_some()).then_some(location)
     }
 
     fn path_on(&self, host: &str, path: &str) -> String {
@@ -108,26 +109,27 @@ impl Preset for Docker {
         format!("{target}{separator}ns={host}")
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
         // The origin may be a mirror of Docker Hub, which resolves `NAME` to `library/NAME`.
-        let name =
-            parse_endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));
-        name.filter(|_| place.host.is_none())
+        let name = parse_endpoint(&location.path)
+            .map(|(name, ..)| name)
+            .filter(|name| !name.contains('/'));
+        name.filter(|_| location.host.is_none())
             .map(|name| format!("library/{name}"))
             .into_iter()
             .collect()
     }
 
-    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
-        error_response(StatusCode::FORBIDDEN, "", why)
+    fn refusal(&self, _path: &str, message: &str) -> Response<String> {
+        error_response(StatusCode::FORBIDDEN, "", message)
     }
 
-    fn absence(&self, path: &str, why: &str) -> Response<String> {
-        error_response(StatusCode::NOT_FOUND, action_of(path), why)
+    fn absence(&self, path: &str, message: &str) -> Response<String> {
+        error_response(StatusCode::NOT_FOUND, action_of(path), message)
     }
 
-    fn name_at_origin<'a>(&self, typed: &'a str, origin: Origin<'_>) -> Option<&'a str> {
-        let (host, name) = typed.split_once('/')?;
+    fn name_at_origin<'a>(&self, input: &'a str, origin: Origin<'_>) -> Option<&'a str> {
+        let (host, name) = input.split_once('/')?;
         let mut known = DOCKER_HUB_HOSTS.into_iter().chain([origin.host]);
         known.any(|known| known.eq_ignore_ascii_case(host)).then_some(name)
     }
@@ -155,9 +157,9 @@ impl Preset for Docker {
         parse_endpoint(path).map(|(name, ..)| &path[..=name.len()])
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let (name, action, reference) = parse_endpoint(&place.path)?;
-        let subject = match &place.host {
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let (name, action, reference) = parse_endpoint(&location.path)?;
+        let subject = match &location.host {
             Some(host) => Subject::for_repository(format!("{host}/{name}")),
             None => Subject::for_repository(name),
         };
@@ -168,21 +170,26 @@ impl Preset for Docker {
         })
     }
 
-    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
         // Accept skopeo's `docker://IMAGE` syntax by stripping the two slashes.
-        let typed = typed.strip_prefix("//").unwrap_or(typed);
-        let (named, digest) = typed.split_once('@').map_or((typed, None), |(a, b)| (a, Some(b)));
-        let tagged = named.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-        (tagged.map_or(named, |(name, _)| name), digest.or(tagged.map(|(_, tag)| tag)))
+        let input = input.strip_prefix("//").unwrap_or(input);
+        let (without_digest, digest) =
+            input.split_once('@').map_or((input, None), |(a, b)| (a, Some(b)));
+        let name_and_tag = without_digest.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        (
+            name_and_tag.map_or(without_digest, |(name, _)| name),
+            digest.or(name_and_tag.map(|(_, tag)| tag)),
+        )
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        let named = typed.split_once('/').and_then(|(host, path)| Some((parse_host(host)?, path)));
-        let (host, path) = named.map_or((None, typed), |(host, path)| (Some(host), path));
+    fn repository_named(&self, input: &str) -> Option<String> {
+        let host_and_path =
+            input.split_once('/').and_then(|(host, path)| Some((parse_host(host)?, path)));
+        let (host, path) = host_and_path.map_or((None, input), |(host, path)| (Some(host), path));
         let is_host = |host: &String| host.split(':').all(is_name_word);
-        let is_name = host.iter().all(is_host) && path.split('/').all(is_name_word);
+        let is_valid = host.iter().all(is_host) && path.split('/').all(is_name_word);
         let host = host.filter(|host| !DOCKER_HUB_HOSTS.contains(&&**host));
-        is_name.then(|| host.map_or_else(|| path.to_owned(), |host| format!("{host}/{path}")))
+        is_valid.then(|| host.map_or_else(|| path.to_owned(), |host| format!("{host}/{path}")))
     }
 
     fn short_name<'a>(&self, repository: &'a str) -> Option<&'a str> {
@@ -193,11 +200,11 @@ impl Preset for Docker {
         (!short_name.contains('/')).then(|| format!("library/{short_name}"))
     }
 
-    fn is_version(&self, typed: &str) -> bool {
-        let is_short_digest = typed.strip_prefix("sha256:").is_some_and(|digits| {
-            (7..40).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    fn is_version(&self, input: &str) -> bool {
+        let is_short_digest = input.strip_prefix("sha256:").is_some_and(|hex| {
+            (7..40).contains(&hex.len()) && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
         });
-        is_name_word(typed) || parse_digest(typed).is_some() || is_short_digest
+        is_name_word(input) || parse_digest(input).is_some() || is_short_digest
     }
 
     fn default_version(&self) -> Option<&'static str> {
@@ -226,7 +233,7 @@ impl Preset for Docker {
 
     fn answer(&self, client: &Client<'_>) -> Option<Response<String>> {
         let is_read = matches!(*client.method, Method::GET | Method::HEAD);
-        let has_login = client.authorization.is_some() || client.has_node_token;
+        let has_credentials = client.authorization.is_some() || client.has_node_token;
         Some(match client.path {
             // Issue tokens only for `GET` and `HEAD`. containerd tries `POST` first, and falls back to `GET` after a 404.
             "token" if is_read => token_response(client),
@@ -234,7 +241,7 @@ impl Preset for Docker {
             _ if !is_read => {
                 error_response(StatusCode::METHOD_NOT_ALLOWED, "", "a mirror takes no pushes")
             }
-            "" if has_login => json_response(StatusCode::OK, "{}".to_owned()),
+            "" if has_credentials => json_response(StatusCode::OK, "{}".to_owned()),
             "" => error_response(StatusCode::UNAUTHORIZED, "", "ask for a token"),
             path if parse_endpoint(path).is_none() && split_registry_host(path).is_none() => {
                 let message = "a mirror only serves manifests, blobs and tags";
@@ -250,45 +257,45 @@ impl Preset for Docker {
     }
 
     fn credentials(&self, client: &Client<'_>) -> Option<HeaderValue> {
-        let typed = client.authorization?;
-        let basic = match typed.to_str().ok().and_then(|text| text.split_once(' ')) {
+        let authorization = client.authorization?;
+        let basic_auth = match authorization.to_str().ok().and_then(|text| text.split_once(' ')) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
                 let decoded = BASE64URL_NOPAD.decode(token.trim().as_bytes()).ok();
                 decoded.and_then(|bytes| HeaderValue::from_bytes(&bytes).ok())
             }
-            _ => Some(typed.clone()),
+            _ => Some(authorization.clone()),
         };
-        basic.filter(is_basic)
+        basic_auth.filter(is_basic)
     }
 
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
         let status = head.status();
         let headers = head.headers_mut();
         headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
-        let mut set = |name, text: &str| {
+        let mut set_header = |name, text: &str| {
             if let Ok(value) = HeaderValue::from_str(text) {
                 headers.insert(name, value);
             }
         };
         if status == StatusCode::UNAUTHORIZED {
-            let realm =
+            let challenge =
                 format!("Bearer realm=\"{}/v2/token\",service=\"straightway\"", client.node);
-            set(WWW_AUTHENTICATE, &realm);
+            set_header(WWW_AUTHENTICATE, &challenge);
         }
         let action = action_of(client.path);
-        if let Some(named) = namespace(client.target.split_once('?').map(|(_, query)| query)) {
-            set(HeaderName::from_static("oci-namespace"), &percent_decode(named));
+        if let Some(registry) = namespace(client.target.split_once('?').map(|(_, query)| query)) {
+            set_header(HeaderName::from_static("oci-namespace"), &percent_decode(registry));
         }
         // Set `Location` to the blob's own URL. Ollama sends its range requests to that URL, and fails if the header is missing.
         if status.is_success() && action == "blobs" {
-            set(LOCATION, client.target);
+            set_header(LOCATION, client.target);
         }
         // Set `Docker-Content-Digest` from the path. When a registry redirects to its storage server, neither response has this header.
         if let Some(digest) = parse_digest(&percent_decode(file_name(client.path)))
             && status.is_success()
             && action != "referrers"
         {
-            set(HeaderName::from_static("docker-content-digest"), &digest.to_string());
+            set_header(HeaderName::from_static("docker-content-digest"), &digest.to_string());
         }
         // Add a message to an error response that has no body, such as the answer to a probe of the origin. Clients show the error body to
         // their users.
@@ -298,8 +305,8 @@ impl Preset for Docker {
             400 | 500.. => "the registry has failed to answer this request",
             _ => return None,
         };
-        let is_bare = header(headers, "content-length").is_none_or(|len| len == "0");
-        (!action.is_empty() && is_bare).then(|| {
+        let has_no_body = header(headers, "content-length").is_none_or(|len| len == "0");
+        (!action.is_empty() && has_no_body).then(|| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             error_response(status, action, message).into_body()
         })
@@ -310,16 +317,17 @@ impl Preset for Docker {
 fn parse_endpoint(path: &str) -> Option<(&str, &str, &str)> {
     let (rest, reference) = path.rsplit_once('/')?;
     let (name, action) = rest.rsplit_once('/')?;
-    let is_word = |word: &str| {
-        word.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    let is_valid_segment = |segment: &str| {
+        segment.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     };
-    let is_known = match action {
+    let is_known_endpoint = match action {
         "blobs" | "referrers" => parse_digest(&percent_decode(reference)).is_some(),
         "manifests" => !reference.is_empty(),
         _ => (action, reference) == ("tags", "list"),
     };
-    (is_known && name.split('/').all(is_word)).then_some((name, action, reference))
+    (is_known_endpoint && name.split('/').all(is_valid_segment))
+        .then_some((name, action, reference))
 }
 
 /// Whether `text` is valid as a tag or as one segment of an image name.
@@ -340,13 +348,14 @@ fn namespace(query: Option<&str>) -> Option<&str> {
 
 /// If the first segment of `path` is a registry host, returns that host and the path on that registry.
 fn split_registry_host(path: &str) -> Option<(String, String)> {
-    let (first, rest) = path.split_once('/')?;
-    let (host, path) = match first.strip_prefix('_') {
-        Some(packed) => {
-            let (host, owner) = packed.split_once("__").unwrap_or((packed, "library"));
+    let (first_segment, rest) = path.split_once('/')?;
+    let (host, path) = match first_segment.strip_prefix('_') {
+        Some(encoded_segment) => {
+            let (host, owner) =
+                encoded_segment.split_once("__").unwrap_or((encoded_segment, "library"));
             (decode_host(host), format!("{owner}/{rest}"))
         }
-        None => (parse_host(first)?, rest.to_owned()),
+        None => (parse_host(first_segment)?, rest.to_owned()),
     };
     (parse_endpoint(rest).is_some() && parse_endpoint(&path).is_some()).then_some((host, path))
 }
@@ -354,8 +363,8 @@ fn split_registry_host(path: &str) -> Option<(String, String)> {
 /// Decodes the `HOST` part of a `_HOST__OWNER` path segment, for example `example_com-5000` to `example.com:5000`. Ollama users select a
 /// registry this way, because a model's owner must be a single segment without dots or colons. The form is unambiguous, because no OCI name
 /// starts with `_`.
-fn decode_host(packed: &str) -> String {
-    let host = packed.to_ascii_lowercase().replace('_', ".");
+fn decode_host(encoded_host: &str) -> String {
+    let host = encoded_host.to_ascii_lowercase().replace('_', ".");
     match host.rsplit_once('-') {
         _ if host == "ollama" => OLLAMA.to_owned(),
         Some((name, port)) if port.parse::<u16>().is_ok() => format!("{name}:{port}"),
@@ -369,13 +378,13 @@ fn parse_digest(text: &str) -> Option<Digest> {
 }
 
 fn is_basic(value: &HeaderValue) -> bool {
-    value.as_bytes().get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"basic "))
+    value.as_bytes().get(..6).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"basic "))
 }
 
 fn token_response(client: &Client<'_>) -> Response<String> {
-    let basic = client.authorization.filter(|value| is_basic(value));
-    let token =
-        basic.map_or(ANONYMOUS.to_owned(), |basic| BASE64URL_NOPAD.encode(basic.as_bytes()));
+    let basic_auth = client.authorization.filter(|value| is_basic(value));
+    let token = basic_auth
+        .map_or(ANONYMOUS.to_owned(), |basic_auth| BASE64URL_NOPAD.encode(basic_auth.as_bytes()));
     let document = json!({ "token": token, "access_token": token, "expires_in": 86400 });
     json_response(StatusCode::OK, document.to_string())
 }

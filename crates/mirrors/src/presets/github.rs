@@ -32,12 +32,15 @@ impl Preset for GitHub {
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
-        let pushed = path.strip_suffix("/git-receive-pack");
-        pushed.map(|name| format!("{}/", name.trim_end_matches(".git"))).into_iter().collect()
+        let pushed_repository = path.strip_suffix("/git-receive-pack");
+        pushed_repository
+            .map(|name| format!("{}/", name.trim_end_matches(".git")))
+            .into_iter()
+            .collect()
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         let [owner, name, ref rest @ ..] = path.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -63,12 +66,14 @@ impl Preset for GitHub {
         })
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        let words: Vec<_> = typed.split('/').collect();
-        let is_name = words.len() <= 2
-            && words.iter().all(|word| is_name(word) && !matches!(*word, "." | ".."))
-            && !NON_OWNER_SEGMENTS.iter().any(|reserved| words[0].eq_ignore_ascii_case(reserved));
-        is_name.then(|| typed.to_owned())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        let segments: Vec<_> = input.split('/').collect();
+        let is_name = segments.len() <= 2
+            && segments.iter().all(|segment| is_name(segment) && !matches!(*segment, "." | ".."))
+            && !NON_OWNER_SEGMENTS
+                .iter()
+                .any(|reserved| segments[0].eq_ignore_ascii_case(reserved));
+        is_name.then(|| input.to_owned())
     }
 
     fn name_form(&self) -> String {

@@ -22,16 +22,16 @@ impl Preset for Go {
         Some(path.replace('!', "%21"))
     }
 
-    fn is_unambiguous(&self, _typed: &str) -> bool {
+    fn is_unambiguous(&self, _raw_path: &str) -> bool {
         // Trust a 404 even if the path contains `+`. The `go` command never percent-encodes the `+` in `+incompatible`, and it needs the
         // cached 404s to work offline.
         true
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = unescape_module_path(&percent_decode(&place.path));
-        let latest = || Some((path.strip_suffix("/@latest")?, ""));
-        let (module, name) = path.split_once("/@v/").or_else(latest)?;
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = unescape_module_path(&percent_decode(&location.path));
+        let parse_latest = || Some((path.strip_suffix("/@latest")?, ""));
+        let (module, name) = path.split_once("/@v/").or_else(parse_latest)?;
         let subject = Subject::for_repository(self.repository_named(module)?);
         Some(match name.rsplit_once('.') {
             Some((version, "zip")) => subject.with_version(version).with_file(name),
@@ -100,10 +100,10 @@ fn is_canonical(version: &str) -> bool {
 /// Decodes Go's module path escaping, in which `!a` stands for `A`.
 fn unescape_module_path(path: &str) -> String {
     let mut parts = path.split('!');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
+    let mut unescaped = parts.next().unwrap_or_default().to_owned();
     for mut chars in parts.map(str::chars) {
-        plain.extend(chars.next().map(|first| first.to_ascii_uppercase()));
-        plain.push_str(chars.as_str());
+        unescaped.extend(chars.next().map(|first| first.to_ascii_uppercase()));
+        unescaped.push_str(chars.as_str());
     }
-    plain
+    unescaped
 }

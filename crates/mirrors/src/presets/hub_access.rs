@@ -22,27 +22,27 @@ pub(super) fn other_repositories(path: &str) -> Vec<String> {
     let mut segments = rest.split('/').map(|segment| segment.trim_end_matches(".git"));
     let (Some(first), Some(second)) = (segments.next(), segments.next()) else { return Vec::new() };
     let is_action = ACTIONS.split(' ').any(|action| action == second);
-    let alone = is_action.then(|| format!("{kind}{first}"));
-    alone.into_iter().chain([format!("{kind}{first}/{second}")]).collect()
+    let ownerless_name = is_action.then(|| format!("{kind}{first}"));
+    ownerless_name.into_iter().chain([format!("{kind}{first}/{second}")]).collect()
 }
 
 /// Whether `path` is a general hub endpoint that serves no repository files, such as search or `whoami`.
 pub(super) fn is_general_endpoint(path: &str) -> bool {
     let Some(rest) = path.strip_prefix("api/") else { return path.is_empty() };
-    let first = rest.split('/').next().unwrap_or_default();
+    let first_segment = rest.split('/').next().unwrap_or_default();
     matches!(rest.trim_end_matches('/'), "models" | "datasets" | "spaces" | "kernels")
-        || GENERAL_ENDPOINTS.split(' ').any(|known| known == first)
+        || GENERAL_ENDPOINTS.split(' ').any(|endpoint| endpoint == first_segment)
 }
 
-/// Builds a 403 response with the message `why`, in a format that Git, Git LFS or the hub client displays.
-pub(super) fn refusal(path: &str, why: &str) -> Response<String> {
+/// Builds a 403 response with the message `message`, in a format that Git, Git LFS or the hub client displays.
+pub(super) fn refusal(path: &str, message: &str) -> Response<String> {
     // Git, which requests `/info/refs`, displays only plain-text errors. Git LFS displays the JSON field `message`.
     let mut response = if path.ends_with("/info/refs") {
-        forbidden("text/plain; charset=utf-8", format!("{why}\n"))
+        forbidden("text/plain; charset=utf-8", format!("{message}\n"))
     } else {
-        forbidden("application/json", json!({ "error": why, "message": why }).to_string())
+        forbidden("application/json", json!({ "error": message, "message": message }).to_string())
     };
-    if let Ok(value) = why.try_into() {
+    if let Ok(value) = message.try_into() {
         response.headers_mut().insert("x-error-message", value);
     }
     response

@@ -28,6 +28,7 @@ pub(super) fn invalidated_prefixes(path: &str) -> Vec<String> {
 fn prefixes(kind: &str, name: &[&str]) -> [String; 2] {
     let name = name.join("/");
     let name = name.strip_suffix(".git").unwrap_or(&name);
-    let files = if kind == "models" { format!("{name}/") } else { format!("{kind}/{name}/") };
-    [format!("api/{kind}/{name}"), files]
+    let files_prefix =
+        if kind == "models" { format!("{name}/") } else { format!("{kind}/{name}/") };
+    [format!("api/{kind}/{name}"), files_prefix]
 }

@@ -76,16 +76,16 @@ impl Preset for HuggingFace {
         revision_of_file(path).and(path.find("/resolve/")).map(|end| &path[..=end])
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
-        super::hub_access::other_repositories(&place.path)
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
+        super::hub_access::other_repositories(&location.path)
     }
 
     fn is_of_service(&self, path: &str) -> bool {
         super::hub_access::is_general_endpoint(path)
     }
 
-    fn refusal(&self, path: &str, why: &str) -> Response<String> {
-        super::hub_access::refusal(path, why)
+    fn refusal(&self, path: &str, message: &str) -> Response<String> {
+        super::hub_access::refusal(path, message)
     }
 
     fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
@@ -133,8 +133,8 @@ impl Preset for HuggingFace {
         is_listing.then(|| Resource::index(Some(HIDE_XET)))
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let (kind, rest, is_api) = split_kind(&place.path)?;
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let (kind, rest, is_api) = split_kind(&location.path)?;
         let mut segments = rest.splitn(5, '/');
         let [first, second, third, fourth] = [(); 4].map(|()| segments.next());
         let first = first?;
@@ -145,23 +145,26 @@ impl Preset for HuggingFace {
             (None, _) => false,
             (Some(_), _) if !matches!(kind, "" | "datasets/") => true,
             (Some(second), third) if is_api => {
-                let is_own = matches!(second, "revision" | "tree" | "paths-info" | "refs");
-                !(is_own || is_uncacheable_endpoint(second))
+                let is_repo_endpoint =
+                    matches!(second, "revision" | "tree" | "paths-info" | "refs");
+                !(is_repo_endpoint || is_uncacheable_endpoint(second))
                     || third.is_some_and(|segment| {
                         matches!(segment, "revision" | "tree" | "paths-info" | "refs")
                     })
             }
             (Some(second), third) => second != "resolve" || third == Some("resolve"),
         };
-        let end = first.len() + second.filter(|_| has_owner).map_or(0, |segment| 1 + segment.len());
-        let name = percent_decode(rest[..end].strip_suffix(".git").unwrap_or(&rest[..end]));
+        let name_end =
+            first.len() + second.filter(|_| has_owner).map_or(0, |segment| 1 + segment.len());
+        let name =
+            percent_decode(rest[..name_end].strip_suffix(".git").unwrap_or(&rest[..name_end]));
         let mut repository = [kind, &name].concat();
         repository.make_ascii_lowercase();
         let subject =
             Some(repository).filter(|name| is_repository(name)).map(Subject::for_repository)?;
         let (action, revision) = if has_owner { (third, fourth) } else { (second, third) };
         let (Some(action), Some(revision)) = (action, revision) else { return Some(subject) };
-        let file = rest.get(end + action.len() + revision.len() + "///".len()..);
+        let file = rest.get(name_end + action.len() + revision.len() + "///".len()..);
         Some(match (action, file) {
             ("resolve", Some(file)) if !is_api => {
                 subject.with_version(percent_decode(revision)).with_file(percent_decode(file))
@@ -173,12 +176,12 @@ impl Preset for HuggingFace {
         })
     }
 
-    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
-        typed.split_once('@').map_or((typed, None), |(name, revision)| (name, Some(revision)))
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
+        input.split_once('@').map_or((input, None), |(name, revision)| (name, Some(revision)))
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        is_repository(typed).then(|| typed.to_owned())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        is_repository(input).then(|| input.to_owned())
     }
 
     fn default_version(&self) -> Option<&'static str> {
@@ -223,10 +226,10 @@ impl Preset for HuggingFace {
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
-        let tag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
-        let digits = tag.trim_start_matches("W/").trim_matches('"');
-        Digest::from_hex(Algorithm::Sha256, digits)
-            .or_else(|| Digest::from_hex(Algorithm::GitSha1, digits))
+        let etag = header(headers, "x-linked-etag").or_else(|| header(headers, "etag"))?;
+        let hex = etag.trim_start_matches("W/").trim_matches('"');
+        Digest::from_hex(Algorithm::Sha256, hex)
+            .or_else(|| Digest::from_hex(Algorithm::GitSha1, hex))
     }
 
     fn versioned_path(&self, path: &str, headers: &HeaderMap) -> Option<String> {
@@ -248,9 +251,9 @@ impl Preset for HuggingFace {
         if head.status().is_server_error() || head.status() == StatusCode::TOO_MANY_REQUESTS {
             head.headers_mut().entry("x-error-message").or_insert(HUB_ERROR_MESSAGE);
         }
-        let is_found = client.method == Method::HEAD && head.status().is_success();
+        let is_successful_head = client.method == Method::HEAD && head.status().is_success();
         let headers = head.headers_mut();
-        if let Some(url) = is_found.then(|| download_url(client, headers)).flatten() {
+        if let Some(url) = is_successful_head.then(|| download_url(client, headers)).flatten() {
             headers.insert(LOCATION, url);
         }
         None
@@ -270,16 +273,17 @@ fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue>
 fn path_at_commit(path: &str, commit: &str) -> Option<String> {
     let revision =
         revision_of_file(path).filter(|revision| !is_hex(revision, 40) && is_hex(commit, 40))?;
-    let moved = path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
-    (revision_of_file(&moved) == Some(commit)).then_some(moved)
+    let commit_path =
+        path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
+    (revision_of_file(&commit_path) == Some(commit)).then_some(commit_path)
 }
 
 /// Whether the first segment of `text` is an uncacheable API endpoint, such as `settings` or `xet-read-token`. The comparison ignores case,
 /// because the hub may do so too.
 fn is_uncacheable_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
-    let first = text.split('/').next().unwrap_or_default();
-    UNCACHEABLE_ENDPOINTS.contains(&first) || is_token_endpoint(first)
+    let first_segment = text.split('/').next().unwrap_or_default();
+    UNCACHEABLE_ENDPOINTS.contains(&first_segment) || is_token_endpoint(first_segment)
 }
 
 fn is_token_endpoint(name: &str) -> bool {

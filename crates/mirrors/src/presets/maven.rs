@@ -41,34 +41,39 @@ impl Preset for Maven {
         "in the <servers> of settings.xml: <server><id>straightway</id><username>team</username><password>${env.TOKEN}</password></server>".to_owned()
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;
         let (folder, version) =
             folder.rsplit_once('/').filter(|(_, version)| !version.is_empty())?;
         let subject = Subject::for_repository(coordinates(folder)?).with_version(version);
-        let (_, end) = name.rsplit_once('.')?;
-        Some(if SIDECAR_EXTENSIONS.contains(&end) { subject } else { subject.with_file(name) })
+        let (_, extension) = name.rsplit_once('.')?;
+        Some(if SIDECAR_EXTENSIONS.contains(&extension) {
+            subject
+        } else {
+            subject.with_file(name)
+        })
     }
 
-    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
-        let mark = typed.find('@').or_else(|| typed.match_indices(':').nth(1).map(|(at, _)| at));
-        mark.map_or((typed, None), |at| (&typed[..at], Some(&typed[at + 1..])))
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
+        let separator_index =
+            input.find('@').or_else(|| input.match_indices(':').nth(1).map(|(index, _)| index));
+        separator_index.map_or((input, None), |index| (&input[..index], Some(&input[index + 1..])))
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        let is_word = |word: &str| !word.is_empty() && !word.contains('/');
-        typed.split(':').all(is_word).then(|| typed.to_owned())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        let is_valid_part = |part: &str| !part.is_empty() && !part.contains('/');
+        input.split(':').all(is_valid_part).then(|| input.to_owned())
     }
 
     fn name_form(&self) -> String {
         "maven:GROUP:ARTIFACT or maven:GROUP:ARTIFACT:VERSION".into()
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
         // The path does not show whether `maven-metadata.xml` belongs to an artifact or a group, so treat its folder as a possible
         // artifact.
-        let path = percent_decode(&place.path);
+        let path = percent_decode(&location.path);
         let folder = path.rsplit_once('/').filter(|(_, name)| name.starts_with(METADATA));
         folder.and_then(|(folder, _)| coordinates(folder)).into_iter().collect()
     }
@@ -91,10 +96,13 @@ impl Preset for Maven {
         })
     }
 
-    fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
         // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
         if !is_released(path)
-            || path.rsplit('.').next().is_some_and(|end| SIDECAR_EXTENSIONS.contains(&end))
+            || path
+                .rsplit('.')
+                .next()
+                .is_some_and(|extension| SIDECAR_EXTENSIONS.contains(&extension))
         {
             return Vec::new();
         }
@@ -111,15 +119,15 @@ impl Preset for Maven {
         if is_released(path) {
             return None;
         }
-        let Some((checked, end)) =
-            path.rsplit_once('.').filter(|(_, end)| SIDECAR_EXTENSIONS.contains(end))
+        let Some((main_file, extension)) =
+            path.rsplit_once('.').filter(|(_, extension)| SIDECAR_EXTENSIONS.contains(extension))
         else {
             return Some(PathTies::index(path));
         };
-        let is_computed = file_name(checked) == METADATA && end != "asc";
+        let is_computed = file_name(main_file) == METADATA && extension != "asc";
         Some(PathTies {
             duty: is_computed.then_some(NodeDuty::ComputeChecksum),
-            ..PathTies::file(checked)
+            ..PathTies::file(main_file)
         })
     }
 
@@ -148,9 +156,10 @@ impl Preset for Maven {
     }
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
-        let named = |name, algorithm| Digest::from_hex(algorithm, header(headers, name)?);
-        named("x-checksum-sha256", Algorithm::Sha256)
-            .or_else(|| named("x-checksum-sha1", Algorithm::Sha1))
+        let digest_from_header =
+            |name, algorithm| Digest::from_hex(algorithm, header(headers, name)?);
+        digest_from_header("x-checksum-sha256", Algorithm::Sha256)
+            .or_else(|| digest_from_header("x-checksum-sha1", Algorithm::Sha1))
     }
 }
 

@@ -44,24 +44,25 @@ impl Preset for Npm {
     }
 
     fn client_login(&self, url: &str) -> String {
-        let place = url.split_once(':').map_or(url, |(_, place)| place);
-        format!("in .npmrc: {place}/:_authToken=${{TOKEN}}")
+        let schemeless_url = url.split_once(':').map_or(url, |(_, schemeless_url)| schemeless_url);
+        format!("in .npmrc: {schemeless_url}/:_authToken=${{TOKEN}}")
     }
 
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         // Bypass the cache for `?write=true` by using the empty path, which is never cached. Commands such as `npm deprecate` upload the
         // document again, so it must be current and not rewritten.
-        let is_for_change =
+        let is_for_write =
             query.is_some_and(|query| query.split('&').any(|parameter| parameter == "write=true"));
-        Place::from_path(if is_for_change { "" } else { path }, query)
+        Place::from_path(if is_for_write { "" } else { path }, query)
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
         // Also check the package at the start of the path, which is where a registry looks. `subject` reads a tarball's package from the
         // end of the path, so the two may differ.
-        let path = percent_decode(&place.path);
-        let first = Some(package_of(&path)).filter(|name| place.host.is_none() && is_package(name));
-        first.map(str::to_owned).into_iter().collect()
+        let path = percent_decode(&location.path);
+        let leading_package =
+            Some(package_of(&path)).filter(|name| location.host.is_none() && is_package(name));
+        leading_package.map(str::to_owned).into_iter().collect()
     }
 
     fn is_of_service(&self, path: &str) -> bool {
@@ -73,8 +74,8 @@ impl Preset for Npm {
             )
     }
 
-    fn refusal(&self, _path: &str, why: &str) -> Response<String> {
-        forbidden(ACCEPT_FULL, serde_json::json!({ "error": why }).to_string())
+    fn refusal(&self, _path: &str, message: &str) -> Response<String> {
+        forbidden(ACCEPT_FULL, serde_json::json!({ "error": message }).to_string())
     }
 
     fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
@@ -92,9 +93,9 @@ impl Preset for Npm {
         if parse_tarball_path(&path).is_some() || is_named_by_hash(&path) {
             return Some(Resource::package());
         }
-        let segments = path.split('/').count() - usize::from(path.starts_with('@'));
+        let segment_count = path.split('/').count() - usize::from(path.starts_with('@'));
         // Exclude CouchDB endpoints such as `_session` and `_users`. No package name starts with an underscore.
-        let is_document = matches!(segments, 1 | 2)
+        let is_document = matches!(segment_count, 1 | 2)
             && !path.starts_with(['_', '.'])
             && path.split('/').all(|segment| !matches!(segment, "" | "-"));
         is_document.then(|| {
@@ -106,8 +107,8 @@ impl Preset for Npm {
         })
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         if let Some((name, version)) = parse_tarball_path(&path) {
             return Some(
                 Subject::for_repository(name).with_version(version).with_file(file_name(&path)),
@@ -121,40 +122,40 @@ impl Preset for Npm {
                     .with_file(file_name(rest)),
             );
         }
-        let named = path.strip_prefix("-/package/").unwrap_or(&path);
-        let package = Some(package_of(named)).filter(|name| is_package(name))?;
-        let version = named[package.len()..].strip_prefix('/');
+        let package_path = path.strip_prefix("-/package/").unwrap_or(&path);
+        let package = Some(package_of(package_path)).filter(|name| is_package(name))?;
+        let version = package_path[package.len()..].strip_prefix('/');
         let is_version = |segment: &&str| segment.starts_with(|first: char| first.is_ascii_digit());
         let version = version.filter(is_version).map(str::to_owned);
         Some(Subject { version, ..Subject::for_repository(package) })
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        is_package(typed).then(|| typed.to_owned())
+    fn repository_named(&self, input: &str) -> Option<String> {
+        is_package(input).then(|| input.to_owned())
     }
 
-    fn other_form(&self, form: &str) -> Option<&'static str> {
+    fn other_form(&self, accept: &str) -> Option<&'static str> {
         // Each format can replace the other, because the abbreviated metadata has everything that an installation needs.
-        match form {
+        match accept {
             ACCEPT_ABBREVIATED => Some(ACCEPT_FULL),
             ACCEPT_FULL => Some(ACCEPT_ABBREVIATED),
             _ => None,
         }
     }
 
-    fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
         let Some((name, version)) = parse_tarball_path(&percent_decode(path)) else {
             return Vec::new();
         };
         let package = name.replace('/', "%2f");
-        let in_version = search_document(|bytes, _| {
+        let version_search = search_document(|bytes, _| {
             Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
         });
         vec![
             Lookup {
                 path: format!("{package}/{version}"),
                 resource: document_resource(ACCEPT_FULL),
-                search: in_version,
+                search: version_search,
             },
             // Fall back to the whole package's metadata, because some registries have no per-version document.
             Lookup {
@@ -181,16 +182,22 @@ impl Preset for Npm {
         }
     }
 
-    fn search_in(&self, _index: &str, path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
+    fn search_in(
+        &self,
+        _index_path: &str,
+        path: &str,
+        _node_path: &str,
+    ) -> Option<Box<dyn Search>> {
         parse_tarball_path(path).map(|(name, version)| search_package(&name, &version))
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
         let path = percent_decode(path);
         // Under `-/`, only `-/package/` can change a package. The other endpoints handle logins and read-only queries such as `npm audit`.
-        let named = Some(path.strip_prefix("-/package/").unwrap_or(&path));
-        let named = named.filter(|named| !named.starts_with(['-', '_']));
-        named.map(|named| package_of(named).to_owned()).into_iter().collect()
+        let package_path = Some(path.strip_prefix("-/package/").unwrap_or(&path));
+        let package_path =
+            package_path.filter(|package_path| !package_path.starts_with(['-', '_']));
+        package_path.map(|package_path| package_of(package_path).to_owned()).into_iter().collect()
     }
 }
 
@@ -202,23 +209,23 @@ fn package_of(path: &str) -> &str {
 
 /// Whether this is `NAME` or `@SCOPE/NAME`.
 fn is_package(name: &str) -> bool {
-    let is_word = |word: &str| !word.is_empty() && !word.contains(['/', '@']);
+    let is_valid_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
     match name.strip_prefix('@') {
         Some(scoped) => scoped.split_once('/').is_some_and(|(scope, name)| {
-            is_word(scope) && is_word(name) && !matches!(name, "." | "..")
+            is_valid_part(scope) && is_valid_part(name) && !matches!(name, "." | "..")
         }),
-        None => is_word(name) && name != "-" && !name.starts_with(['_', '.']),
+        None => is_valid_part(name) && name != "-" && !name.starts_with(['_', '.']),
     }
 }
 
 /// Creates a search for the tarball URL and digest of `version` in the package's metadata document.
 fn search_package(name: &str, version: &str) -> Box<dyn Search> {
-    let file = format!("/{}-{version}.tgz", file_name(name));
-    search_around(file.clone(), move |bytes, at| {
-        let start = memchr::memmem::rfind(&bytes[..at], DIST)? + DIST.len();
+    let tarball_suffix = format!("/{}-{version}.tgz", file_name(name));
+    search_around(tarball_suffix.clone(), move |bytes, match_offset| {
+        let start = memchr::memmem::rfind(&bytes[..match_offset], DIST)? + DIST.len();
         let value = bytes[start..].trim_ascii_start().strip_prefix(b":")?;
         let dist: Dist = serde_json::Deserializer::from_slice(value).into_iter().next()?.ok()?;
-        dist.tarball.as_ref()?.contains(&file).then(|| dist.into())
+        dist.tarball.as_ref()?.contains(&tarball_suffix).then(|| dist.into())
     })
 }
 
@@ -244,17 +251,18 @@ fn is_named_by_hash(path: &str) -> bool {
 
 /// Parses a tarball path, `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`, into the package name and version.
 fn parse_tarball_path(path: &str) -> Option<(String, String)> {
-    let (before, file) = path.rsplit_once("/-/")?;
-    let mut segments = before.rsplit('/');
-    let bare = segments.next()?;
-    let version = file_name(file).strip_suffix(".tgz")?.strip_prefix(bare)?.strip_prefix('-')?;
+    let (package_path, file) = path.rsplit_once("/-/")?;
+    let mut segments = package_path.rsplit('/');
+    let unscoped_name = segments.next()?;
+    let version =
+        file_name(file).strip_suffix(".tgz")?.strip_prefix(unscoped_name)?.strip_prefix('-')?;
     let name = match segments.next() {
-        Some(scope) if scope.starts_with('@') => format!("{scope}/{bare}"),
-        _ => bare.to_owned(),
+        Some(scope) if scope.starts_with('@') => format!("{scope}/{unscoped_name}"),
+        _ => unscoped_name.to_owned(),
     };
     // Allow only safe characters, because the name and version are used to build request paths.
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@/-_.+~!*'()".contains(&byte);
+    let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"@/-_.+~!*'()".contains(&byte);
     (version.starts_with(|first: char| first.is_ascii_digit())
-        && name.bytes().chain(version.bytes()).all(is_plain))
+        && name.bytes().chain(version.bytes()).all(is_safe_byte))
     .then(|| (name, version.to_owned()))
 }

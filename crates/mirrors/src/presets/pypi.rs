@@ -46,11 +46,13 @@ impl Preset for PyPi {
 
     fn client_setting(&self, url: &str) -> String {
         // pip ignores a remote index over plain HTTP unless its host is in `PIP_TRUSTED_HOST`.
-        let plain = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
-        let plain = plain.and_then(|authority| authority.rsplit('@').next());
-        let remote = plain.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
-        let trust = remote.map(|host| format!(" PIP_TRUSTED_HOST={host}")).unwrap_or_default();
-        format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/{trust}")
+        let http_host = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());
+        let http_host = http_host.and_then(|authority| authority.rsplit('@').next());
+        let remote_host =
+            http_host.filter(|host| !host.starts_with("127.") && !host.starts_with("[::1]"));
+        let trust_setting =
+            remote_host.map(|host| format!(" PIP_TRUSTED_HOST={host}")).unwrap_or_default();
+        format!("PIP_INDEX_URL={url}/simple/ UV_DEFAULT_INDEX={url}/simple/{trust_setting}")
     }
 
     fn base(&self, origin_path: &str) -> String {
@@ -64,8 +66,8 @@ impl Preset for PyPi {
         }
     }
 
-    fn other_repositories(&self, place: &Place) -> Vec<String> {
-        let path = percent_decode(&place.path);
+    fn other_repositories(&self, location: &Place) -> Vec<String> {
+        let path = percent_decode(&location.path);
         let mut names = candidate_projects(file_name(&path));
         if let [.., "simple" | "+simple", folder, _] = path.split('/').collect::<Vec<_>>()[..] {
             names.extend(normalize_name(folder));
@@ -104,8 +106,8 @@ impl Preset for PyPi {
         }
     }
 
-    fn subject(&self, place: &Place) -> Option<Subject> {
-        let path = percent_decode(&place.path);
+    fn subject(&self, location: &Place) -> Option<Subject> {
+        let path = percent_decode(&location.path);
         let name = file_name(&path);
         if let Some((project, version)) = parse_archive_name(name.trim_end_matches(METADATA_SUFFIX))
         {
@@ -121,9 +123,11 @@ impl Preset for PyPi {
         if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
             *last = "";
         }
-        let mut below =
+        let mut index_segments =
             segments.iter().skip_while(|segment| !matches!(**segment, "simple" | "+simple"));
-        if let (Some(folder), Some(_), true) = (below.nth(1), below.next(), is_link_page(name)) {
+        if let (Some(folder), Some(_), true) =
+            (index_segments.nth(1), index_segments.next(), is_link_page(name))
+        {
             return project(folder);
         }
         match segments[..] {
@@ -136,17 +140,17 @@ impl Preset for PyPi {
         }
     }
 
-    fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
-        let split = typed.split_once("==").or_else(|| typed.split_once('@'));
-        split.map_or((typed, None), |(project, version)| (project, Some(version)))
+    fn split_name<'a>(&self, input: &'a str) -> (&'a str, Option<&'a str>) {
+        let split = input.split_once("==").or_else(|| input.split_once('@'));
+        split.map_or((input, None), |(project, version)| (project, Some(version)))
     }
 
-    fn repository_named(&self, typed: &str) -> Option<String> {
-        normalize_name(typed)
+    fn repository_named(&self, input: &str) -> Option<String> {
+        normalize_name(input)
     }
 
-    fn other_form(&self, form: &str) -> Option<&'static str> {
-        match form {
+    fn other_form(&self, accept: &str) -> Option<&'static str> {
+        match accept {
             HTML => Some(ACCEPT_JSON),
             ACCEPT_JSON => Some(HTML),
             _ => None,
@@ -158,32 +162,32 @@ impl Preset for PyPi {
         accept.is_empty() || accept.contains("*/*") || accept.contains(syntax)
     }
 
-    fn lookups(&self, path: &str, wanted: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, node_path: &str) -> Vec<Lookup> {
         let projects = candidate_projects(&percent_decode(file_name(path)));
         // Try `PROJECT/` after `simple/PROJECT/`, because some indexes serve project pages at their root.
         let pages = ["simple/", ""]
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
-        let search = || Box::new(InPage::new(wanted));
+        let search = || Box::new(InPage::new(node_path));
         pages
             .map(|path| Lookup { path, resource: page_resource(ACCEPT_JSON), search: search() })
             .collect()
     }
 
     fn identity(&self, path: &str) -> Option<String> {
-        let (before, name) = path.strip_suffix('/').unwrap_or(path).rsplit_once('/')?;
-        let is_page = matches!(file_name(before), "simple" | "+simple")
+        let (folder, name) = path.strip_suffix('/').unwrap_or(path).rsplit_once('/')?;
+        let is_page = matches!(file_name(folder), "simple" | "+simple")
             && name.ends_with(|last: char| last.is_ascii_alphanumeric())
             && !is_archive(name.trim_end_matches(METADATA_SUFFIX))
             && !is_link_page(name);
-        let normal = format!("{before}/{}/", normalize_name(name).filter(|_| is_page)?);
-        (normal != path).then_some(normal)
+        let normalized_path = format!("{folder}/{}/", normalize_name(name).filter(|_| is_page)?);
+        (normalized_path != path).then_some(normalized_path)
     }
 
-    fn is_unambiguous(&self, typed: &str) -> bool {
+    fn is_unambiguous(&self, raw_path: &str) -> bool {
         // A static index serves a project only under its normalized name, so a 404 for another spelling does not prove that the project is
         // missing.
-        !file_name(typed).contains('+') && self.identity(typed).is_none()
+        !file_name(raw_path).contains('+') && self.identity(raw_path).is_none()
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {
@@ -203,8 +207,13 @@ impl Preset for PyPi {
         Some(PathTies { belongs_to, ..PathTies::default() })
     }
 
-    fn search_in(&self, _index: &str, _path: &str, wanted: &str) -> Option<Box<dyn Search>> {
-        Some(Box::new(InPage::new(wanted)))
+    fn search_in(
+        &self,
+        _index_path: &str,
+        _path: &str,
+        node_path: &str,
+    ) -> Option<Box<dyn Search>> {
+        Some(Box::new(InPage::new(node_path)))
     }
 }
 
@@ -213,7 +222,7 @@ fn upstream_accept(accept: &str) -> &'static str {
 }
 
 fn is_link_page(name: &str) -> bool {
-    [".html", ".htm"].iter().any(|end| name.ends_with(end))
+    [".html", ".htm"].iter().any(|extension| name.ends_with(extension))
 }
 
 fn page_resource(accept: &'static str) -> Resource {
@@ -227,16 +236,16 @@ fn split_index_path(origin_path: &str) -> Option<(&str, &str)> {
 }
 
 fn is_archive(name: &str) -> bool {
-    ARCHIVE_EXTENSIONS.iter().any(|end| name.ends_with(end))
+    ARCHIVE_EXTENSIONS.iter().any(|extension| name.ends_with(extension))
 }
 
 /// Returns the normalized project names that `file` may belong to. The name of an old source archive can be ambiguous.
 fn candidate_projects(file: &str) -> Vec<String> {
     let file = file.trim_end_matches(METADATA_SUFFIX);
-    let mut dashes = file.match_indices('-').map(|(at, _)| at);
+    let mut dashes = file.match_indices('-').map(|(index, _)| index);
     let is_before_digit =
-        |at: &usize| file[at + 1..].starts_with(|first: char| first.is_ascii_digit());
-    let ends = if !is_archive(file) {
+        |index: &usize| file[index + 1..].starts_with(|first: char| first.is_ascii_digit());
+    let name_ends = if !is_archive(file) {
         [None, None]
     } else if matches!(file.rsplit('.').next(), Some("whl" | "egg")) {
         [dashes.next(), None]
@@ -244,42 +253,46 @@ fn candidate_projects(file: &str) -> Vec<String> {
         // Old source archives may have dashes in the name, as in `a-2to3-1.0`, or in the version, as in `a-1.0-1`.
         [dashes.rfind(is_before_digit), dashes.find(is_before_digit)]
     };
-    ends.into_iter().filter_map(|end| normalize_name(&file[..end?])).collect()
+    name_ends.into_iter().filter_map(|end| normalize_name(&file[..end?])).collect()
 }
 
 /// Parses an archive's file name into the normalized project name and the version.
 fn parse_archive_name(file: &str) -> Option<(String, &str)> {
-    let ending = ARCHIVE_EXTENSIONS.into_iter().find(|end| file.ends_with(end))?;
-    let stem = &file[..file.len() - ending.len()];
-    let (project, version) = if matches!(ending, ".whl" | ".egg") {
+    let extension = ARCHIVE_EXTENSIONS.into_iter().find(|suffix| file.ends_with(suffix))?;
+    let stem = &file[..file.len() - extension.len()];
+    let (project, version) = if matches!(extension, ".whl" | ".egg") {
         let mut parts = stem.split('-');
         (parts.next()?, parts.next()?)
     } else {
-        let is_version =
-            |at: &usize| stem[at + 1..].starts_with(|character: char| character.is_ascii_digit());
-        let dashes = || stem.match_indices('-').map(|(at, _)| at).filter(is_version);
+        let is_version = |dash_index: &usize| {
+            stem[dash_index + 1..].starts_with(|character: char| character.is_ascii_digit())
+        };
+        let dashes =
+            || stem.match_indices('-').map(|(dash_index, _)| dash_index).filter(is_version);
         // Prefer the first numeric part that contains a dot. The dot distinguishes a version from part of a name (`a-2to3`) and from a
         // build number.
-        let has_dot =
-            |at: &usize| stem[at + 1..].split('-').next().is_some_and(|part| part.contains('.'));
-        let at = dashes().find(has_dot).or_else(|| dashes().next_back())?;
-        (&stem[..at], &stem[at + 1..])
+        let has_dot = |dash_index: &usize| {
+            stem[dash_index + 1..].split('-').next().is_some_and(|part| part.contains('.'))
+        };
+        let dash_index = dashes().find(has_dot).or_else(|| dashes().next_back())?;
+        (&stem[..dash_index], &stem[dash_index + 1..])
     };
     Some((normalize_name(project)?, version))
 }
 
 fn normalize_name(name: &str) -> Option<String> {
     let words: Vec<_> = name.split(['-', '_', '.']).filter(|word| !word.is_empty()).collect();
-    let is_plain = words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
-    (is_plain && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
+    let is_alphanumeric =
+        words.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    (is_alphanumeric && !words.is_empty()).then(|| words.join("-").to_ascii_lowercase())
 }
 
 /// Finds a file's link and digest in a project page whose links have already been rewritten to point to the node.
 struct InPage {
-    wanted: WantedFile,
+    target: WantedFile,
     /// The JSON or HTML scanner, chosen by the page's first non-whitespace byte. `None` until that byte arrives.
-    syntax: Option<Syntax>,
-    found: Option<Entry>,
+    scanner: Option<Syntax>,
+    result: Option<Entry>,
 }
 
 enum Syntax {
@@ -289,17 +302,17 @@ enum Syntax {
 
 struct WantedFile {
     /// The decoded path of the archive.
-    archive: String,
+    archive_path: String,
     /// True if the search is for the archive's `.metadata` file rather than the archive itself.
     is_metadata: bool,
 }
 
 impl InPage {
-    fn new(wanted: &str) -> Self {
-        let path = percent_decode(wanted);
-        let archive = path.trim_end_matches(METADATA_SUFFIX).to_owned();
-        let wanted = WantedFile { is_metadata: archive != path, archive };
-        Self { wanted, syntax: None, found: None }
+    fn new(target: &str) -> Self {
+        let path = percent_decode(target);
+        let archive_path = path.trim_end_matches(METADATA_SUFFIX).to_owned();
+        let target = WantedFile { is_metadata: archive_path != path, archive_path };
+        Self { target, scanner: None, result: None }
     }
 }
 
@@ -308,8 +321,8 @@ impl WantedFile {
     fn link(&self, url: &str) -> Option<String> {
         let url = url.split('#').next()?;
         let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-        let end = if self.is_metadata { METADATA_SUFFIX } else { "" };
-        (percent_decode(path) == self.archive).then(|| format!("{path}{end}{query}"))
+        let suffix = if self.is_metadata { METADATA_SUFFIX } else { "" };
+        (percent_decode(path) == self.archive_path).then(|| format!("{path}{suffix}{query}"))
     }
 
     fn find_in_tag(&self, tag: &[u8]) -> Option<Entry> {
@@ -330,17 +343,17 @@ impl WantedFile {
     fn find_in_element(&self, element: &[u8]) -> Option<Entry> {
         // Skip most elements without parsing them, by first searching for the end of the file name. Use only the trailing characters that
         // are never escaped in URLs or JSON.
-        let is_plain =
+        let is_never_escaped =
             |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
         memchr::memmem::find(
             element,
-            self.archive.rsplit(|character| !is_plain(character)).next()?.as_bytes(),
+            self.archive_path.rsplit(|character| !is_never_escaped(character)).next()?.as_bytes(),
         )?;
         let file: Value = serde_json::from_slice(element).ok()?;
         let link = self.link(file.get("url")?.as_str()?)?;
-        let names: &[&str] =
+        let hash_fields: &[&str] =
             if self.is_metadata { &["core-metadata", "dist-info-metadata"] } else { &["hashes"] };
-        let hashes = names.iter().find_map(|name| file.get(name));
+        let hashes = hash_fields.iter().find_map(|name| file.get(name));
         let digest = ["sha256", "sha512", "sha1"]
             .into_iter()
             .find_map(|name| format!("{name}:{}", hashes?.get(name)?.as_str()?).parse().ok());
@@ -350,22 +363,22 @@ impl WantedFile {
 
 impl Search for InPage {
     fn feed(&mut self, bytes: &[u8]) {
-        let Self { wanted, syntax, found } = self;
-        if let (None, Some(first)) = (&syntax, bytes.trim_ascii_start().first()) {
-            *syntax = Some(match first {
+        let Self { target, scanner, result } = self;
+        if let (None, Some(first_byte)) = (&scanner, bytes.trim_ascii_start().first()) {
+            *scanner = Some(match first_byte {
                 b'{' => Syntax::Json(JsonElements::default()),
                 _ => Syntax::Html(HtmlScanner::default()),
             });
         }
-        match syntax.as_mut().filter(|_| found.is_none()) {
-            Some(Syntax::Html(tags)) => tags.push(bytes, |piece| {
-                if let (HtmlPiece::Tag(tag), None) = (piece, &found) {
-                    *found = wanted.find_in_tag(tag);
+        match scanner.as_mut().filter(|_| result.is_none()) {
+            Some(Syntax::Html(html_scanner)) => html_scanner.push(bytes, |piece| {
+                if let (HtmlPiece::Tag(tag), None) = (piece, &result) {
+                    *result = target.find_in_tag(tag);
                 }
             }),
             Some(Syntax::Json(elements)) => elements.push(bytes, |element| {
-                if found.is_none() {
-                    *found = wanted.find_in_element(element);
+                if result.is_none() {
+                    *result = target.find_in_element(element);
                 }
             }),
             None => {}
@@ -373,6 +386,6 @@ impl Search for InPage {
     }
 
     fn finish(self: Box<Self>, entry: &mut Entry) -> bool {
-        entry.add(self.found)
+        entry.add(self.result)
     }
 }

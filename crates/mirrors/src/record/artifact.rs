@@ -203,12 +203,13 @@ impl ArtifactRecord {
 
     /// Merges in the files, signatures and referrers from `other` that this record lacks.
     pub fn extend(&mut self, other: &Self) {
-        let mut others: BTreeMap<_, _> =
+        let mut other_files: BTreeMap<_, _> =
             other.files.iter().map(|file| (&file.name, file)).collect();
         for file in &mut self.files {
-            file.is_omitted &= others.remove(&file.name).is_none_or(|same| same.is_omitted);
+            file.is_omitted &=
+                other_files.remove(&file.name).is_none_or(|other_file| other_file.is_omitted);
         }
-        self.files.extend(others.into_values().cloned());
+        self.files.extend(other_files.into_values().cloned());
         self.is_own |= other.is_own;
         self.referrers.extend(other.referrers.clone());
         for (tag, digest) in &other.signatures {
@@ -219,28 +220,33 @@ impl ArtifactRecord {
 
     /// Fills in missing upstream metadata from `earlier`, a previous record of the same version.
     pub(super) fn inherit_entries(&mut self, earlier: &Self) {
-        let files: BTreeMap<_, _> = earlier.files.iter().map(|file| (&file.name, file)).collect();
+        let earlier_files: BTreeMap<_, _> =
+            earlier.files.iter().map(|file| (&file.name, file)).collect();
         for file in &mut self.files {
-            if let Some(same) = files.get(&file.name).filter(|same| same.digest == file.digest) {
-                file.entry = file.entry.take().or_else(|| same.entry.clone());
-                file.attributes = file.attributes.take().or_else(|| same.attributes.clone());
+            if let Some(earlier_file) = earlier_files
+                .get(&file.name)
+                .filter(|earlier_file| earlier_file.digest == file.digest)
+            {
+                file.entry = file.entry.take().or_else(|| earlier_file.entry.clone());
+                file.attributes =
+                    file.attributes.take().or_else(|| earlier_file.attributes.clone());
             }
         }
         // Inherit npm's version metadata only if the tarball's digest is unchanged. If the registry has replaced the tarball, the old
         // scripts and dependencies may be wrong.
         let has_same_bytes = self.files.first().map(|file| &file.digest)
             == earlier.files.first().map(|file| &file.digest);
-        let inherited = earlier.document.as_ref().filter(|_| has_same_bytes);
-        self.document = match (self.document.take(), inherited) {
-            (Some(later), Some(earlier)) if later != *earlier => {
+        let earlier_document = earlier.document.as_ref().filter(|_| has_same_bytes);
+        self.document = match (self.document.take(), earlier_document) {
+            (Some(later_document), Some(earlier)) if later_document != *earlier => {
                 // Start from the earlier fields, because the later document may be npm's abbreviated form, which lacks most of them. Do not
                 // inherit `deprecated`, the only field that can be removed from a published version.
                 let mut fields = earlier.fields();
                 fields.remove("deprecated");
-                fields.extend(later.fields());
+                fields.extend(later_document.fields());
                 Some(ServiceEntry::for_record(fields, MAX_ENTRY_BYTES))
             }
-            (later, earlier) => later.or_else(|| earlier.cloned()),
+            (later_document, earlier) => later_document.or_else(|| earlier.cloned()),
         };
         // Prefer the hub's description, which has an `id` field, to one generated from the model card, which has none.
         let has_id = |record: &Self| fields_of(record.description.as_ref()).contains_key("id");
@@ -269,8 +275,8 @@ impl ArtifactRecord {
 
     /// The total size in bytes of the upstream JSON metadata in this record.
     pub fn entry_bytes(&self) -> usize {
-        let of_files = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
-        let entries = of_files.chain([&self.document, &self.description, &self.meta]).flatten();
+        let file_entries = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
+        let entries = file_entries.chain([&self.document, &self.description, &self.meta]).flatten();
         entries.chain(self.folders.values()).map(ServiceEntry::bytes).sum()
     }
 }

@@ -45,7 +45,7 @@ pub enum CardError {
 pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError> {
     let Some(yaml) = extract_front_matter(&decode(readme)) else { return Ok(None) };
     let mut reader =
-        YamlReader { parser: Parser::new_from_str(&yaml), anchors: HashMap::new(), bytes: 0 };
+        YamlReader { parser: Parser::new_from_str(&yaml), anchors: HashMap::new(), used_bytes: 0 };
     let mut card = match reader.read_value(0)? {
         Some(Value::Object(card)) => card,
         None | Some(Value::Null) => return Ok(None),
@@ -58,28 +58,28 @@ pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError
     let mut tags = Vec::new();
     for (name, prefix) in TAG_FIELDS {
         tags.extend(
-            card.get(name).into_iter().flat_map(to_strings).map(|word| format!("{prefix}{word}")),
+            card.get(name).into_iter().flat_map(to_strings).map(|value| format!("{prefix}{value}")),
         );
     }
     let mut seen = BTreeSet::new();
     tags.retain(|tag| seen.insert(tag.clone()));
-    let repeated = TOP_LEVEL_FIELDS
+    let top_level_fields = TOP_LEVEL_FIELDS
         .into_iter()
         .filter_map(|name| Some((name.to_owned(), card.get(name)?.clone())));
-    let mut description: JsonFields = repeated.collect();
+    let mut description: JsonFields = top_level_fields.collect();
     description.insert("tags".into(), tags.into());
     description.insert("cardData".into(), card.into());
     Ok(Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES)))
 }
 
 fn decode(bytes: &[u8]) -> String {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
+    let decode_unit: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => return String::from_utf8_lossy(bytes).into_owned(),
     };
     String::from_utf16_lossy(
-        &bytes.as_chunks::<2>().0.iter().copied().map(unit).collect::<Vec<_>>(),
+        &bytes.as_chunks::<2>().0.iter().copied().map(decode_unit).collect::<Vec<_>>(),
     )
 }
 
@@ -120,24 +120,24 @@ fn scalar_to_string(value: &Value) -> Option<String> {
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, Value>,
-    bytes: usize,
+    used_bytes: usize,
 }
 
 impl YamlReader<'_> {
     /// Reads the next YAML value. Returns `None` at the end of the enclosing list, mapping or document.
     fn read_value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
         let (value, anchor) = loop {
-            let Some(next) = self.parser.next() else { return Ok(None) };
+            let Some(event) = self.parser.next() else { return Ok(None) };
             self.spend(0, depth)?;
-            match next.map_err(|error| CardError::Syntax(error.to_string()))?.0 {
+            match event.map_err(|error| CardError::Syntax(error.to_string()))?.0 {
                 Event::Scalar { value, style, anchor_id, .. } => {
                     self.spend(value.len(), depth)?;
-                    let typed = if matches!(style, ScalarStyle::Plain { .. }) {
+                    let typed_value = if matches!(style, ScalarStyle::Plain { .. }) {
                         parse_plain_scalar(&value)
                     } else {
                         None
                     };
-                    break (typed.unwrap_or_else(|| Value::from(&*value)), anchor_id);
+                    break (typed_value.unwrap_or_else(|| Value::from(&*value)), anchor_id);
                 }
                 Event::Alias { anchor_id, .. } => {
                     let value = self.anchors.get(&anchor_id).cloned().unwrap_or_default();
@@ -189,18 +189,22 @@ impl YamlReader<'_> {
     }
 
     fn spend(&mut self, text_bytes: usize, depth: usize) -> Result<(), CardError> {
-        self.bytes += VALUE_OVERHEAD_BYTES + text_bytes;
-        if self.bytes > MAX_BYTES || depth > MAX_DEPTH { Err(CardError::TooLarge) } else { Ok(()) }
+        self.used_bytes += VALUE_OVERHEAD_BYTES + text_bytes;
+        if self.used_bytes > MAX_BYTES || depth > MAX_DEPTH {
+            Err(CardError::TooLarge)
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Parses an unquoted YAML scalar as null, a boolean or a number. Returns `None` for a string. As in YAML 1.2, `no` is a string, which
 /// matters because it is a language code.
-fn parse_plain_scalar(plain: &str) -> Option<Value> {
-    match plain {
+fn parse_plain_scalar(scalar: &str) -> Option<Value> {
+    match scalar {
         "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
         "true" | "True" | "TRUE" => Some(true.into()),
         "false" | "False" | "FALSE" => Some(false.into()),
-        _ => plain.parse::<Number>().ok().map(Value::Number),
+        _ => scalar.parse::<Number>().ok().map(Value::Number),
     }
 }

@@ -34,8 +34,10 @@ impl KindRules for ModelRules {
             && file.path.is_none()
     }
 
-    fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm {
-        stated.filter(|algorithm| *algorithm == Algorithm::GitSha1).unwrap_or(Algorithm::Sha256)
+    fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm {
+        upstream_algorithm
+            .filter(|algorithm| *algorithm == Algorithm::GitSha1)
+            .unwrap_or(Algorithm::Sha256)
     }
 
     fn path_of(&self, model: &ArtifactRecord, file: &RecordedFile) -> String {
@@ -52,15 +54,15 @@ impl KindRules for ModelRules {
         model: &ArtifactRecord,
         file: &RecordedFile,
     ) -> Option<Vec<(&'static str, String)>> {
-        let mut fields = vec![
+        let mut headers = vec![
             (COMMIT_HEADER, model.version.clone()),
             ("x-linked-etag", format!("\"{}\"", file.digest.hex())),
             ("x-linked-size", file.size.to_string()),
         ];
         let entry = fields_of(file.entry.as_ref());
         let xet_hash = entry.get("xetHash").and_then(Value::as_str).filter(|hash| is_hex(hash, 64));
-        fields.extend(xet_hash.map(|hash| ("x-xet-hash", hash.to_owned())));
-        Some(fields)
+        headers.extend(xet_hash.map(|hash| ("x-xet-hash", hash.to_owned())));
+        Some(headers)
     }
 
     fn describe(
@@ -68,14 +70,14 @@ impl KindRules for ModelRules {
         mut model: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
         pages: &[(String, Vec<u8>)],
-        earlier: &[ArtifactRecord],
+        earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord> {
         model.files = files.into_iter().map(|(_, file)| file).collect();
         // Ignore the hub's metadata for a model imported from a local folder. An unrelated repository on the hub may have the same name.
         if !model.is_own {
             add_entries(&mut model, pages);
         }
-        for record in earlier {
+        for record in earlier_records {
             model.inherit_entries(record);
         }
         vec![model]
@@ -99,11 +101,11 @@ impl KindRules for ModelRules {
 }
 
 /// Builds the hub API response to `request` from the recorded `model`, assuming that the requested revision points to the model's commit.
-/// Files larger than `xet_from` bytes are offered over Xet, the hub's protocol for large files.
+/// Files larger than `xet_threshold` bytes are offered over Xet, the hub's protocol for large files.
 pub fn hub_answer(
     model: &ArtifactRecord,
     request: &HubRequest,
-    xet_from: Option<u64>,
+    xet_threshold: Option<u64>,
 ) -> Response<String> {
     let mut search = ListSearch::new(request, &model.version);
     search.describe(model.description.as_ref());
@@ -114,8 +116,12 @@ pub fn hub_answer(
     }
     for file in &model.files {
         if search.wants(&file.name) {
-            let derived = ListEntry::file(&file.name, file.size, &file.digest);
-            search.add(derived.with_recorded_fields(file.entry.as_ref()).with_xet_above(xet_from));
+            let derived_entry = ListEntry::file(&file.name, file.size, &file.digest);
+            search.add(
+                derived_entry
+                    .with_recorded_fields(file.entry.as_ref())
+                    .with_xet_above(xet_threshold),
+            );
         }
     }
     search.finish()

@@ -28,20 +28,21 @@ struct Description {
 /// Extracts the repository metadata that cannot be derived from the file listing. Returns `None` if `document` is malformed or describes a
 /// different commit.
 pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
-    let Description { sha, siblings, mut others } = serde_json::from_slice(document).ok()?;
+    let Description { sha, siblings, others: mut other_fields } =
+        serde_json::from_slice(document).ok()?;
     if sha.is_some_and(|sha| sha != commit) {
         return None;
     }
-    let with_further_fields = |sibling: ServiceEntry| {
+    let extra_fields_of = |sibling: ServiceEntry| {
         let mut fields = sibling.fields();
         fields.retain(|name, _| !DERIVED_FIELDS.contains(&name.as_str()));
         (fields.len() > 1).then_some(Value::Object(fields))
     };
-    let siblings: Vec<_> = siblings.into_iter().flatten().filter_map(with_further_fields).collect();
+    let siblings: Vec<_> = siblings.into_iter().flatten().filter_map(extra_fields_of).collect();
     if !siblings.is_empty() {
-        others.insert("siblings".into(), siblings.into());
+        other_fields.insert("siblings".into(), siblings.into());
     }
-    Some(ServiceEntry::for_record(others, MAX_ENTRY_BYTES))
+    Some(ServiceEntry::for_record(other_fields, MAX_ENTRY_BYTES))
 }
 
 /// Copies repository and per-file metadata into `model` from `pages`, which are cached hub responses as `(path, body)`. Responses to
@@ -53,17 +54,17 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
     // name may describe an earlier commit.
     pages.sort_by_key(|(path, _)| path.contains(&model.version));
     let mut description = JsonFields::new();
-    let mut lists = Vec::new();
+    let mut listing_pages = Vec::new();
     for (target, page) in pages {
-        let place = Place::from_path(target.split('?').next().unwrap_or_default(), None);
+        let location = Place::from_path(target.split('?').next().unwrap_or_default(), None);
         match named("huggingface")
-            .and_then(|hub| HubRequest::of(hub, &place))
+            .and_then(|hub| HubRequest::of(hub, &location))
             .map(|request| request.question)
         {
             Some(HubQuestion::Info { .. }) => {
                 description.extend(fields_of(description_in(page, &model.version).as_ref()));
             }
-            Some(HubQuestion::Tree { .. }) => lists.push(page.as_slice()),
+            Some(HubQuestion::Tree { .. }) => listing_pages.push(page.as_slice()),
             _ => {}
         }
     }
@@ -72,32 +73,35 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
     if !description.is_empty() {
         model.description = Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES));
     }
-    add_lists(model, &lists);
+    add_lists(model, &listing_pages);
 }
 
-fn add_lists(model: &mut ArtifactRecord, lists: &[&[u8]]) {
+fn add_lists(model: &mut ArtifactRecord, listing_pages: &[&[u8]]) {
     let files: HashMap<_, _> = model.files.iter().map(|file| (file.name.as_str(), file)).collect();
     let folders: BTreeSet<_> = model.files.iter().flat_map(RecordedFile::folders).collect();
     let mut entries = BTreeMap::<String, ServiceEntry>::new();
-    for listed in lists
+    for listed_entry in listing_pages
         .iter()
         .flat_map(|page| serde_json::from_slice::<Vec<ListEntry>>(page).unwrap_or_default())
     {
-        let derived = match files.get(listed.path.as_str()) {
+        let derived_entry = match files.get(listed_entry.path.as_str()) {
             Some(file) => ListEntry::file(&file.name, file.size, &file.digest),
-            None if folders.contains(listed.path.as_str()) => ListEntry::folder(&listed.path),
+            None if folders.contains(listed_entry.path.as_str()) => {
+                ListEntry::folder(&listed_entry.path)
+            }
             None => continue,
         };
-        let mut fields = fields_of(entries.get(&listed.path));
-        fields.extend(listed.fields_differing_from(&derived));
+        let mut fields = fields_of(entries.get(&listed_entry.path));
+        fields.extend(listed_entry.fields_differing_from(&derived_entry));
         if !fields.is_empty() {
-            entries.insert(listed.path, ServiceEntry::for_record(fields, MAX_FILE_ENTRY_BYTES));
+            entries
+                .insert(listed_entry.path, ServiceEntry::for_record(fields, MAX_FILE_ENTRY_BYTES));
         }
     }
-    let mut total = 0;
+    let mut total_bytes = 0;
     entries.retain(|_, entry| {
-        total += entry.bytes();
-        total <= MAX_LIST_BYTES
+        total_bytes += entry.bytes();
+        total_bytes <= MAX_LIST_BYTES
     });
     for file in &mut model.files {
         file.entry = entries.remove(&file.name);

@@ -51,7 +51,7 @@ impl KindRules for ImageRules {
         vec![format!("{repository}/manifests/{tag}")]
     }
 
-    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
         Algorithm::Sha256
     }
 
@@ -64,7 +64,7 @@ impl KindRules for ImageRules {
         mut record: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
         _pages: &[(String, Vec<u8>)],
-        _earlier: &[ArtifactRecord],
+        _earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord> {
         record.files = files.into_iter().map(|(_, file)| file).collect();
         vec![record]
@@ -89,14 +89,15 @@ pub fn subject_of_tag(tag: &str) -> Option<String> {
 
 /// Builds a `tags/list` response, paginated according to `query`. `path` is the request's path on the node.
 pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) -> Response<String> {
-    let last = parameter(query, "last");
+    let last_tag = parameter(query, "last");
     let page_size = parameter(query, "n").and_then(|count| count.parse().ok());
-    let mut later = tags.iter().filter(|tag| Some(*tag) > last.as_ref());
-    let page: Vec<_> = later.by_ref().take(page_size.unwrap_or(usize::MAX)).collect();
+    let mut remaining_tags = tags.iter().filter(|tag| Some(*tag) > last_tag.as_ref());
+    let page: Vec<_> = remaining_tags.by_ref().take(page_size.unwrap_or(usize::MAX)).collect();
     let mut response =
         ok_response("application/json", json!({ "name": name, "tags": page }).to_string());
-    if let Some(last) = later.next().and(page.last())
-        && let Ok(link) = format!("<{path}?n={}&last={last}>; rel=\"next\"", page.len()).try_into()
+    if let Some(last_tag) = remaining_tags.next().and(page.last())
+        && let Ok(link) =
+            format!("<{path}?n={}&last={last_tag}>; rel=\"next\"", page.len()).try_into()
     {
         response.headers_mut().insert("link", link);
     }
@@ -108,21 +109,27 @@ pub fn tags_in(list: &[u8]) -> Vec<String> {
     parse_array_field(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Builds an OCI referrers response by merging the registry's cached `lists` with the `recorded` descriptors.
-pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Response<String> {
-    let wanted = parameter(query, "artifactType");
-    let all = recorded
+/// Builds an OCI referrers response by merging the registry's cached `lists` with the `recorded_referrers` descriptors.
+pub fn referrer_list(
+    lists: &[Vec<u8>],
+    recorded_referrers: Vec<Value>,
+    query: &str,
+) -> Response<String> {
+    let artifact_type = parameter(query, "artifactType");
+    let descriptors = recorded_referrers
         .into_iter()
         .chain(lists.iter().flat_map(|list| parse_array_field(list, "manifests")));
-    let all = all.filter(|descriptor| {
-        wanted.as_ref().is_none_or(|wanted| descriptor["artifactType"] == *wanted)
+    let descriptors = descriptors.filter(|descriptor| {
+        artifact_type
+            .as_ref()
+            .is_none_or(|artifact_type| descriptor["artifactType"] == *artifact_type)
     });
-    let all: BTreeMap<_, _> =
-        all.map(|descriptor| (descriptor["digest"].to_string(), descriptor)).collect();
-    let manifests: Vec<_> = all.into_values().collect();
+    let descriptors: BTreeMap<_, _> =
+        descriptors.map(|descriptor| (descriptor["digest"].to_string(), descriptor)).collect();
+    let manifests: Vec<_> = descriptors.into_values().collect();
     let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests });
     let mut response = ok_response(OCI_INDEX, index.to_string());
-    if wanted.is_some() {
+    if artifact_type.is_some() {
         response
             .headers_mut()
             .insert("oci-filters-applied", http::HeaderValue::from_static("artifactType"));

@@ -22,17 +22,17 @@ pub(super) fn encode_segment(text: &str) -> String {
 /// Whether `folder` is empty or a safe relative path that ends with a slash. The prefix `-/` is rejected, because it would select a host
 /// other than the mirror's origin.
 pub(super) fn is_folder(folder: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
+    let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()
-        || folder.bytes().all(is_plain)
+        || folder.bytes().all(is_safe_byte)
             && percent_decode(folder).strip_suffix('/').is_some_and(is_path)
             && !percent_decode(folder).starts_with("-/")
 }
 
 /// Whether `path` is a valid percent-encoded relative path that cannot escape the mirror's path.
 pub(crate) fn is_safe_relative_path(path: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~:@!=,".contains(&byte);
-    path.bytes().all(is_plain) && is_path(&percent_decode(path))
+    let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~:@!=,".contains(&byte);
+    path.bytes().all(is_safe_byte) && is_path(&percent_decode(path))
 }
 
 /// Whether the percent-decoded `path` is a safe relative path: not too long, and without control characters or empty, `.` or `..` segments.
@@ -43,13 +43,13 @@ pub fn is_path(path: &str) -> bool {
         && path.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
 }
 
-/// Whether `text` starts with an ASCII letter or digit, and contains only letters, digits and characters from `signs`.
-pub(super) fn is_word(text: &str, signs: &str) -> bool {
+/// Whether `text` starts with an ASCII letter or digit, and contains only letters, digits and characters from `allowed_symbols`.
+pub(super) fn is_word(text: &str, allowed_symbols: &str) -> bool {
     text.len() <= MAX_NAME_BYTES
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text
-            .chars()
-            .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
+        && text.chars().all(|character| {
+            character.is_ascii_alphanumeric() || allowed_symbols.contains(character)
+        })
 }
 
 pub(super) fn is_package_tag(tag: &str) -> bool {

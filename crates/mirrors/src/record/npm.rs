@@ -53,11 +53,11 @@ struct VersionText {
 
 impl KindRules for NpmRules {
     fn is_repository(&self, name: &str) -> bool {
-        let is_part = |part: &str| is_word(part.trim_start_matches(['_', '-', '$']), "._-~");
+        let is_valid_part = |part: &str| is_word(part.trim_start_matches(['_', '-', '$']), "._-~");
         match name.strip_prefix('@') {
             Some(scoped) => scoped
                 .split_once('/')
-                .is_some_and(|(scope, package)| is_part(scope) && is_part(package)),
+                .is_some_and(|(scope, package)| is_valid_part(scope) && is_valid_part(package)),
             None => is_word(name, "._-~"),
         }
     }
@@ -67,7 +67,7 @@ impl KindRules for NpmRules {
     }
 
     fn may_have(&self, version: &ArtifactRecord, file: &RecordedFile) -> bool {
-        let is_own = |path| {
+        let belongs_to_version = |path| {
             let subject =
                 named("npm").and_then(|preset| preset.subject(&Place::from_path(path, None)));
             subject.is_some_and(|subject| {
@@ -77,10 +77,10 @@ impl KindRules for NpmRules {
         };
         file.digest.algorithm() == Algorithm::Sha512
             && file.name == tarball_name(version)
-            && file.path.as_deref().is_none_or(is_own)
+            && file.path.as_deref().is_none_or(belongs_to_version)
     }
 
-    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
         Algorithm::Sha512
     }
 
@@ -97,12 +97,12 @@ impl KindRules for NpmRules {
         mut version: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
         pages: &[(String, Vec<u8>)],
-        earlier: &[ArtifactRecord],
+        earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord> {
         let Some((path, mut file)) = files.into_iter().next() else { return Vec::new() };
-        if let Some(known) = earlier.first() {
-            version.tags.clone_from(&known.tags);
-            file.path = known.files.first().and_then(|first| first.path.clone());
+        if let Some(earlier_record) = earlier_records.first() {
+            version.tags.clone_from(&earlier_record.tags);
+            file.path = earlier_record.files.first().and_then(|first| first.path.clone());
         }
         file.name = tarball_name(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
@@ -112,7 +112,7 @@ impl KindRules for NpmRules {
         let mut description = JsonFields::new();
         for (_, page) in pages {
             let mut package: PackageDocument = serde_json::from_slice(page).unwrap_or_default();
-            let Some(Value::Object(listed)) =
+            let Some(Value::Object(version_fields)) =
                 package.versions.remove(&version.version).map(Value::from)
             else {
                 // The page does not list this version under `versions`, but it may be a single-version document with the fields at the top
@@ -122,14 +122,14 @@ impl KindRules for NpmRules {
                 }
                 continue;
             };
-            entry.get_or_insert_default().extend(listed);
+            entry.get_or_insert_default().extend(version_fields);
             description.extend(package.others);
-            let of_package = package
+            let package_times = package
                 .time
                 .iter()
                 .filter(|(name, _)| !name.starts_with(|first: char| first.is_ascii_digit()));
             let times: JsonFields =
-                of_package.map(|(name, time)| (name.clone(), time.clone())).collect();
+                package_times.map(|(name, time)| (name.clone(), time.clone())).collect();
             if !times.is_empty() {
                 description.insert("time".into(), times.into());
             }
@@ -137,16 +137,14 @@ impl KindRules for NpmRules {
             version.time = time.map(str::to_owned).or(version.time.take());
             // Drop each dist-tag that the registry has since moved back to an older version.
             version.tags.retain(|tag| {
-                package
-                    .tags
-                    .get(tag)
-                    .and_then(Value::as_str)
-                    .is_none_or(|to| version_sort_key(to) >= version_sort_key(&version.version))
+                package.tags.get(tag).and_then(Value::as_str).is_none_or(|tag_target| {
+                    version_sort_key(tag_target) >= version_sort_key(&version.version)
+                })
             });
             let tags = package
                 .tags
                 .into_iter()
-                .filter(|(tag, to)| *to == version.version && self.is_tag(tag));
+                .filter(|(tag, tag_target)| *tag_target == version.version && self.is_tag(tag));
             version.tags.extend(tags.map(|(tag, _)| tag));
         }
         description.remove("name");
@@ -154,17 +152,21 @@ impl KindRules for NpmRules {
             .then(|| ServiceEntry::for_record(description, MAX_PAGE_FIELDS_BYTES));
         version.document =
             entry.zip(version.files.first()).map(|(entry, file)| to_recorded_entry(entry, file));
-        if let Some(known) = earlier.first() {
-            version.inherit_entries(known);
+        if let Some(earlier_record) = earlier_records.first() {
+            version.inherit_entries(earlier_record);
         }
         vec![version]
     }
 
     fn page(&self, package: &str, path: &str) -> Option<Box<dyn PackagePage>> {
-        let asked =
+        let requested_version =
             percent_decode(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
-        let others = JsonFields::from_iter([("name".into(), package.into())]);
-        Some(Box::new(PackageDocument { others, asked, ..PackageDocument::default() }))
+        let other_fields = JsonFields::from_iter([("name".into(), package.into())]);
+        Some(Box::new(PackageDocument {
+            others: other_fields,
+            asked: requested_version,
+            ..PackageDocument::default()
+        }))
     }
 
     fn is_tag(&self, tag: &str) -> bool {
@@ -189,17 +191,18 @@ impl PackagePage for PackageDocument {
         version.document.is_some()
     }
 
-    fn read(&mut self, page: &[u8], base: &str) -> bool {
-        let read = serde_json::from_slice::<Self>(page).ok().filter(|_| self.asked.is_none());
-        let Some(mut read) = read else { return false };
-        for version in read.versions.values_mut().filter(|listed| !listed.tarball.contains("://")) {
-            version.tarball.insert_str(0, base);
+    fn read(&mut self, page: &[u8], base_url: &str) -> bool {
+        let document = serde_json::from_slice::<Self>(page).ok().filter(|_| self.asked.is_none());
+        let Some(mut document) = document else { return false };
+        for version in document.versions.values_mut().filter(|entry| !entry.tarball.contains("://"))
+        {
+            version.tarball.insert_str(0, base_url);
         }
         self.is_read = true;
-        self.versions.extend(read.versions);
-        self.time.extend(read.time);
-        self.others.extend(read.others);
-        for (tag, version) in read.tags {
+        self.versions.extend(document.versions);
+        self.time.extend(document.time);
+        self.others.extend(document.others);
+        for (tag, version) in document.tags {
             self.advance_tag(&tag, version.as_str().unwrap_or_default());
         }
         true
@@ -213,62 +216,63 @@ impl PackagePage for PackageDocument {
         tags: &[&str],
         edit: PageEdit,
     ) -> bool {
-        let number = &version.version;
-        let mut has_moved = false;
+        let version_number = &version.version;
+        let mut has_moved_tag = false;
         for tag in tags.iter().filter(|_| edit == PageEdit::Overrule) {
-            has_moved |= self.advance_tag(tag, number);
+            has_moved_tag |= self.advance_tag(tag, version_number);
         }
         if let Some(description) = version.description.as_ref().filter(|_| !self.is_read)
             && self
                 .described_by
                 .as_ref()
-                .is_none_or(|(other, _)| version_sort_key(other) < version_sort_key(number))
+                .is_none_or(|(other, _)| version_sort_key(other) < version_sort_key(version_number))
         {
-            self.described_by = Some((number.clone(), description.clone()));
+            self.described_by = Some((version_number.clone(), description.clone()));
         }
         if let Some(time) = &version.time {
-            self.time.entry(number).or_insert(json!(time));
+            self.time.entry(version_number).or_insert(json!(time));
         }
         if self
             .versions
-            .get(number)
-            .is_some_and(|listed| edit == PageEdit::Complete || listed.tarball == link)
+            .get(version_number)
+            .is_some_and(|entry| edit == PageEdit::Complete || entry.tarball == link)
         {
-            return has_moved;
+            return has_moved_tag;
         }
-        self.versions.insert(number.clone(), to_document_entry(version, file, link).into());
+        self.versions.insert(version_number.clone(), to_document_entry(version, file, link).into());
         self.repair_dangling_tags();
         true
     }
 
-    fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
-        self.versions.retain(|_, listed| is_wanted(&listed.tarball));
+    fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
+        self.versions.retain(|_, entry| should_retain(&entry.tarball));
         self.repair_dangling_tags();
     }
 
     fn write(&self, _accept: &str) -> Option<Response<String>> {
         let mut tags = self.tags.clone();
         // Add a `latest` tag if there is none, because `npm install NAME` needs it to choose a version.
-        if let Some(newest) = self.versions.keys().max_by_key(|number| {
+        if let Some(latest_version) = self.versions.keys().max_by_key(|number| {
             (prerelease_label(number).next().is_none(), version_sort_key(number))
         }) {
-            tags.entry("latest").or_insert(json!(newest));
+            tags.entry("latest").or_insert(json!(latest_version));
         }
-        let text = if let Some(asked) = &self.asked {
-            let number = tags.get(asked).and_then(Value::as_str).unwrap_or(asked);
+        let text = if let Some(requested_version) = &self.asked {
+            let number =
+                tags.get(requested_version).and_then(Value::as_str).unwrap_or(requested_version);
             serde_json::to_string(self.versions.get(number)?)
         } else {
-            let mut others =
+            let mut other_fields =
                 fields_of(self.described_by.as_ref().map(|(_, description)| description));
-            let mut time = take_object(&mut others, "time");
-            others.retain(|name, _| name != "versions" && name != "dist-tags");
-            others.extend(self.others.clone());
+            let mut time = take_object(&mut other_fields, "time");
+            other_fields.retain(|name, _| name != "versions" && name != "dist-tags");
+            other_fields.extend(self.others.clone());
             time.extend(self.time.clone());
             serde_json::to_string(&Self {
                 tags,
                 versions: self.versions.clone(),
                 time,
-                others,
+                others: other_fields,
                 ..Self::default()
             })
         };
@@ -291,18 +295,18 @@ impl PackageDocument {
     /// Repoints each dist-tag whose version is unavailable to the newest older version with the same pre-release label. Drops the tag if
     /// there is no such version.
     fn repair_dangling_tags(&mut self) {
-        self.tags.retain(|_, to| {
-            let named = to.as_str().unwrap_or_default();
+        self.tags.retain(|_, tag_target| {
+            let named = tag_target.as_str().unwrap_or_default();
             if self.versions.contains_key(named) {
                 return true;
             }
-            let earlier = self.versions.keys().filter(|candidate| {
+            let older_versions = self.versions.keys().filter(|candidate| {
                 prerelease_label(candidate).eq(prerelease_label(named))
                     && version_sort_key(candidate) < version_sort_key(named)
             });
-            earlier
+            older_versions
                 .max_by_key(|candidate| version_sort_key(candidate))
-                .map(|candidate| *to = json!(candidate))
+                .map(|candidate| *tag_target = json!(candidate))
                 .is_some()
         });
     }
@@ -350,7 +354,8 @@ fn prerelease_label(version: &str) -> impl Iterator<Item = char> {
 
 /// Prepares a version's metadata for recording by removing the fields that [`to_document_entry`] can reconstruct.
 fn to_recorded_entry(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
-    let has_script = |name: &&str| entry.get("scripts").is_some_and(|all| all.get(name).is_some());
+    let has_script =
+        |name: &&str| entry.get("scripts").is_some_and(|scripts| scripts.get(name).is_some());
     if ["preinstall", "install", "postinstall"].iter().any(has_script) {
         entry.insert("hasInstallScript".into(), true.into());
     }
@@ -371,19 +376,21 @@ fn to_recorded_entry(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry
 fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value {
     let mut entry = fields_of(version.document.as_ref());
     let mut dist = take_object(&mut entry, "dist");
-    let actual = integrity(file);
+    let actual_integrity = integrity(file);
     // Preserve the recorded `integrity` string, because the registry's signatures cover its exact text. If its SHA-512 differs, the
     // registry has replaced the tarball, so discard all of `dist`.
-    let stated = dist.get("integrity").and_then(Value::as_str);
-    if stated.is_some_and(|stated| stated.contains("sha512-") && !stated.contains(&actual)) {
+    let recorded_integrity = dist.get("integrity").and_then(Value::as_str);
+    if recorded_integrity.is_some_and(|recorded_integrity| {
+        recorded_integrity.contains("sha512-") && !recorded_integrity.contains(&actual_integrity)
+    }) {
         dist.clear();
     }
     if !dist
         .get("integrity")
         .and_then(Value::as_str)
-        .is_some_and(|stated| matches_integrity(stated, &actual))
+        .is_some_and(|recorded_integrity| matches_integrity(recorded_integrity, &actual_integrity))
     {
-        dist.insert("integrity".into(), actual.into());
+        dist.insert("integrity".into(), actual_integrity.into());
     }
     dist.insert("tarball".into(), link.into());
     entry.insert("dist".into(), dist.into());
@@ -392,13 +399,14 @@ fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String
     entry.into()
 }
 
-/// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual`. This matters because clients skip
+/// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual_integrity`. This matters because clients skip
 /// verification if they cannot parse the string.
-fn matches_integrity(text: &str, actual: &str) -> bool {
+fn matches_integrity(text: &str, actual_integrity: &str) -> bool {
     text.split(' ').all(|hash| {
-        let (algorithm, digits) = hash.split_once('-').unwrap_or_default();
-        let len = BASE64.decode(digits.as_bytes()).unwrap_or_default().len();
-        hash == actual || matches!((algorithm, len), ("sha1", 20) | ("sha256", 32) | ("sha384", 48))
+        let (algorithm, base64) = hash.split_once('-').unwrap_or_default();
+        let len = BASE64.decode(base64.as_bytes()).unwrap_or_default().len();
+        hash == actual_integrity
+            || matches!((algorithm, len), ("sha1", 20) | ("sha256", 32) | ("sha384", 48))
     })
 }
 

@@ -73,34 +73,38 @@ impl StoredPage {
 pub fn choose_pages(
     record: &ArtifactRecord,
     files: &[(String, RecordedFile)],
-    stored: Vec<StoredPage>,
+    stored_pages: Vec<StoredPage>,
 ) -> Vec<(String, Vec<u8>)> {
-    let mut topics = BTreeMap::<_, Vec<_>>::new();
-    for page in stored {
+    let mut pages_by_topic = BTreeMap::<_, Vec<_>>::new();
+    for page in stored_pages {
         if let Some(topic) = page.topic(record.kind) {
-            let describes = page.describes(&topic, &record.version, files);
-            topics.entry(topic).or_default().push((describes, page));
+            let describes_version = page.describes(&topic, &record.version, files);
+            pages_by_topic.entry(topic).or_default().push((describes_version, page));
         }
     }
-    let mut chosen = Vec::new();
-    for (topic, ranked) in topics {
-        let best = ranked.iter().map(|(describes, page)| (*describes, page.is_anonymous)).max();
-        let pages = ranked.into_iter().filter_map(|(describes, page)| {
-            (Some((describes, page.is_anonymous)) == best).then_some(page)
+    let mut chosen_pages = Vec::new();
+    for (topic, candidates) in pages_by_topic {
+        let best_rank = candidates
+            .iter()
+            .map(|(describes_version, page)| (*describes_version, page.is_anonymous))
+            .max();
+        let pages = candidates.into_iter().filter_map(|(describes_version, page)| {
+            (Some((describes_version, page.is_anonymous)) == best_rank).then_some(page)
         });
-        if best.is_some_and(|(_, is_anonymous)| is_anonymous) {
-            chosen.extend(pages);
+        if best_rank.is_some_and(|(_, is_anonymous)| is_anonymous) {
+            chosen_pages.extend(pages);
         } else if topic == Topic::ModelList {
             // Take one copy of each page of the commit's standard listing (`expand=false`). These pages do not overlap, so no file's entry
             // combines several private responses.
-            let usual = pages.filter(|page| {
+            let standard_pages = pages.filter(|page| {
                 page.path.contains(&record.version) && page.path.contains("expand=false")
             });
-            let by_path: BTreeMap<_, _> = usual.map(|page| (page.path.clone(), page)).collect();
-            chosen.extend(by_path.into_values());
+            let by_path: BTreeMap<_, _> =
+                standard_pages.map(|page| (page.path.clone(), page)).collect();
+            chosen_pages.extend(by_path.into_values());
         } else {
-            chosen.extend(pages.max_by_key(|page| page.bytes.len()));
+            chosen_pages.extend(pages.max_by_key(|page| page.bytes.len()));
         }
     }
-    chosen.into_iter().map(|page| (page.path, page.bytes)).collect()
+    chosen_pages.into_iter().map(|page| (page.path, page.bytes)).collect()
 }

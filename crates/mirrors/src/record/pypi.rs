@@ -24,7 +24,7 @@ pub(super) struct PypiRules;
 /// A Python project's page in one package index. It links to the project's files.
 struct ProjectPage {
     project: String,
-    index: String,
+    index_path: String,
     /// The links, by the name of the file.
     links: BTreeMap<String, PageLink>,
     head: PageHead,
@@ -87,12 +87,12 @@ impl KindRules for PypiRules {
         release: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
         pages: &[(String, Vec<u8>)],
-        earlier: &[ArtifactRecord],
+        earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord> {
-        let mut indexes = BTreeMap::new();
+        let mut page_by_index = BTreeMap::new();
         for (path, bytes) in pages {
             if let Some(page) = ProjectPage::from_path(&release.repository, path) {
-                indexes.entry(page.index.clone()).or_insert(page).read(bytes, "");
+                page_by_index.entry(page.index_path.clone()).or_insert(page).read(bytes, "");
             }
         }
         let mut records = BTreeMap::new();
@@ -101,41 +101,45 @@ impl KindRules for PypiRules {
             files.into_iter().filter(|entry| !entry.1.name.ends_with(".metadata"))
         {
             let path = without_query(&path);
-            let mut listed = BTreeMap::new();
+            let mut file_by_index = BTreeMap::new();
             file.folder = folder_of(path);
-            for record in earlier {
-                let is_same = |known: &&RecordedFile| {
-                    (&known.name, &known.folder) == (&file.name, &file.folder)
-                        || known.folder.is_none() && known.digest == file.digest
+            for record in earlier_records {
+                let is_same_file = |previous: &&RecordedFile| {
+                    (&previous.name, &previous.folder) == (&file.name, &file.folder)
+                        || previous.folder.is_none() && previous.digest == file.digest
                 };
-                if let Some(known) = record.files.iter().find(is_same) {
-                    listed.insert(
+                if let Some(previous) = record.files.iter().find(is_same_file) {
+                    file_by_index.insert(
                         index_of(record),
                         RecordedFile {
                             size: file.size,
                             digest: file.digest.clone(),
                             blob: file.blob.clone(),
-                            ..known.clone()
+                            ..previous.clone()
                         },
                     );
                 }
             }
-            let at_node = format!("{}{path}", release.mirror.as_deref().unwrap_or_default());
-            for (index, page) in &indexes {
+            let node_path = format!("{}{path}", release.mirror.as_deref().unwrap_or_default());
+            for (index, page) in &page_by_index {
                 if let Some(link) =
-                    page.links.get(&file.name).filter(|link| link.leads_to(&at_node))
+                    page.links.get(&file.name).filter(|link| link.leads_to(&node_path))
                 {
-                    link.write_to_record(listed.entry(index).or_insert_with(|| file.clone()));
+                    link.write_to_record(
+                        file_by_index.entry(index).or_insert_with(|| file.clone()),
+                    );
                 }
             }
-            if listed.is_empty() {
+            if file_by_index.is_empty() {
                 // No cached page or earlier record lists this file, so guess its package index: the only known index, or else the deepest
                 // one whose folder contains the file.
-                let above =
-                    indexes.keys().filter(|index| indexes.len() == 1 || path.starts_with(*index));
-                listed.insert(above.max().map_or(MAIN_INDEX, String::as_str), file);
+                let candidate_indexes = page_by_index
+                    .keys()
+                    .filter(|index| page_by_index.len() == 1 || path.starts_with(*index));
+                file_by_index
+                    .insert(candidate_indexes.max().map_or(MAIN_INDEX, String::as_str), file);
             }
-            for (index, file) in listed {
+            for (index, file) in file_by_index {
                 let other_index = (index != MAIN_INDEX).then(|| index.to_owned());
                 let record = records
                     .entry(index)
@@ -146,11 +150,13 @@ impl KindRules for PypiRules {
             }
         }
         for (index, record) in &mut records {
-            if let Some(page) = indexes.get(*index) {
+            if let Some(page) = page_by_index.get(*index) {
                 page.head.write_to_record(record);
             }
-            if let Some(known) = earlier.iter().find(|known| index_of(known) == *index) {
-                record.inherit_entries(known);
+            if let Some(previous) =
+                earlier_records.iter().find(|previous| index_of(previous) == *index)
+            {
+                record.inherit_entries(previous);
             }
         }
         records.into_values().collect()
@@ -164,7 +170,7 @@ impl KindRules for PypiRules {
         is_package_tag(tag)
     }
 
-    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+    fn algorithm(&self, _upstream_algorithm: Option<Algorithm>) -> Algorithm {
         Algorithm::Sha256
     }
 
@@ -188,8 +194,8 @@ fn index_of(release: &ArtifactRecord) -> &str {
 /// Returns the folder in which an import stores the file at `path`. Any `-/HOST/` prefix is dropped, because the importing node may not
 /// serve that host.
 fn folder_of(path: &str) -> Option<String> {
-    let elsewhere = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
-    let folder = parent(elsewhere.map_or(path, |(_, rest)| rest));
+    let host_and_path = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
+    let folder = parent(host_and_path.map_or(path, |(_, rest)| rest));
     is_folder(folder).then(|| folder.to_owned())
 }
 
@@ -197,12 +203,12 @@ impl ProjectPage {
     fn from_path(project: &str, path: &str) -> Option<Self> {
         let folder = without_query(path).trim_end_matches("index.html").strip_suffix('/')?;
         // Treat devpi's `+simple/` as the main index, which the mirror's clients know as `simple/`.
-        let index = Some(parent(folder))
+        let index_path = Some(parent(folder))
             .filter(|other_index| *other_index != "+simple/")
             .unwrap_or(MAIN_INDEX);
-        is_folder(index).then(|| Self {
+        is_folder(index_path).then(|| Self {
             project: project.to_owned(),
-            index: index.to_owned(),
+            index_path: index_path.to_owned(),
             links: BTreeMap::new(),
             head: PageHead::default(),
             head_source: HeadSource::None,
@@ -211,8 +217,8 @@ impl ProjectPage {
     }
 
     fn add_link(&mut self, link: PageLink) {
-        if let Some(known) = self.links.get_mut(&link.filename) {
-            known.merge(link);
+        if let Some(existing_link) = self.links.get_mut(&link.filename) {
+            existing_link.merge(link);
         } else {
             self.links.insert(link.filename.clone(), link);
         }
@@ -235,37 +241,40 @@ impl ProjectPage {
             has_sizes &= fields.contains_key("size");
             files.push(fields.into_iter().collect());
         }
-        let Value::Object(mut others) = self.head.json() else { return None };
-        others.retain(|name, _| name != "files" && name != "versions");
-        others.entry("name").or_insert(json!(self.project));
-        if let Value::Object(meta) = others.entry("meta").or_insert(json!({})) {
+        let Value::Object(mut other_fields) = self.head.json() else { return None };
+        other_fields.retain(|name, _| name != "files" && name != "versions");
+        other_fields.entry("name").or_insert(json!(self.project));
+        if let Value::Object(meta) = other_fields.entry("meta").or_insert(json!({})) {
             // API version 1.1 requires a size for every file, so declare 1.0 if any size is missing.
             meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
         }
         let version =
             |name: &String| named("pypi")?.subject(&Place::from_path(name, None))?.version;
         let versions = self.versions.clone().unwrap_or_else(|| {
-            let linked: BTreeSet<_> = self.links.keys().filter_map(version).collect();
-            linked.into_iter().map(Value::from).collect()
+            let linked_versions: BTreeSet<_> = self.links.keys().filter_map(version).collect();
+            linked_versions.into_iter().map(Value::from).collect()
         });
-        serde_json::to_string(&JsonPage { files, versions: Some(versions), others }).ok()
+        serde_json::to_string(&JsonPage { files, versions: Some(versions), others: other_fields })
+            .ok()
     }
 }
 
 impl PackagePage for ProjectPage {
     fn lists(&self, release: &ArtifactRecord) -> bool {
-        index_of(release) == self.index
+        index_of(release) == self.index_path
     }
 
-    fn read(&mut self, page: &[u8], _base: &str) -> bool {
+    fn read(&mut self, page: &[u8], _base_url: &str) -> bool {
         if page.trim_ascii_start().starts_with(b"{") {
-            let Ok(JsonPage { files, versions, others }) = serde_json::from_slice(page) else {
+            let Ok(JsonPage { files, versions, others: other_fields }) =
+                serde_json::from_slice(page)
+            else {
                 return false;
             };
             for entry in files {
                 self.add_link(PageLink::from_json(entry));
             }
-            self.head.fields = others;
+            self.head.json_fields = other_fields;
             self.versions = versions;
         } else {
             HtmlScanner::default().push(page, |piece| {
@@ -288,19 +297,20 @@ impl PackagePage for ProjectPage {
         _tags: &[&str],
         edit: PageEdit,
     ) -> bool {
-        let listed = self.links.get(&file.name);
+        let existing_link = self.links.get(&file.name);
         let is_current = |link: &PageLink| {
             link.leads_to(&url)
                 && link.allows_sha256(&file.digest.hex())
                 && (file.yanked.is_none() || link.reason_of_yank().is_some())
         };
-        if listed.is_some_and(|link| edit == PageEdit::Complete || is_current(link)) {
+        if existing_link.is_some_and(|link| edit == PageEdit::Complete || is_current(link)) {
             return false;
         }
-        let yanked = listed.and_then(PageLink::reason_of_yank).or_else(|| file.yanked.clone());
+        let yank_reason =
+            existing_link.and_then(PageLink::reason_of_yank).or_else(|| file.yanked.clone());
         self.links.insert(
             file.name.clone(),
-            PageLink::for_file(&RecordedFile { yanked, ..file.clone() }, url),
+            PageLink::for_file(&RecordedFile { yanked: yank_reason, ..file.clone() }, url),
         );
         let version = json!(release.version);
         if let Some(versions) =
@@ -316,14 +326,14 @@ impl PackagePage for ProjectPage {
         true
     }
 
-    fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
-        let count = self.links.len();
-        self.links.retain(|_, link| is_wanted(&link.url));
-        if self.links.len() < count {
+    fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
+        let len_before = self.links.len();
+        self.links.retain(|_, link| should_retain(&link.url));
+        if self.links.len() < len_before {
             self.versions = None;
         }
         for link in self.links.values_mut() {
-            link.retain_metadata(is_wanted);
+            link.retain_metadata(should_retain);
         }
     }
 

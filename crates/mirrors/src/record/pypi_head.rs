@@ -21,33 +21,33 @@ const META_TAG_JSON_FIELDS: [(&str, &[&str], bool); 4] = [
 /// The project-level metadata of a PyPI page, in JSON and HTML form. A missing form is derived from the other form.
 #[derive(Default)]
 pub(super) struct PageHead {
-    pub(super) fields: JsonFields,
+    pub(super) json_fields: JsonFields,
     /// Maps each `<meta>` tag name to the list of its `content` values.
-    tags: JsonFields,
+    meta_tags: JsonFields,
 }
 
 impl PageHead {
     pub(super) fn from_record(release: &ArtifactRecord) -> Self {
         Self {
-            fields: fields_of(release.description.as_ref()),
-            tags: fields_of(release.meta.as_ref()),
+            json_fields: fields_of(release.description.as_ref()),
+            meta_tags: fields_of(release.meta.as_ref()),
         }
     }
 
     pub(super) fn write_to_record(&self, release: &mut ArtifactRecord) {
-        let carried = |form: &JsonFields| {
-            (!form.is_empty())
-                .then(|| ServiceEntry::for_record(form.clone(), MAX_PAGE_FIELDS_BYTES))
+        let to_entry = |fields: &JsonFields| {
+            (!fields.is_empty())
+                .then(|| ServiceEntry::for_record(fields.clone(), MAX_PAGE_FIELDS_BYTES))
         };
-        release.description = carried(&self.fields);
-        release.meta = carried(&self.tags);
+        release.description = to_entry(&self.json_fields);
+        release.meta = to_entry(&self.meta_tags);
     }
 
     pub(super) fn read_tag(&mut self, tag: &[u8]) {
         if tag.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"<meta"))
-            && self.tags.len() < MAX_TAGS
+            && self.meta_tags.len() < MAX_TAGS
             && let Some((name, content)) = attribute(tag, "name").zip(attribute(tag, "content"))
-            && let Value::Array(contents) = self.tags.entry(name).or_insert(json!([]))
+            && let Value::Array(contents) = self.meta_tags.entry(name).or_insert(json!([]))
             && contents.len() < MAX_TAGS
             && !contents.contains(&json!(content))
         {
@@ -57,9 +57,10 @@ impl PageHead {
 
     /// Returns the project-level metadata as a JSON object. Falls back to the HTML `<meta>` tags if there are no JSON fields.
     pub(super) fn json(&self) -> Value {
-        let mut page = Value::Object(self.fields.clone());
+        let mut page = Value::Object(self.json_fields.clone());
         for (name, path, is_list) in META_TAG_JSON_FIELDS {
-            if let Some(contents) = self.tags.get(name).filter(|_| self.fields.is_empty()) {
+            if let Some(contents) = self.meta_tags.get(name).filter(|_| self.json_fields.is_empty())
+            {
                 let field = path.iter().fold(&mut page, |outer, name| &mut outer[*name]);
                 field.clone_from(if is_list { contents } else { &contents[0] });
             }
@@ -70,7 +71,7 @@ impl PageHead {
     pub(super) fn write_html(&self, html: &mut String) {
         let page = self.json();
         let mut tags: Vec<_> =
-            self.tags.iter().map(|(name, contents)| (name.as_str(), contents)).collect();
+            self.meta_tags.iter().map(|(name, contents)| (name.as_str(), contents)).collect();
         if tags.is_empty() {
             tags.extend(META_TAG_JSON_FIELDS.map(|(name, path, _)| {
                 (name, path.iter().fold(&page, |outer, name| &outer[*name]))

@@ -16,8 +16,8 @@ const METADATA_ATTRIBUTES: [&str; 2] = ["core-metadata", "dist-info-metadata"];
 pub(super) struct PageLink {
     pub(super) filename: String,
     pub(super) url: String,
-    json: Option<ServiceEntry>,
-    html: Option<ServiceEntry>,
+    json_entry: Option<ServiceEntry>,
+    html_attributes: Option<ServiceEntry>,
 }
 
 impl PageLink {
@@ -28,8 +28,8 @@ impl PageLink {
         Self {
             filename: filename.map_or_else(|| file_name_of_url(&url), str::to_owned),
             url,
-            json: Some(entry),
-            html: None,
+            json_entry: Some(entry),
+            html_attributes: None,
         }
     }
 
@@ -43,8 +43,8 @@ impl PageLink {
         let link = Self {
             filename: file_name_of_url(&url),
             url,
-            json: None,
-            html: Some(fields.into_iter().collect()),
+            json_entry: None,
+            html_attributes: Some(fields.into_iter().collect()),
         };
         (!link.filename.is_empty()).then_some(link)
     }
@@ -58,15 +58,19 @@ impl PageLink {
         };
         let mut hashes = json.get("hashes").and_then(Value::as_object).cloned().unwrap_or_default();
         hashes.insert("sha256".into(), file.digest.hex().into());
-        let mut checked = recorded_fields(file);
-        checked.insert("hashes".into(), hashes.into());
-        checked.insert("url".into(), url.as_str().into());
-        let html = file
-            .attributes
-            .as_ref()
-            .map(|entry| entry.fields().into_iter().chain(json_to_attributes(&checked)).collect());
-        json.extend(checked);
-        Self { filename: file.name.clone(), url, json: Some(json.into_iter().collect()), html }
+        let mut validated_fields = recorded_fields(file);
+        validated_fields.insert("hashes".into(), hashes.into());
+        validated_fields.insert("url".into(), url.as_str().into());
+        let html_attributes = file.attributes.as_ref().map(|entry| {
+            entry.fields().into_iter().chain(json_to_attributes(&validated_fields)).collect()
+        });
+        json.extend(validated_fields);
+        Self {
+            filename: file.name.clone(),
+            url,
+            json_entry: Some(json.into_iter().collect()),
+            html_attributes,
+        }
     }
 
     /// Copies the link's fields, except the URL, into `file`. Fields that advertise a separate `.metadata` file are dropped, because that
@@ -77,19 +81,21 @@ impl PageLink {
         file.upload_time =
             string_field(&json, "upload-time").map(str::to_owned).or(file.upload_time.take());
         file.yanked = self.reason_of_yank();
-        if self.json.is_some() {
-            let recorded = recorded_fields(file);
+        if self.json_entry.is_some() {
+            let dedicated_fields = recorded_fields(file);
             json.retain(|name, value| match (name.as_str(), value) {
                 ("url", _) => false,
                 ("hashes", Value::Object(hashes)) => {
                     hashes.remove("sha256");
                     !hashes.is_empty()
                 }
-                (_, value) => !recorded.contains_key(name) && !advertises_metadata(name, value),
+                (_, value) => {
+                    !dedicated_fields.contains_key(name) && !advertises_metadata(name, value)
+                }
             });
             file.entry = Some(ServiceEntry::for_record(json, MAX_FILE_ENTRY_BYTES));
         }
-        if let Some(mut html) = self.html.as_ref().map(ServiceEntry::fields) {
+        if let Some(mut html) = self.html_attributes.as_ref().map(ServiceEntry::fields) {
             html.retain(|name, value| {
                 !matches!(name.as_str(), "href" | "data-requires-python" | "data-yanked")
                     && !advertises_metadata(name, value)
@@ -98,14 +104,14 @@ impl PageLink {
         }
     }
 
-    /// Merges in `later`, a link to the same file from another page. If `later` comes from a JSON page, its URL replaces this link's URL,
+    /// Merges in `other`, a link to the same file from another page. If `other` comes from a JSON page, its URL replaces this link's URL,
     /// because JSON pages are more detailed than HTML pages.
-    pub(super) fn merge(&mut self, later: Self) {
-        if later.json.is_some() {
-            self.json = later.json;
-            self.url = later.url;
+    pub(super) fn merge(&mut self, other: Self) {
+        if other.json_entry.is_some() {
+            self.json_entry = other.json_entry;
+            self.url = other.url;
         }
-        self.html = self.html.take().or(later.html);
+        self.html_attributes = self.html_attributes.take().or(other.html_attributes);
     }
 
     pub(super) fn leads_to(&self, path: &str) -> bool {
@@ -128,13 +134,13 @@ impl PageLink {
         }
     }
 
-    /// Stops advertising the link's `.metadata` file unless `is_wanted` accepts that file's URL.
-    pub(super) fn retain_metadata(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
-        let link = format!("{}.metadata", without_query(&self.url));
-        for entry in self.json.iter_mut().chain(&mut self.html) {
+    /// Stops advertising the link's `.metadata` file unless `should_retain` accepts that file's URL.
+    pub(super) fn retain_metadata(&mut self, should_retain: &mut dyn FnMut(&str) -> bool) {
+        let metadata_url = format!("{}.metadata", without_query(&self.url));
+        for entry in self.json_entry.iter_mut().chain(&mut self.html_attributes) {
             let fields = entry.fields();
             if fields.iter().any(|(name, value)| advertises_metadata(name, value))
-                && !is_wanted(&link)
+                && !should_retain(&metadata_url)
             {
                 *entry = fields
                     .into_iter()
@@ -145,8 +151,8 @@ impl PageLink {
     }
 
     pub(super) fn json(&self) -> JsonFields {
-        let mut fields = self.json.as_ref().map_or_else(
-            || attributes_to_json(&fields_of(self.html.as_ref())),
+        let mut fields = self.json_entry.as_ref().map_or_else(
+            || attributes_to_json(&fields_of(self.html_attributes.as_ref())),
             ServiceEntry::fields,
         );
         fields.insert("filename".into(), self.filename.as_str().into());
@@ -157,7 +163,7 @@ impl PageLink {
 
     pub(super) fn write_html(&self, html: &mut String) {
         let fields = self
-            .html
+            .html_attributes
             .as_ref()
             .map_or_else(|| json_to_attributes(&self.json()), ServiceEntry::fields);
         let _ = write!(
@@ -174,8 +180,10 @@ impl PageLink {
 
 /// Returns the JSON link fields that come from dedicated fields of `file`, such as `size` and `yanked`.
 fn recorded_fields(file: &RecordedFile) -> JsonFields {
-    let yanked =
-        file.yanked.as_ref().map(|why| if why.is_empty() { json!(true) } else { json!(why) });
+    let yanked = file
+        .yanked
+        .as_ref()
+        .map(|reason| if reason.is_empty() { json!(true) } else { json!(reason) });
     let fields = [
         ("filename", json!(file.name)),
         ("size", json!(file.size)),
@@ -192,25 +200,26 @@ fn recorded_fields(file: &RecordedFile) -> JsonFields {
 
 /// Turns the attributes of a link into JSON fields. The attribute `data-NAME` is the field `NAME`.
 fn attributes_to_json(attributes: &JsonFields) -> JsonFields {
-    let hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
-    let field = |(name, value): (&String, &Value)| {
+    let parse_hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
+    let to_field = |(name, value): (&String, &Value)| {
         let text = value.as_str()?;
         if name == "href" {
-            return Some(("hashes".to_owned(), hashes(text.split_once('#')?.1)?));
+            return Some(("hashes".to_owned(), parse_hashes(text.split_once('#')?.1)?));
         }
         let name = name.strip_prefix("data-")?;
         Some(match name {
             // Always use the name `core-metadata` in JSON, because some clients fail on the older `dist-info-metadata`.
-            _ if METADATA_ATTRIBUTES.contains(&name) => {
-                (METADATA_ATTRIBUTES[0].to_owned(), hashes(text).unwrap_or(json!(text != "false")))
-            }
+            _ if METADATA_ATTRIBUTES.contains(&name) => (
+                METADATA_ATTRIBUTES[0].to_owned(),
+                parse_hashes(text).unwrap_or(json!(text != "false")),
+            ),
             "yanked" if text.is_empty() => (name.to_owned(), json!(true)),
             "gpg-sig" => (name.to_owned(), json!(text == "true")),
             "size" => (name.to_owned(), text.parse::<u64>().ok()?.into()),
             _ => (name.to_owned(), value.clone()),
         })
     };
-    attributes.iter().filter_map(field).collect()
+    attributes.iter().filter_map(to_field).collect()
 }
 
 fn json_to_attributes(fields: &JsonFields) -> JsonFields {
@@ -219,7 +228,7 @@ fn json_to_attributes(fields: &JsonFields) -> JsonFields {
         let (name, hex) = hashes.get_key_value("sha256").or(hashes.iter().next())?;
         Some(format!("{name}={}", hex.as_str()?))
     };
-    let attribute = |(name, value): (&String, &Value)| {
+    let to_attribute = |(name, value): (&String, &Value)| {
         let name = name.trim_start_matches("data-");
         let text = match (name, value) {
             ("url", Value::String(url)) => {
@@ -242,7 +251,7 @@ fn json_to_attributes(fields: &JsonFields) -> JsonFields {
         };
         Some((format!("data-{name}"), text.into()))
     };
-    fields.iter().filter_map(attribute).collect()
+    fields.iter().filter_map(to_attribute).collect()
 }
 
 fn advertises_metadata(name: &str, value: &Value) -> bool {

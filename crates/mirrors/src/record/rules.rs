@@ -20,8 +20,8 @@ pub trait KindRules: Sync {
     /// Whether `record` may contain `file`. False if a client could mistake the file for part of another artifact.
     fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
 
-    /// Chooses the hash algorithm for a recorded file, given the algorithm `stated` by the upstream service.
-    fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm;
+    /// Chooses the hash algorithm for a recorded file, given the algorithm `upstream_algorithm` by the upstream service.
+    fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm;
 
     /// Returns the mirror-relative path at which an import stores `file`.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
@@ -41,14 +41,14 @@ pub trait KindRules: Sync {
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
     /// Builds the records of a cached version by filling in `record`. `files` are the version's files and `pages` are its cached index
-    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier` records. For a
+    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier_records` records. For a
     /// package, returns one record for each index that lists any of the files.
     fn describe(
         &self,
         record: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
         pages: &[(String, Vec<u8>)],
-        earlier: &[ArtifactRecord],
+        earlier_records: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord>;
 
     /// Creates an empty page to fill in, if `path` is a package page of `repository`.
@@ -69,9 +69,9 @@ pub trait PackagePage: Send {
     /// Whether a record belongs on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
-    /// Merges in an upstream `page` in any supported format. For npm, `base` is prepended to relative links. Returns `false` if the page
+    /// Merges in an upstream `page` in any supported format. For npm, `base_url` is prepended to relative links. Returns `false` if the page
     /// cannot be used.
-    fn read(&mut self, page: &[u8], base: &str) -> bool;
+    fn read(&mut self, page: &[u8], base_url: &str) -> bool;
 
     /// Lists `file` on the page with the URL `link`. `tags` are the npm dist-tags of its version. Returns whether the page has changed.
     fn add(
@@ -83,9 +83,9 @@ pub trait PackagePage: Send {
         edit: PageEdit,
     ) -> bool;
 
-    /// Removes the files whose link `is_wanted` rejects. `is_wanted` is not called for a removed file's companions, such as its `.metadata`
+    /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its `.metadata`
     /// file.
-    fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool);
+    fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool);
 
     /// Renders the page in a format that matches `accept`. Returns `None` if the requested version is not on the page.
     fn write(&self, accept: &str) -> Option<Response<String>>;

@@ -32,47 +32,48 @@ pub struct XetFile {
 impl XetFile {
     /// Reads a file's size, hash and commit from its response headers. Returns `None` if the strong `ETag` or the hash is missing, or the
     /// size is unknown or unsupported.
-    pub fn of(path: &str, head: &HeaderMap) -> Option<Self> {
-        let layout = TermLayout::of(length(head)?)?;
-        let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;
-        let hashes = [header(head, XET_HASH_HEADER), Some(tag.trim_matches('"'))];
+    pub fn of(path: &str, headers: &HeaderMap) -> Option<Self> {
+        let layout = TermLayout::of(length(headers)?)?;
+        let etag = header(headers, ETAG.as_str()).filter(|etag| etag.starts_with('"'))?;
+        let hashes = [header(headers, XET_HASH_HEADER), Some(etag.trim_matches('"'))];
         let hash = hashes.into_iter().flatten().find(|hash| is_hex(hash, 64))?.to_owned();
-        let target = pin_to_commit(path, HubRequest::commit_of(head));
-        Some(Self { target, tag: tag.to_owned(), layout, hash })
+        let target = pin_to_commit(path, HubRequest::commit_of(headers));
+        Some(Self { target, tag: etag.to_owned(), layout, hash })
     }
 
     /// Whether this is the file's Xet hash or its SHA-256.
     pub fn has_hash(&self, hash: &str) -> bool {
         [&*self.hash, self.tag.trim_matches('"')]
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(hash))
+            .any(|candidate| candidate.eq_ignore_ascii_case(hash))
     }
 }
 
-/// Removes the hub's Xet headers, which would make the client bypass the node. For a file larger than `from` bytes, advertises the node's
+/// Removes the hub's Xet headers, which would make the client bypass the node. For a file larger than `xet_threshold` bytes, advertises the node's
 /// Xet endpoint instead.
-pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
+pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, xet_threshold: u64) {
     if revision_of_file(client.path).is_none() {
         return;
     }
-    let is_large = head.status().is_success() && length(head.headers()) > Some(from);
-    let fields = head.headers_mut();
-    let offer = is_large.then(|| XetFile::of(client.path, fields)).flatten().and_then(|file| {
-        let path = client.target.split('?').next()?;
-        let commit = HubRequest::commit_of(fields).unwrap_or_default();
-        let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
-        Some((file.hash.try_into().ok()?, link.try_into().ok()?))
-    });
-    fields.remove(XET_HASH_HEADER);
-    fields.remove(LINK);
-    if let Some((hash, link)) = offer {
-        fields.insert(XET_HASH_HEADER, hash);
-        fields.insert(LINK, link);
+    let is_large = head.status().is_success() && length(head.headers()) > Some(xet_threshold);
+    let headers = head.headers_mut();
+    let xet_headers =
+        is_large.then(|| XetFile::of(client.path, headers)).flatten().and_then(|file| {
+            let path = client.target.split('?').next()?;
+            let commit = HubRequest::commit_of(headers).unwrap_or_default();
+            let link = format!("<{}{path}?{TOKEN_QUERY}{commit}>; rel=\"xet-auth\"", client.node);
+            Some((file.hash.try_into().ok()?, link.try_into().ok()?))
+        });
+    headers.remove(XET_HASH_HEADER);
+    headers.remove(LINK);
+    if let Some((hash, link)) = xet_headers {
+        headers.insert(XET_HASH_HEADER, hash);
+        headers.insert(LINK, link);
     }
 }
 
-fn length(head: &HeaderMap) -> Option<u64> {
-    let of_range = || header(head, CONTENT_RANGE.as_str())?.rsplit('/').next();
-    let stated = header(head, "x-linked-size").or_else(of_range);
-    stated.or_else(|| header(head, CONTENT_LENGTH.as_str()))?.parse().ok()
+fn length(headers: &HeaderMap) -> Option<u64> {
+    let range_total = || header(headers, CONTENT_RANGE.as_str())?.rsplit('/').next();
+    let declared_len = header(headers, "x-linked-size").or_else(range_total);
+    declared_len.or_else(|| header(headers, CONTENT_LENGTH.as_str()))?.parse().ok()
 }

@@ -42,8 +42,8 @@ impl TermLayout {
 
     /// Returns the byte range of the file that the Xet term number `term` covers. Empty if there is no such term.
     pub fn bytes(self, term: u64) -> Range<u64> {
-        let at = |term: u64| term.saturating_mul(self.term_bytes).min(self.file_bytes);
-        at(term)..at(term.saturating_add(1))
+        let offset_of = |term: u64| term.saturating_mul(self.term_bytes).min(self.file_bytes);
+        offset_of(term)..offset_of(term.saturating_add(1))
     }
 
     /// Returns the encoded size in bytes of a Xet term (a separately downloaded range), including its chunk headers.
@@ -52,39 +52,39 @@ impl TermLayout {
         len + chunks * HEADER_BYTES
     }
 
-    /// Streams the Xet reconstruction JSON, which tells a client which terms (parts of the file) to download for the range `bytes`.
+    /// Streams the Xet reconstruction JSON, which tells a client which terms (parts of the file) to download for the range `range`.
     ///
-    /// Each term's hash is the caller-chosen prefix `series` followed by the term's number. Clients may use the hash as a cache key. `url`
+    /// Each term's hash is the caller-chosen prefix `hash_prefix` followed by the term's number. Clients may use the hash as a cache key. `url`
     /// returns a term's URL, which must not need JSON escaping.
     pub fn reconstruction(
         self,
-        bytes: &Range<u64>,
-        series: u64,
+        range: &Range<u64>,
+        hash_prefix: u64,
         url: impl Fn(u64) -> String + Send + 'static,
     ) -> impl Iterator<Item = String> + Send + 'static {
-        let first = bytes.start / self.term_bytes;
-        let terms = first..bytes.end.div_ceil(self.term_bytes).min(self.count());
-        let comma = move |term| if term == first { "" } else { "," };
-        let listed = terms.clone().map(move |term| {
+        let first_term = range.start / self.term_bytes;
+        let terms = first_term..range.end.div_ceil(self.term_bytes).min(self.count());
+        let comma = move |term| if term == first_term { "" } else { "," };
+        let terms_json = terms.clone().map(move |term| {
             let comma = comma(term);
             let (len, chunks) = self.extent(term);
             format!(
-                r#"{comma}{{"hash":"{series:032x}{term:032x}","unpacked_length":{len},"range":{{"start":0,"end":{chunks}}}}}"#
+                r#"{comma}{{"hash":"{hash_prefix:032x}{term:032x}","unpacked_length":{len},"range":{{"start":0,"end":{chunks}}}}}"#
             )
         });
-        let located = terms.map(move |term| {
+        let fetch_info_json = terms.map(move |term| {
             let comma = comma(term);
             let url = url(term);
             let chunks = self.extent(term).1;
-            let last = self.framed_bytes(term) - 1;
+            let last_byte = self.framed_bytes(term) - 1;
             format!(
-                r#"{comma}"{series:032x}{term:032x}":[{{"range":{{"start":0,"end":{chunks}}},"url":"{url}","url_range":{{"start":0,"end":{last}}}}}]"#
+                r#"{comma}"{hash_prefix:032x}{term:032x}":[{{"range":{{"start":0,"end":{chunks}}},"url":"{url}","url_range":{{"start":0,"end":{last_byte}}}}}]"#
             )
         });
-        once(format!(r#"{{"offset_into_first_range":{},"terms":["#, bytes.start % self.term_bytes))
-            .chain(listed)
+        once(format!(r#"{{"offset_into_first_range":{},"terms":["#, range.start % self.term_bytes))
+            .chain(terms_json)
             .chain(once(r#"],"fetch_info":{"#.to_owned()))
-            .chain(located)
+            .chain(fetch_info_json)
             .chain(once("}}".to_owned()))
     }
 

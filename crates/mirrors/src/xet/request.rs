@@ -103,12 +103,14 @@ impl XetRevision {
     pub fn find(&self, page: &[u8], hash: Option<&str>) -> Option<(String, String)> {
         serde_json::from_slice::<Vec<ListedFile>>(page).ok()?.into_iter().find_map(|file| {
             let oid = file.lfs?.oid;
-            let is_wanted = hash.is_none_or(|hash| {
-                file.xet_hash.iter().chain([&oid]).any(|known| known.eq_ignore_ascii_case(hash))
+            let is_match = hash.is_none_or(|hash| {
+                file.xet_hash
+                    .iter()
+                    .chain([&oid])
+                    .any(|candidate| candidate.eq_ignore_ascii_case(hash))
             });
             let path = utf8_percent_encode(&file.path, PATH_ENCODE_SET);
-            is_wanted
-                .then(|| (format!("{}{}/{path}", self.repository.files_path(), self.name), oid))
+            is_match.then(|| (format!("{}{}/{path}", self.repository.files_path(), self.name), oid))
         })
     }
 }
