@@ -38,7 +38,10 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
     /// The value of a key, and the time since it was inserted.
     pub(crate) fn get(&self, key: impl Hash) -> Option<(V, Duration)> {
         let hash = self.hash_unless_empty(key)?;
-        self.entries.lock().get(&hash).map(|(value, since)| (value.clone(), since.elapsed()))
+        self.entries
+            .lock()
+            .get(&hash)
+            .map(|(value, inserted_at)| (value.clone(), inserted_at.elapsed()))
     }
 
     pub(crate) fn insert(&self, key: impl Hash, value: V) {

@@ -10,7 +10,7 @@ pub struct ChangeCounter(Arc<AtomicU64>);
 #[derive(Debug, Clone)]
 pub struct ChangeWatch {
     counter: ChangeCounter,
-    seen: u64,
+    initial_count: u64,
 }
 
 impl ChangeCounter {
@@ -26,13 +26,13 @@ impl ChangeCounter {
 
     /// Watches for the next change.
     pub fn watch(&self) -> ChangeWatch {
-        ChangeWatch { counter: self.clone(), seen: self.count() }
+        ChangeWatch { counter: self.clone(), initial_count: self.count() }
     }
 }
 
 impl ChangeWatch {
     /// Whether no change was counted since the watch began. Takes no lock, and writes to no shared memory.
     pub(crate) fn is_unchanged(&self) -> bool {
-        self.counter.count() == self.seen
+        self.counter.count() == self.initial_count
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct SliceSum(Box<Digest>);
 /// The checksums of a range of a body whose digest has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RightSums {
-    pub(crate) bytes: Range<u64>,
+    pub(crate) range: Range<u64>,
     /// The length of a slice in bytes. Never 0.
     slice_len: u64,
     /// The number of bytes that one checksum covers. This is one slice, or several slices whose checksums are [combined](fold). Never 0.
@@ -27,11 +27,11 @@ pub(crate) struct RightSums {
 
 /// Checks a stream of bytes against the slice checksums of a verified body ([`RightSums`]).
 pub(crate) struct SumCheck {
-    right: RightSums,
+    expected: RightSums,
     /// The offset of the next byte, from the start of the range.
-    at: u64,
-    slice: SliceSum,
-    group: u32,
+    offset: u64,
+    slice_sum: SliceSum,
+    group_sum: u32,
 }
 
 impl SliceSum {
@@ -50,17 +50,18 @@ impl SliceSum {
 }
 
 impl RightSums {
-    /// Creates the list from the checksum of each slice in `bytes`.
-    pub(crate) fn new(bytes: Range<u64>, slice_len: u64, sums: Arc<[u32]>) -> Self {
-        Self { bytes, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
+    /// Creates the list from the checksum of each slice in `range`.
+    pub(crate) fn new(range: Range<u64>, slice_len: u64, sums: Arc<[u32]>) -> Self {
+        Self { range, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
     }
 
-    /// Encodes the slice checksums of the range `bytes` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
+    /// Encodes the slice checksums of the range `range` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
     /// `SLICE` is the slice length, and `GROUP` is the number of slices combined in each `SUM`.
-    pub(crate) fn format(bytes: &Range<u64>, slice_len: u64, sums: &[u32]) -> Option<HeaderValue> {
-        let group = sums.len().div_ceil(MAX_SUMS_IN_FIELD).max(1);
-        let mut text = format!("crc32c {:x} {:x} {slice_len:x} {group:x}", bytes.start, bytes.end);
-        for sums in sums.chunks(group) {
+    pub(crate) fn format(range: &Range<u64>, slice_len: u64, sums: &[u32]) -> Option<HeaderValue> {
+        let slices_per_group = sums.len().div_ceil(MAX_SUMS_IN_FIELD).max(1);
+        let mut text =
+            format!("crc32c {:x} {:x} {slice_len:x} {slices_per_group:x}", range.start, range.end);
+        for sums in sums.chunks(slices_per_group) {
             write!(text, " {:x}", sums.iter().copied().fold(0, fold)).ok()?;
         }
         text.try_into().ok()
@@ -68,19 +69,19 @@ impl RightSums {
 
     pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
         let mut words = value.to_str().ok()?.strip_prefix("crc32c ")?.split(' ');
-        let mut number = || u64::from_str_radix(words.next()?, 16).ok();
-        let bytes = number()?..number()?;
-        let slice_len = number()?;
-        let group_len = slice_len.checked_mul(number()?).filter(|len| *len > 0)?;
+        let mut next_number = || u64::from_str_radix(words.next()?, 16).ok();
+        let range = next_number()?..next_number()?;
+        let slice_len = next_number()?;
+        let group_len = slice_len.checked_mul(next_number()?).filter(|len| *len > 0)?;
         let sums: Arc<[u32]> =
             words.map(|word| u32::from_str_radix(word, 16).ok()).collect::<Option<_>>()?;
-        (bytes.end.checked_sub(bytes.start)?.div_ceil(group_len) == sums.len() as u64)
-            .then_some(Self { bytes, slice_len, group_len, sums })
+        (range.end.checked_sub(range.start)?.div_ceil(group_len) == sums.len() as u64)
+            .then_some(Self { range, slice_len, group_len, sums })
     }
 
     /// A check that begins with the first byte of the range.
     pub(crate) fn into_check(self) -> SumCheck {
-        SumCheck { right: self, at: 0, slice: SliceSum::new(), group: 0 }
+        SumCheck { expected: self, offset: 0, slice_sum: SliceSum::new(), group_sum: 0 }
     }
 }
 
@@ -88,22 +89,23 @@ impl SumCheck {
     /// Feeds the next bytes. Returns `false` on a checksum mismatch or if they exceed the range. The caller must then not forward them.
     #[must_use]
     pub(crate) fn accepts(&mut self, mut bytes: &[u8]) -> bool {
-        let RightSums { slice_len, group_len, .. } = self.right;
+        let RightSums { slice_len, group_len, .. } = self.expected;
         if bytes.len() as u64 > self.remaining() {
             return false;
         }
         while !bytes.is_empty() {
-            let room = usize::try_from(slice_len - self.at % slice_len).unwrap_or(usize::MAX);
-            let index = usize::try_from(self.at / group_len).unwrap_or(usize::MAX);
-            let (in_slice, rest) = bytes.split_at(bytes.len().min(room));
-            self.slice.update(in_slice);
-            self.at += in_slice.len() as u64;
+            let slice_remaining =
+                usize::try_from(slice_len - self.offset % slice_len).unwrap_or(usize::MAX);
+            let index = usize::try_from(self.offset / group_len).unwrap_or(usize::MAX);
+            let (in_slice, rest) = bytes.split_at(bytes.len().min(slice_remaining));
+            self.slice_sum.update(in_slice);
+            self.offset += in_slice.len() as u64;
             bytes = rest;
-            if in_slice.len() == room || self.remaining() == 0 {
-                self.group = fold(self.group, self.slice.take());
+            if in_slice.len() == slice_remaining || self.remaining() == 0 {
+                self.group_sum = fold(self.group_sum, self.slice_sum.take());
             }
             if self.is_at_boundary()
-                && self.right.sums.get(index) != Some(&std::mem::take(&mut self.group))
+                && self.expected.sums.get(index) != Some(&std::mem::take(&mut self.group_sum))
             {
                 return false;
             }
@@ -113,25 +115,25 @@ impl SumCheck {
 
     /// Whether the position is at a checksum boundary, so that all bytes fed so far have been checked.
     pub(crate) fn is_at_boundary(&self) -> bool {
-        self.at.is_multiple_of(self.right.group_len) || self.remaining() == 0
+        self.offset.is_multiple_of(self.expected.group_len) || self.remaining() == 0
     }
 
     /// Moves to `offset` in the body. The check stays valid only if `offset` is a checksum boundary (see [`Self::is_at_boundary`]).
     pub(crate) fn seek(&mut self, offset: u64) {
-        self.at = offset.saturating_sub(self.right.bytes.start);
-        self.group = 0;
-        self.slice.take();
+        self.offset = offset.saturating_sub(self.expected.range.start);
+        self.group_sum = 0;
+        self.slice_sum.take();
     }
 
     fn remaining(&self) -> u64 {
-        (self.right.bytes.end - self.right.bytes.start).saturating_sub(self.at)
+        (self.expected.range.end - self.expected.range.start).saturating_sub(self.offset)
     }
 }
 
-/// Mixes the checksum `slice` into `group`, the combined checksum of several slices. The multiplier is odd, so changing any one checksum
+/// Mixes the checksum `slice_sum` into `group_sum`, the combined checksum of several slices. The multiplier is odd, so changing any one checksum
 /// changes the result.
-fn fold(group: u32, slice: u32) -> u32 {
-    group.wrapping_mul(0x9e37_79b1) ^ slice
+fn fold(group_sum: u32, slice_sum: u32) -> u32 {
+    group_sum.wrapping_mul(0x9e37_79b1) ^ slice_sum
 }
 
 #[cfg(test)]

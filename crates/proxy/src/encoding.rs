@@ -28,25 +28,25 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         _ => {
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
             str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
-                let before = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-                not_text(&before)
+                let valid_prefix = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
+                not_text(&valid_prefix)
             })
         }
     }
 }
 
-fn decode_utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], decode_unit: impl Fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let (units, rest) = bytes.as_chunks();
     let mut text = String::with_capacity(units.len());
-    for char in char::decode_utf16(units.iter().map(|bytes| unit(*bytes))) {
+    for char in char::decode_utf16(units.iter().map(|bytes| decode_unit(*bytes))) {
         text.push(char.map_err(|_| not_text(&text))?);
     }
     if rest.is_empty() { Ok(text) } else { Err(not_text(&text)) }
 }
 
-fn not_text(before: &str) -> NotText {
-    let line = before.rsplit('\n').next().unwrap_or_default();
-    NotText { line: before.matches('\n').count() + 1, column: line.chars().count() + 1 }
+fn not_text(valid_prefix: &str) -> NotText {
+    let line = valid_prefix.rsplit('\n').next().unwrap_or_default();
+    NotText { line: valid_prefix.matches('\n').count() + 1, column: line.chars().count() + 1 }
 }
 
 #[cfg(test)]

@@ -21,86 +21,93 @@ pub(crate) struct UnaskedPart;
 struct StatedRange {
     /// The stated range, which is never empty.
     bytes: Range<u64>,
-    total: Option<u64>,
+    total_len: Option<u64>,
 }
 
 /// Whether a successful response holds less than the whole file. This can be true even for a 200, because earlier releases stored and
 /// served partial responses with that status.
-pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
-    match StatedRange::from_headers(fields, false) {
-        Some(stated) => status.is_success() && !stated.is_whole(length(fields)),
+pub fn is_part(status: StatusCode, headers: &HeaderMap) -> bool {
+    match StatedRange::from_headers(headers, false) {
+        Some(stated_range) => status.is_success() && !stated_range.is_whole(length(headers)),
         None => status == StatusCode::PARTIAL_CONTENT,
     }
 }
 
-/// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `asked` holds the request headers. Returns the
+/// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `request_headers` holds the request headers. Returns the
 /// expected body length if only `Content-Range` states it.
 ///
-/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. Set `takes_any_part` to accept a 206 even
+/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. Set `accepts_any_partial` to accept a 206 even
 /// though the request has no `Range`. A client may have requested a range in another way, for example with a query.
 pub(crate) fn normalize_range(
-    asked: &HeaderMap,
+    request_headers: &HeaderMap,
     head: &mut response::Parts,
-    takes_any_part: bool,
+    accepts_any_partial: bool,
 ) -> Result<Option<u64>, UnaskedPart> {
     if !matches!(head.status.as_u16(), 200 | 203 | 206) {
         return Ok(None);
     }
-    let fields = &mut head.headers;
-    let says_part = head.status == StatusCode::PARTIAL_CONTENT;
-    let has_range = asked
+    let headers = &mut head.headers;
+    let has_partial_status = head.status == StatusCode::PARTIAL_CONTENT;
+    let has_range = request_headers
         .get(RANGE)
         .is_some_and(|value| strip_prefix_ignore_case(value.as_bytes(), "bytes").is_some());
-    let may_be_part = has_range || says_part && takes_any_part;
-    let Some(stated) = StatedRange::from_headers(fields, has_range) else {
+    let may_be_partial = has_range || has_partial_status && accepts_any_partial;
+    let Some(stated_range) = StatedRange::from_headers(headers, has_range) else {
         let is_multipart = |value: &HeaderValue| {
             strip_prefix_ignore_case(value.as_bytes(), "multipart/byteranges").is_some()
         };
-        if has_range && fields.get(CONTENT_TYPE).is_some_and(is_multipart) {
+        if has_range && headers.get(CONTENT_TYPE).is_some_and(is_multipart) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
-        return if says_part && !may_be_part { Err(UnaskedPart) } else { Ok(None) };
+        return if has_partial_status && !may_be_partial { Err(UnaskedPart) } else { Ok(None) };
     };
-    let len = length(fields);
-    let stated_len = stated.bytes.end - stated.bytes.start;
-    let is_as_long = len.is_none_or(|len| len == stated_len);
-    let is_from_start = !has_range && !says_part && stated.bytes.start == 0;
-    let is_whole = stated.is_whole(len) || is_from_start && stated.total.is_none();
+    let content_len = length(headers);
+    let stated_len = stated_range.bytes.end - stated_range.bytes.start;
+    let len_matches = content_len.is_none_or(|content_len| content_len == stated_len);
+    let is_from_start = !has_range && !has_partial_status && stated_range.bytes.start == 0;
+    let is_whole =
+        stated_range.is_whole(content_len) || is_from_start && stated_range.total_len.is_none();
     // Tolerate a length mismatch in an encoded 200, because a proxy that compresses the body leaves `Content-Range` unchanged.
-    let is_recoded = is_whole && !says_part && fields.contains_key(CONTENT_ENCODING);
-    let is_whole = is_whole && (is_as_long || len == stated.total || is_recoded);
-    if is_whole && !(says_part && is_as_long) {
-        fields.remove(CONTENT_RANGE);
-        head.status = if says_part { StatusCode::OK } else { head.status };
-    } else if is_whole || may_be_part {
+    let is_recoded = is_whole && !has_partial_status && headers.contains_key(CONTENT_ENCODING);
+    let is_whole = is_whole && (len_matches || content_len == stated_range.total_len || is_recoded);
+    if is_whole && !(has_partial_status && len_matches) {
+        headers.remove(CONTENT_RANGE);
+        head.status = if has_partial_status { StatusCode::OK } else { head.status };
+    } else if is_whole || may_be_partial {
         head.status = StatusCode::PARTIAL_CONTENT;
-        let is_single = fields.get_all(CONTENT_RANGE).iter().nth(1).is_none();
-        if let Some(total) = stated.total.filter(|_| is_as_long && is_single) {
-            fields.insert(CONTENT_RANGE, content_range(&stated.bytes, total));
+        let is_single = headers.get_all(CONTENT_RANGE).iter().nth(1).is_none();
+        if let Some(total_len) = stated_range.total_len.filter(|_| len_matches && is_single) {
+            headers.insert(CONTENT_RANGE, content_range(&stated_range.bytes, total_len));
         }
     } else {
         return Err(UnaskedPart);
     }
-    Ok((len.is_none() && !is_recoded).then_some(stated_len))
+    Ok((content_len.is_none() && !is_recoded).then_some(stated_len))
 }
 
 /// Returns the `Content-Range` of a 206 that [`normalize_range`] has normalized. Returns `None` for any other status, or if the header
 /// cannot be parsed or contradicts `Content-Length`.
-pub(crate) fn content_range_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
+pub(crate) fn content_range_of(status: StatusCode, headers: &HeaderMap) -> Option<ContentRange> {
     if status != StatusCode::PARTIAL_CONTENT {
         return None;
     }
-    let part = ContentRange::parse(fields.get(CONTENT_RANGE)?.as_bytes())?;
-    length(fields).is_none_or(|len| len == part.bytes().end - part.bytes().start).then_some(part)
+    let range = ContentRange::parse(headers.get(CONTENT_RANGE)?.as_bytes())?;
+    length(headers)
+        .is_none_or(|len| len == range.bytes().end - range.bytes().start)
+        .then_some(range)
 }
 
-/// Whether a 200 might really be a partial response, because its length fits the first range in the request's `Range` header (`asked`). The
+/// Whether a 200 might really be a partial response, because its length fits the first range in the request's `Range` header (`range_header`). The
 /// only way to find out is to repeat the request without `Range`.
-pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &HeaderMap) -> bool {
-    let fits = || {
-        let ranges = strip_prefix_ignore_case(asked.as_bytes(), "bytes=")?;
+pub(crate) fn may_be_range(
+    range_header: &HeaderValue,
+    status: StatusCode,
+    headers: &HeaderMap,
+) -> bool {
+    let len_fits_range = || {
+        let ranges = strip_prefix_ignore_case(range_header.as_bytes(), "bytes=")?;
         let (first, last) = ranges.split(',').next()?.split_once('-')?;
-        let len = length(fields)?;
+        let len = length(headers)?;
         Some(match (parse_number(first), parse_number(last)) {
             (None, suffix) => suffix == Some(len),
             (Some(0), last) => last?.checked_add(1)? == len,
@@ -108,31 +115,35 @@ pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &Hea
             (Some(first), last) => last.is_none_or(|last| first.saturating_add(len) - 1 <= last),
         })
     };
-    status == StatusCode::OK && fits() == Some(true)
+    status == StatusCode::OK && len_fits_range() == Some(true)
 }
 
 impl StatedRange {
     /// Parses a response's `Content-Range`. A value without the `bytes` unit is accepted only if `implies_bytes` is true, because it might
     /// count something else, such as table rows.
-    fn from_headers(fields: &HeaderMap, implies_bytes: bool) -> Option<Self> {
-        let value = fields.get(CONTENT_RANGE)?;
+    fn from_headers(headers: &HeaderMap, implies_bytes: bool) -> Option<Self> {
+        let value = headers.get(CONTENT_RANGE)?;
         let text = strip_prefix_ignore_case(value.as_bytes(), "bytes")
             .or_else(|| value.to_str().ok().filter(|_| implies_bytes))?;
         let text = text.trim_start_matches([' ', '=', ':']);
-        let (range, total) = text.split_once('/').unwrap_or((text, "*"));
+        let (range, total_len) = text.split_once('/').unwrap_or((text, "*"));
         let (first, last) = range.split_once('-')?;
-        let total = parse_number(total);
+        let total_len = parse_number(total_len);
         // Clamp the end to the file's length. Some servers echo the end of the requested range, which may be missing or beyond the file.
-        let end =
-            parse_number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
-        Some(Self { bytes: parse_number(first)?..end, total })
+        let end = parse_number(last)
+            .map(|last| last.saturating_add(1))
+            .into_iter()
+            .chain(total_len)
+            .min()?;
+        Some(Self { bytes: parse_number(first)?..end, total_len })
             .filter(|range| !range.bytes.is_empty())
     }
 
     /// Whether the response holds the whole file. It does if this range spans the file, or if the body length `len` equals the file's
     /// length.
     fn is_whole(&self, len: Option<u64>) -> bool {
-        self.total.is_some_and(|total| self.bytes == (0..total) || len == Some(total))
+        self.total_len
+            .is_some_and(|total_len| self.bytes == (0..total_len) || len == Some(total_len))
     }
 }
 
@@ -142,8 +153,8 @@ fn strip_prefix_ignore_case<'a>(text: &'a [u8], prefix: &str) -> Option<&'a str>
     std::str::from_utf8(rest).ok().filter(|_| start.eq_ignore_ascii_case(prefix.as_bytes()))
 }
 
-fn length(fields: &HeaderMap) -> Option<u64> {
-    parse_number(fields.get(CONTENT_LENGTH)?.to_str().ok()?)
+fn length(headers: &HeaderMap) -> Option<u64> {
+    parse_number(headers.get(CONTENT_LENGTH)?.to_str().ok()?)
 }
 
 fn parse_number(text: &str) -> Option<u64> {

@@ -122,28 +122,28 @@ impl KeepablePath {
             return Vec::new();
         };
         let preset = mirror.preset;
-        let place = &located.place;
-        let lookups = preset.lookups(&place.path, &spelling::path(self.uri.path()));
-        let indexes = lookups.into_iter().map(|lookup| lookup.path);
+        let location = &located.place;
+        let lookups = preset.lookups(&location.path, &spelling::path(self.uri.path()));
+        let index_paths = lookups.into_iter().map(|lookup| lookup.path);
         let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());
         let mut paths =
-            Vec::from_iter(digest.and_then(|digest| preset.lasting_path(&place.path, &digest)));
-        if let Some(hub) = HubRequest::of(preset, place) {
-            paths.extend(hub.repository.pointer_paths(&hub.revision));
-            let commit = hub.commit().or(content.commit.as_deref());
-            paths.extend(commit.map(|commit| hub.repository.list_path(commit)));
+            Vec::from_iter(digest.and_then(|digest| preset.lasting_path(&location.path, &digest)));
+        if let Some(hub_request) = HubRequest::of(preset, location) {
+            paths.extend(hub_request.repository.pointer_paths(&hub_request.revision));
+            let commit = hub_request.commit().or(content.commit.as_deref());
+            paths.extend(commit.map(|commit| hub_request.repository.list_path(commit)));
         }
         paths.extend(next_page(located, content));
-        let on_host = |path: String| match &place.host {
+        let on_host = |path: String| match &location.host {
             Some(host) => preset.path_on(host, &path),
             None => path,
         };
-        let all = indexes.chain(paths.into_iter().map(on_host));
-        all.map(|path| format!("{}{path}", self.route.settings.path)).collect()
+        let all_paths = index_paths.chain(paths.into_iter().map(on_host));
+        all_paths.map(|path| format!("{}{path}", self.route.settings.path)).collect()
     }
 
     /// Fetches the path into the cache again, without client credentials. `part` selects whether to fetch the body or only the headers.
-    /// `blob`, if set, is a content-addressed key, and only the body with that digest is accepted.
+    /// `blob_key`, if set, is a content-addressed key, and only the body with that digest is accepted.
     ///
     /// # Errors
     /// Fails if no member has the response and the origin fails or rejects the request.
@@ -151,18 +151,19 @@ impl KeepablePath {
         self,
         proxy: &'a Proxy,
         part: StoredPart,
-        blob: Option<&'a str>,
+        blob_key: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), RefetchError>> {
         Box::pin(async move {
-            let mut fields = HeaderMap::new();
-            fields.insert(WARMING, HeaderValue::from_static("1"));
-            let digits = blob.and_then(|key| key.rsplit(':').next());
-            let tag = digits.and_then(|digits| format!("\"{digits}\"").try_into().ok());
-            fields.extend(tag.map(|tag| (IF_MATCH, tag)));
+            let mut headers = HeaderMap::new();
+            headers.insert(WARMING, HeaderValue::from_static("1"));
+            let digest_hex = blob_key.and_then(|key| key.rsplit(':').next());
+            let etag =
+                digest_hex.and_then(|digest_hex| format!("\"{digest_hex}\"").try_into().ok());
+            headers.extend(etag.map(|etag| (IF_MATCH, etag)));
             let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
             let client = ClientInfo::default();
             let request =
-                ProxyRequest::new(self.route, &self.host, method, self.uri, fields, client);
+                ProxyRequest::new(self.route, &self.host, method, self.uri, headers, client);
             let response = proxy.get(&Arc::new(request), Extensions::new).await?;
             if response.head.status().as_u16() >= 400 {
                 return Err(RefetchError::Status(response.head.status()));
@@ -180,8 +181,10 @@ impl KeepablePath {
 /// Returns the path of the next page of a model hub's file list, from the `Link` header in `content`. The current page's path is parsed
 /// here, because the usual parser for hub requests recognizes only the first page.
 fn next_page(located: &LocatedResource, content: &StemContent) -> Option<String> {
-    let (api, commit) = located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
-    let repository = HubRepository::named(api.strip_prefix("models/").unwrap_or(api));
-    let fields = HeaderMap::from_iter([(LINK, content.link.as_ref()?.try_into().ok()?)]);
-    repository.next_page(commit, &fields)
+    let (repository_path, commit) =
+        located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
+    let repository =
+        HubRepository::named(repository_path.strip_prefix("models/").unwrap_or(repository_path));
+    let headers = HeaderMap::from_iter([(LINK, content.link.as_ref()?.try_into().ok()?)]);
+    repository.next_page(commit, &headers)
 }

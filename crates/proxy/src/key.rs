@@ -74,19 +74,19 @@ impl<'a> ResponseKey<'a> {
         let variant =
             split_numbered_suffix(head, '-').filter(|(.., selector)| selector.len() == HASH_DIGITS);
         let variant = variant.map(|(list, number, selector)| VariantKey { list, number, selector });
-        let of_form = variant.map_or(head, |variant| variant.list);
-        let (stem, form, digest) = match of_form.rsplit_once('#') {
-            Some((stem, part)) if part == "name" || part.starts_with("name-") => {
+        let with_form = variant.map_or(head, |variant| variant.list);
+        let (stem, form, digest) = match with_form.rsplit_once('#') {
+            Some((stem, suffix)) if suffix == "name" || suffix.starts_with("name-") => {
                 (stem, KeyForm::Name, None)
             }
-            Some((stem, part)) if part.starts_with("body-") => (stem, KeyForm::Body, None),
-            Some((stem, part)) if part.starts_with(&BLOB_SEPARATOR[1..]) => {
-                (stem, KeyForm::Blob, Some(part))
+            Some((stem, suffix)) if suffix.starts_with("body-") => (stem, KeyForm::Body, None),
+            Some((stem, suffix)) if suffix.starts_with(&BLOB_SEPARATOR[1..]) => {
+                (stem, KeyForm::Blob, Some(suffix))
             }
-            Some((stem, part)) if part.len() == HASH_DIGITS && is_hex(part) => {
+            Some((stem, suffix)) if suffix.len() == HASH_DIGITS && is_hex(suffix) => {
                 (stem, KeyForm::Whole, None)
             }
-            _ => (of_form, KeyForm::Whole, None),
+            _ => (with_form, KeyForm::Whole, None),
         };
         let url = stem.split_once('#').map_or(stem, |(url, _)| url);
         Self {
@@ -142,8 +142,8 @@ impl<'a> ResponseKey<'a> {
 
 /// Splits `{start}#{number}{separator}{digits}` into `(start, number, digits)`. Both numbers are hexadecimal.
 fn split_numbered_suffix(key: &str, separator: char) -> Option<(&str, u64, &str)> {
-    let (start, part) = key.rsplit_once('#')?;
-    let (number, rest) = part.split_at_checked(NUMBER_DIGITS)?;
+    let (start, suffix) = key.rsplit_once('#')?;
+    let (number, rest) = suffix.split_at_checked(NUMBER_DIGITS)?;
     let digits = rest.strip_prefix(separator).filter(|digits| is_hex(number) && is_hex(digits))?;
     Some((start, u64::from_str_radix(number, 16).ok()?, digits))
 }

@@ -2,8 +2,8 @@
 
 /// Returns the media type for a file name's extension. Knows packages, web pages, media and other common formats.
 pub fn of_name(name: &str) -> Option<&'static str> {
-    let (_, ending) = name.rsplit('/').next()?.rsplit_once('.')?;
-    Some(match ending.to_ascii_lowercase().as_str() {
+    let (_, extension) = name.rsplit('/').next()?.rsplit_once('.')?;
+    Some(match extension.to_ascii_lowercase().as_str() {
         "txt" | "log" | "md" | "asc" => "text/plain; charset=utf-8",
         "html" | "htm" => "text/html; charset=utf-8",
         "css" => "text/css",

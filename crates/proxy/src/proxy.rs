@@ -59,7 +59,7 @@ pub struct Proxy {
     /// The routes that new requests take.
     pub routes: ArcSwap<Routes>,
     /// Held while the routes are replaced.
-    routing: parking_lot::Mutex<()>,
+    routes_lock: parking_lot::Mutex<()>,
     xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
@@ -82,7 +82,7 @@ impl Proxy {
         let xet = XetService::new(mirrors.clone());
         Self {
             routes: ArcSwap::from_pointee(routes),
-            routing: parking_lot::Mutex::default(),
+            routes_lock: parking_lot::Mutex::default(),
             xet,
             mirrors,
             cache,
@@ -93,7 +93,7 @@ impl Proxy {
     /// Replaces the routes. Current requests keep using the old ones.
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
         self.cache.origins.reconfigure(&routes, tls);
-        let _routing = self.routing.lock();
+        let _routes_guard = self.routes_lock.lock();
         let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
         let routes = self.routes.load().build_successor(routes, keys);
@@ -103,13 +103,13 @@ impl Proxy {
 
     /// Reloads each mirror's cache key prefix from [`RecordSource::mirror_keys`]. If any prefix has changed, rebuilds the routes.
     pub fn renew_mirror_keys(&self) {
-        let _routing = self.routing.lock();
-        let present = self.routes.load_full();
-        let keys = self.mirror_keys(&present.iter().map(Arc::as_ref).collect::<Vec<_>>());
-        if !present.have_keys(&keys) {
+        let _routes_guard = self.routes_lock.lock();
+        let current_routes = self.routes.load_full();
+        let keys = self.mirror_keys(&current_routes.iter().map(Arc::as_ref).collect::<Vec<_>>());
+        if !current_routes.have_keys(&keys) {
             let routes =
-                present.iter().map(|route| self.new_route(route.settings.clone())).collect();
-            self.routes.store(Arc::new(present.build_successor(routes, keys)));
+                current_routes.iter().map(|route| self.new_route(route.settings.clone())).collect();
+            self.routes.store(Arc::new(current_routes.build_successor(routes, keys)));
         }
     }
 
@@ -134,8 +134,8 @@ impl Proxy {
         if let Some(hit) = self.cache.find_hot(&self.routes, request, is_https) {
             return Some((hit, None));
         }
-        let (hit, of_mirror) = self.mirrors.find_hot(&self.routes, request, is_https)?;
-        Some((hit, Some(of_mirror)))
+        let (hit, mirror_hit) = self.mirrors.find_hot(&self.routes, request, is_https)?;
+        Some((hit, Some(mirror_hit)))
     }
 
     /// Records a pull by the client at `address`, if `hit` counts as an artifact download. Call it for every mirror hit that is sent.
@@ -149,11 +149,11 @@ impl Proxy {
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
-        of_mirror: Option<&MirrorHit>,
+        mirror_hit: Option<&MirrorHit>,
         object: Object,
         range: Range<u64>,
     ) -> Option<StoredBody> {
-        let request = match of_mirror {
+        let request = match mirror_hit {
             Some(hit) => self.mirrors.step_of_hit(&request, hit)?,
             None => request,
         };
@@ -170,21 +170,21 @@ impl Proxy {
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
-        let answer = match request.preset() {
+        let result = match request.preset() {
             Some(preset) => match xet_request(&request.route, &request.method, &request.uri) {
-                Some(asked) => self.xet.answer(request, asked).await,
+                Some(parsed_request) => self.xet.answer(request, parsed_request).await,
                 None => self.mirrors.get_for_client(request, preset).await,
             },
             None => self.cache.get(request, extensions).await,
         };
-        match answer {
+        match result {
             Err(ProxyError::NotStored)
                 if request.client.is_member && request.headers.contains_key(OPTIONAL_HEADER) =>
             {
                 Ok(ProxyResponse::no_content(request))
             }
             Err(error) => Err(self.refine_error(request, error)),
-            answer => answer,
+            result => result,
         }
     }
 
@@ -217,13 +217,13 @@ impl Proxy {
     pub fn pass<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
-        why: Forward,
+        forward_reason: Forward,
         extensions: Extensions,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
             match request.preset() {
                 Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
-                None => self.cache.bypass(request, why, extensions).await,
+                None => self.cache.bypass(request, forward_reason, extensions).await,
             }
         })
     }
@@ -246,9 +246,9 @@ impl Proxy {
                 return Ok(response);
             }
             if self.mirrors.is_about_own_model(request).await {
-                let answer =
+                let result =
                     self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
-                return answer.map_err(|error| self.refine_error(request, error));
+                return result.map_err(|error| self.refine_error(request, error));
             }
             let path = request.original.path_and_query.path();
             if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path)
@@ -263,8 +263,8 @@ impl Proxy {
                 }
             }
             if is_query(request) {
-                let answer = self.mirrors.query_with_fallback(request, body).await;
-                return answer.map_err(|error| self.refine_error(request, error));
+                let result = self.mirrors.query_with_fallback(request, body).await;
+                return result.map_err(|error| self.refine_error(request, error));
             }
             self.cache.forward(self.routes.load_full(), request, body, extensions).await
         })
@@ -273,7 +273,7 @@ impl Proxy {
     /// Sets where mirrors look up artifact records, the stored file lists and metadata from which they build responses. Only the first call
     /// has an effect.
     pub fn use_records(&self, source: Weak<dyn RecordSource>) {
-        self.cache.records.get_or_init(|| source);
+        self.cache.record_source.get_or_init(|| source);
     }
 
     /// A handle that stores and reads files for one import or export.
@@ -303,27 +303,29 @@ impl Proxy {
         Box::pin(check::check(&self.mirrors, request))
     }
 
-    /// Lists one page of the bucket objects under the request's path, which must end with a slash. `next` is the previous page's
+    /// Lists one page of the bucket objects under the request's path, which must end with a slash. `continuation_token` is the previous page's
     /// continuation token. The route's origin must be a bucket, and the caller must check the client's list permission.
     pub fn list_bucket<'a>(
         &'a self,
         request: &'a ProxyRequest,
-        next: Option<&'a str>,
+        continuation_token: Option<&'a str>,
     ) -> BoxFuture<'a, Result<BucketPage, ProxyError>> {
         Box::pin(async move {
             let route = &request.route;
             let folder = &request.uri;
-            let query = route.folder_query(folder, next);
-            let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
+            let query = route.folder_query(folder, continuation_token);
+            let query = query.map_err(|error| OriginError::Bucket(error.to_string()))?;
             let client = self.cache.origins.client_for(request);
             let mut page = client.list_bucket(route, folder, query).await?;
             let routes = self.routes.load();
             let (host, _) = request.client_url();
             // Omit objects whose paths belong to another route, which may have different access rules. Compare routes by name, because a
             // reload may have replaced this route with an equivalent one.
-            let is_own = |other: &Arc<Route>| other.name() == route.name();
+            let is_same_route = |other: &Arc<Route>| other.name() == route.name();
             page.objects.retain(|object| {
-                routes.choose(host, &object.path).is_ok_and(|taker| taker.is_some_and(is_own))
+                routes
+                    .choose(host, &object.path)
+                    .is_ok_and(|chosen_route| chosen_route.is_some_and(is_same_route))
                     && object.path.parse().is_ok_and(|uri| route.bucket_refusal(&uri).is_none())
             });
             Ok(page)
@@ -400,7 +402,7 @@ impl Proxy {
     /// Only a revocation awaits anything. Dropping the future leaves the revocation half done.
     pub fn answer_member(&self, call: ProxyCall) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
-            let answer = match call {
+            let reply = match call {
                 ProxyCall::Stripes => {
                     let store = &self.cache.store;
                     let room_bytes = store.largest_possible();
@@ -416,10 +418,10 @@ impl Proxy {
                 },
                 ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
                 ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
-                ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
+                ProxyCall::Index(note) => self.mirrors.index_versions.answer_member(note),
                 ProxyCall::XetLedger(page) => self.xet.answer_member(page),
             };
-            answer.ok_or_log("a member's call is malformed")
+            reply.ok_or_log("a member's call is malformed")
         })
     }
 
@@ -449,12 +451,12 @@ impl Proxy {
         crate::origin::outages::classify_outages(&self.routes.load(), totals);
     }
 
-    /// Prevents in-flight responses that match `what` from being stored. Call it before the purge. Returns whether the purged key has
+    /// Prevents in-flight responses that match `purge` from being stored. Call it before the purge. Returns whether the purged key has
     /// `Vary` variants.
-    pub fn before_purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, bool> {
+    pub fn before_purge<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.bodies().in_flight.mark_purged(what);
-            match what {
+            self.bodies().in_flight.mark_purged(purge);
+            match purge {
                 Purge::Key(key) => self.cache.store.prepare_removal(key).await,
                 _ => false,
             }
@@ -462,29 +464,29 @@ impl Proxy {
     }
 
     /// Finishes a purge. Marks the matching in-flight responses so that they are not stored. Pass the result of [`Self::before_purge`] as
-    /// `varied`. If it is true, this also removes the key's `Vary` variants. Returns the number of variants removed.
-    pub fn after_purge<'a>(&'a self, what: &'a Purge, varied: bool) -> BoxFuture<'a, u64> {
+    /// `has_variants`. If it is true, this also removes the key's `Vary` variants. Returns the number of variants removed.
+    pub fn after_purge<'a>(&'a self, purge: &'a Purge, has_variants: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
-            self.bodies().in_flight.mark_purged(what);
-            match what {
-                Purge::Key(key) if varied => self.cache.store.remove_variants(key).await,
+            self.bodies().in_flight.mark_purged(purge);
+            match purge {
+                Purge::Key(key) if has_variants => self.cache.store.remove_variants(key).await,
                 _ => 0,
             }
         })
     }
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
-    pub fn after_soft_purge(&self, what: &Purge) {
-        self.bodies().in_flight.mark_purged(what);
+    pub fn after_soft_purge(&self, purge: &Purge) {
+        self.bodies().in_flight.mark_purged(purge);
     }
 
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
-    /// match `what` from being stored.
-    pub fn note_purge(&self, index: u64, what: &Purge) {
+    /// match `purge` from being stored.
+    pub fn note_purge(&self, index: u64, purge: &Purge) {
         if let Some(members) = &self.cache.origins.members {
             members.note_purge(index);
         }
-        self.bodies().in_flight.mark_purged(what);
+        self.bodies().in_flight.mark_purged(purge);
     }
 
     /// Whether a fetch for `key` is in flight, so that its response may be stored soon.
@@ -498,13 +500,13 @@ impl Proxy {
 }
 
 fn warn_of_limits(routes: &Routes, store: &ResponseStore) {
-    let wanted = routes.largest_max_object();
-    let possible = store.largest_possible();
-    if wanted > possible {
+    let configured_bytes = routes.largest_max_object();
+    let max_storable_bytes = store.largest_possible();
+    if configured_bytes > max_storable_bytes {
         tracing::warn!(
             "max_object of a route is {} MiB, but the cache can hold objects of at most {} MiB; lower it, or raise --size",
-            wanted.div_ceil(1 << 20),
-            possible >> 20,
+            configured_bytes.div_ceil(1 << 20),
+            max_storable_bytes >> 20,
         );
     }
 }

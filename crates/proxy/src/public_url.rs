@@ -74,22 +74,23 @@ impl PublicUrl {
         &self.prefix
     }
 
-    /// Returns the `ETag` for a document whose links were rewritten to this URL. It is the cached document's `ETag` (`stored`) with `@URL`
+    /// Returns the `ETag` for a document whose links were rewritten to this URL. It is the cached document's `ETag` (`stored_etag`) with `@URL`
     /// appended inside the quotes.
-    pub(crate) fn public_etag(&self, stored: &str) -> Option<String> {
-        Some(format!("{}@{self}\"", stored.strip_suffix('"')?))
+    pub(crate) fn public_etag(&self, stored_etag: &str) -> Option<String> {
+        Some(format!("{}@{self}\"", stored_etag.strip_suffix('"')?))
     }
 
-    /// Converts the tags in a client's `If-None-Match` (`sent`) back to those of the cached document, reversing [`Self::public_etag`].
+    /// Converts the tags in a client's `If-None-Match` (`if_none_match`) back to those of the cached document, reversing [`Self::public_etag`].
     /// Drops tags issued for other public URLs. Returns `None` if no tag is left.
-    pub(crate) fn stored_etags(&self, sent: &str) -> Option<String> {
-        if sent == "*" {
-            return Some(sent.to_owned());
+    pub(crate) fn stored_etags(&self, if_none_match: &str) -> Option<String> {
+        if if_none_match == "*" {
+            return Some(if_none_match.to_owned());
         }
-        let end = format!("@{self}\"");
-        let stored = |tag: &str| Some(format!("{}\"", tag.trim().strip_suffix(end.as_str())?));
-        let tags: Vec<String> = sent.split(',').filter_map(stored).collect();
-        (!tags.is_empty()).then(|| tags.join(", "))
+        let suffix = format!("@{self}\"");
+        let to_stored_etag =
+            |etag: &str| Some(format!("{}\"", etag.trim().strip_suffix(suffix.as_str())?));
+        let etags: Vec<String> = if_none_match.split(',').filter_map(to_stored_etag).collect();
+        (!etags.is_empty()).then(|| etags.join(", "))
     }
 }
 
@@ -111,15 +112,15 @@ fn parse(text: &str) -> Option<PublicUrl> {
         "http" => false,
         _ => return None,
     };
-    let (typed, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let parsed: Authority = typed.parse().ok()?;
+    let (raw_authority, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let parsed: Authority = raw_authority.parse().ok()?;
     let host = parsed.host();
-    if host.is_empty() || !has_host_characters(typed) {
+    if host.is_empty() || !has_host_characters(raw_authority) {
         return None;
     }
     let default_port = if is_https { 443 } else { 80 };
-    let port = if typed == host { default_port } else { parsed.port_u16()? };
-    let authority = if port == default_port { host } else { typed };
+    let port = if raw_authority == host { default_port } else { parsed.port_u16()? };
+    let authority = if port == default_port { host } else { raw_authority };
     PublicUrl::of_host(is_https, authority)?.with_prefix(prefix)
 }
 

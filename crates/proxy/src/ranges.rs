@@ -13,21 +13,22 @@ pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
     for (separator, number) in [(b' ', range.start), (b'-', range.end - 1), (b'/', len)] {
         text.push(separator);
         let start = text.len();
-        let rests = successors(Some(number), |rest| (*rest > 9).then_some(rest / 10));
-        text.extend(rests.map(|rest| b'0' + (rest % 10) as u8));
+        let quotients =
+            successors(Some(number), |quotient| (*quotient > 9).then_some(quotient / 10));
+        text.extend(quotients.map(|quotient| b'0' + (quotient % 10) as u8));
         text[start..].reverse();
     }
     to_header_value(text)
 }
 
 /// Removes checksum headers such as `Content-MD5`, which clients would wrongly compare with a partial body.
-pub(crate) fn remove_checksums(fields: &mut HeaderMap) {
+pub(crate) fn remove_checksums(headers: &mut HeaderMap) {
     let is_checksum = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-amz-checksum-") || matches!(name, "content-md5" | "content-digest")
     };
-    while let Some(name) = fields.keys().find(is_checksum).cloned() {
-        fields.remove(name);
+    while let Some(name) = headers.keys().find(is_checksum).cloned() {
+        headers.remove(name);
     }
 }
 

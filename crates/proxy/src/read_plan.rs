@@ -48,13 +48,13 @@ impl ReadPlan {
         }
         let Some(value) = single_header_value(headers, &RANGE) else { return Self::Whole };
         if headers.contains_key(IF_RANGE) {
-            let applies = single_header_value(headers, &IF_RANGE)
+            let range_applies = single_header_value(headers, &IF_RANGE)
                 .map(HeaderValue::as_bytes)
-                .is_some_and(|is| {
-                    conditional::range_applies(is, current)
-                        || has_strong_date && conditional::is_date_of(is, current, now_ms)
+                .is_some_and(|if_range| {
+                    conditional::range_applies(if_range, current)
+                        || has_strong_date && conditional::is_date_of(if_range, current, now_ms)
                 });
-            if !applies {
+            if !range_applies {
                 return Self::Whole;
             }
         }

@@ -49,9 +49,9 @@ pub fn redacted(url: &str) -> Cow<'_, str> {
 fn split_at_conda_token(url: &str) -> Option<(&str, &str)> {
     let (before, rest) = url.split('?').next()?.split_once("/t/")?;
     let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let is_of_conda =
-        before.contains("conda") || CONDA_PATH_MARKERS.into_iter().any(|part| after.contains(part));
-    (is_of_conda && !token.is_empty())
+    let is_conda_url = before.contains("conda")
+        || CONDA_PATH_MARKERS.into_iter().any(|marker| after.contains(marker));
+    (is_conda_url && !token.is_empty())
         .then(|| (before, &url[before.len() + "/t/".len() + token.len()..]))
 }
 
@@ -66,11 +66,11 @@ fn redact_login_and_query(url: &str) -> Cow<'_, str> {
 
 /// Splits `scheme://user@rest` into `(scheme, rest)`. Returns `None` if the URL has no user part.
 fn split_at_user(url: &str) -> Option<(&str, &str)> {
-    let is_of_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
-    let (scheme, rest) = url.split_at(url.find(|letter| !is_of_scheme(letter))?);
+    let is_scheme_char = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let (scheme, rest) = url.split_at(url.find(|letter| !is_scheme_char(letter))?);
     let rest = rest.strip_prefix("://")?;
-    let at = rest.split(['/', '?']).next()?.rfind('@')?;
-    Some((scheme, &rest[at + 1..]))
+    let at_sign = rest.split(['/', '?']).next()?.rfind('@')?;
+    Some((scheme, &rest[at_sign + 1..]))
 }
 
 fn redact_query(url: &str) -> Cow<'_, str> {
@@ -78,11 +78,11 @@ fn redact_query(url: &str) -> Cow<'_, str> {
     if query.split('&').all(|pair| secret_name(pair).is_none()) {
         return Cow::Borrowed(url);
     }
-    let shown = query.split('&').map(|pair| match secret_name(pair) {
+    let redacted_pairs = query.split('&').map(|pair| match secret_name(pair) {
         Some(name) => format!("{name}={PLACEHOLDER}"),
         None => pair.to_owned(),
     });
-    Cow::Owned(format!("{path}?{}", shown.collect::<Vec<_>>().join("&")))
+    Cow::Owned(format!("{path}?{}", redacted_pairs.collect::<Vec<_>>().join("&")))
 }
 
 /// Returns the name of the query parameter `pair` (`name=value`) if its value must be redacted.

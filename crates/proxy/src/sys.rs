@@ -3,16 +3,16 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Opens `inside` relative to `folder`, without following symbolic links or leaving `folder`. Returns `None` if the OS cannot enforce that.
+/// Opens `relative_path` relative to `folder`, without following symbolic links or leaving `folder`. Returns `None` if the OS cannot enforce that.
 #[cfg(target_os = "linux")]
-pub(crate) fn open_beneath(folder: &Path, inside: &Path) -> io::Result<Option<File>> {
+pub(crate) fn open_beneath(folder: &Path, relative_path: &Path) -> io::Result<Option<File>> {
     use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
     use rustix::io::Errno;
 
     // `NONBLOCK` keeps the open from waiting for a writer if the path is a FIFO.
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    match openat2(File::open(folder)?, inside, flags, Mode::empty(), resolve) {
+    match openat2(File::open(folder)?, relative_path, flags, Mode::empty(), resolve) {
         Ok(file) => Ok(Some(file.into())),
         // `openat2` is unavailable, because the kernel is old or a sandbox blocks the call.
         Err(Errno::NOSYS | Errno::PERM) => Ok(None),

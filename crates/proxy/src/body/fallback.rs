@@ -110,40 +110,42 @@ impl OriginFallback {
         self.request.hasher(self.head.headers(), self.len)
     }
 
-    /// Requests the range `wanted` of the body again. `at` is the reader's current offset, which lies after `wanted.start` if earlier bytes
+    /// Requests the range `wanted_range` of the body again. `offset` is the reader's current offset, which lies after `wanted.start` if earlier bytes
     /// must be reread. The returned body covers at least `wanted.start..=at`.
     ///
     /// Without a [safe validator](Stored::has_safe_validator) the content may have changed, so the caller must compare the bytes.
     pub(crate) async fn resume(
         &mut self,
-        wanted: Range<u64>,
-        at: u64,
+        wanted_range: Range<u64>,
+        offset: u64,
         on_outage: OnOutage,
     ) -> Result<ResumedBody, OriginError> {
-        let attempts = if self.attempts.0 == at { self.attempts.1 } else { 0 };
+        let attempts = if self.attempts.0 == offset { self.attempts.1 } else { 0 };
         if attempts >= MAX_ATTEMPTS {
             return Err(OriginError::Broken("it breaks off at the same place each time".into()));
         }
         let is_signed = self.request.is_signed;
         let has_range = self.request.range().is_some();
-        let has_ranges = self.head.status() == StatusCode::OK && self.head.has_safe_validator();
-        let ways = [
-            (Way::Rest, has_ranges && !is_signed),
+        let can_use_ranges = self.head.status() == StatusCode::OK && self.head.has_safe_validator();
+        let strategies = [
+            (Way::Rest, can_use_ranges && !is_signed),
             (Way::AsSent, has_range || is_signed),
             (Way::Whole, !is_signed),
         ];
-        let mut pauses = RETRY_DELAYS_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
-        let ways = ways.into_iter().filter_map(|(way, is_open)| is_open.then_some(way));
+        let mut retry_delays = RETRY_DELAYS_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
+        let strategies = strategies
+            .into_iter()
+            .filter_map(|(strategy, is_applicable)| is_applicable.then_some(strategy));
         let mut has_other_servers = false;
-        for (round, way) in
-            (0..MAX_ROUNDS).flat_map(|round| ways.clone().map(move |way| (round, way)))
+        for (round, strategy) in (0..MAX_ROUNDS)
+            .flat_map(|round| strategies.clone().map(move |strategy| (round, strategy)))
         {
             if round > 0 && !has_other_servers {
                 break;
             }
             let response = loop {
                 let error = match self
-                    .send_request(self.request_headers(way, &wanted), FirstHop::Origin)
+                    .send_request(self.request_headers(strategy, &wanted_range), FirstHop::Origin)
                     .await
                 {
                     Ok(response) if !is_unavailable(response.head.status) => break response,
@@ -154,24 +156,27 @@ impl OriginFallback {
                     Err(error) if error.is_permanent() => return Err(error),
                     Err(error) => error,
                 };
-                tokio::time::sleep(Duration::from_millis(pauses.next().ok_or(error)?)).await;
+                tokio::time::sleep(Duration::from_millis(retry_delays.next().ok_or(error)?)).await;
             };
             // The origin may send a shorter range than requested, so check that it includes the reader's offset.
-            let is_of_use = |bytes: &Range<u64>| bytes.start <= wanted.start && at < bytes.end;
-            if let Some(bytes) = self.range_in_response(&response).filter(is_of_use) {
-                if way != Way::Rest && has_ranges {
+            let is_usable = |response_range: &Range<u64>| {
+                response_range.start <= wanted_range.start && offset < response_range.end
+            };
+            if let Some(response_range) = self.range_in_response(&response).filter(is_usable) {
+                if strategy != Way::Rest && can_use_ranges {
                     self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
                 }
                 // Take the body's length from the total in `Content-Range`. The range itself may end early, because the origin may shorten
                 // it.
-                let range = response.range_and_total_len().0;
-                self.len = self.len.or(range.map(|range| range.complete_len()));
+                let content_range = response.range_and_total_len().0;
+                self.len =
+                    self.len.or(content_range.map(|content_range| content_range.complete_len()));
                 let is_shareable = response.may_update(&self.request, &self.head);
-                self.attempts = (at, attempts + 1);
+                self.attempts = (offset, attempts + 1);
                 let has_same_head = self.has_same_head(&response.head.headers);
                 return Ok(ResumedBody {
                     body: response.body,
-                    start: bytes.start,
+                    start: response_range.start,
                     is_shareable,
                     has_same_head,
                 });
@@ -181,24 +186,24 @@ impl OriginFallback {
         Err(OriginError::Replaced)
     }
 
-    /// Sends one range request for `wanted`, without retries.
+    /// Sends one range request for `range`, without retries.
     pub(crate) async fn request_range(
         &self,
-        wanted: &Range<u64>,
-        via: FirstHop,
+        range: &Range<u64>,
+        first_hop: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        self.send_request(self.request_headers(Way::Rest, wanted), via).await
+        self.send_request(self.request_headers(Way::Rest, range), first_hop).await
     }
 
-    /// Requests the range `wanted` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that
+    /// Requests the range `range` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that
     /// range of the same file version.
-    pub(crate) async fn ask_previous_owners(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
-        let asked = self.bodies.origins.ask_former_owners(&self.request, false, || {
-            self.request.to_origin(Method::GET, self.request_headers(Way::Rest, wanted), no_body())
+    pub(crate) async fn ask_previous_owners(&self, range: &Range<u64>) -> Option<OriginResponse> {
+        let pending_response = self.bodies.origins.ask_former_owners(&self.request, false, || {
+            self.request.to_origin(Method::GET, self.request_headers(Way::Rest, range), no_body())
         });
-        asked.await.filter(|response| {
+        pending_response.await.filter(|response| {
             response.head.status == StatusCode::PARTIAL_CONTENT
-                && self.range_in_response(response).as_ref() == Some(wanted)
+                && self.range_in_response(response).as_ref() == Some(range)
                 && self.has_witness_in(&response.head.headers)
                 && response.may_update(&self.request, &self.head)
         })
@@ -206,60 +211,60 @@ impl OriginFallback {
 
     async fn send_request(
         &self,
-        fields: HeaderMap,
-        via: FirstHop,
+        headers: HeaderMap,
+        first_hop: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
         // Ask the members that store a copy first, because the origin may no longer have this version.
         if self.bodies.may_ask_holders(&self.request)
             && self.request.method == Method::GET
-            && let Some(held) = Box::pin(self.bodies.origins.ask_holders(
+            && let Some(holder_response) = Box::pin(self.bodies.origins.ask_holders(
                 &self.request,
                 Method::GET,
-                fields.clone(),
+                headers.clone(),
             ))
             .await
-            && self.range_in_response(&held).is_some()
+            && self.range_in_response(&holder_response).is_some()
         {
-            return Ok(held);
+            return Ok(holder_response);
         }
         // Always use `GET`, because the original request may have been a `POST`.
         self.bodies
             .origins
-            .send(&self.request, self.request.to_origin(Method::GET, fields, no_body()), via)
+            .send(&self.request, self.request.to_origin(Method::GET, headers, no_body()), first_hop)
             .await
     }
 
-    fn request_headers(&self, way: Way, wanted: &Range<u64>) -> HeaderMap {
-        let mut fields = self.request.forwarded_headers();
+    fn request_headers(&self, strategy: Way, range: &Range<u64>) -> HeaderMap {
+        let mut headers = self.request.forwarded_headers();
         if self.request.is_signed {
-            return fields;
+            return headers;
         }
         for name in CONDITIONAL_HEADERS.iter().chain([&IF_RANGE, &http::header::CONTENT_LENGTH]) {
-            fields.remove(name);
+            headers.remove(name);
         }
         // Send the `Accept-Encoding` with which the response was first fetched. This client's own list could make the origin choose another
         // encoding.
         if let Some(codings) = self.head.selecting().remove(ACCEPT_ENCODING) {
-            fields.insert(ACCEPT_ENCODING, codings);
+            headers.insert(ACCEPT_ENCODING, codings);
         }
-        match way {
+        match strategy {
             Way::Rest => {
-                fields.insert(RANGE, range_field(wanted));
+                headers.insert(RANGE, range_field(range));
                 // Send `If-Range` only with an `ETag`, because many origins ignore `Range` if `If-Range` is a date. The date is compared
                 // when the response arrives.
-                if let Some(tag) = self
+                if let Some(etag) = self
                     .head
                     .headers()
                     .get(ETAG)
                     .filter(|_| self.has_strong_etag() && self.digest().is_none())
                 {
-                    fields.insert(IF_RANGE, tag.clone());
+                    headers.insert(IF_RANGE, etag.clone());
                 }
             }
             Way::AsSent => {}
-            Way::Whole => drop(fields.remove(RANGE)),
+            Way::Whole => drop(headers.remove(RANGE)),
         }
-        fields
+        headers
     }
 
     /// Returns the byte range that `response` contains (`0..u64::MAX` for a whole body). Returns `None` if the response has an unexpected
@@ -269,52 +274,53 @@ impl OriginFallback {
         self.range_in_message(head.status, &head.headers, body.size_hint().exact())
     }
 
-    /// Returns which bytes of the body a new response contains, given its `status`, its headers (`new`) and its content length (`own_len`).
+    /// Returns which bytes of the body a new response contains, given its `status`, its headers (`new`) and its content length (`content_len`).
     /// A whole body gives `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
     pub(crate) fn range_in_message(
         &self,
         status: StatusCode,
         new: &HeaderMap,
-        own_len: Option<u64>,
+        content_len: Option<u64>,
     ) -> Option<Range<u64>> {
-        let known = self.head.headers();
-        let is_part = status == StatusCode::PARTIAL_CONTENT;
-        let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
-            content_range_of(status, new).map(|part| (part.bytes(), Some(part.complete_len())))?
+        let original = self.head.headers();
+        let is_partial = status == StatusCode::PARTIAL_CONTENT;
+        let (range, len) = if is_partial && self.head.status() == StatusCode::OK {
+            content_range_of(status, new)
+                .map(|content_range| (content_range.bytes(), Some(content_range.complete_len())))?
         } else {
-            (status == self.head.status()).then_some((0..u64::MAX, own_len))?
+            (status == self.head.status()).then_some((0..u64::MAX, content_len))?
         };
-        let is_equal = |name| known.get(&name) == new.get(&name);
+        let is_equal = |name| original.get(&name) == new.get(&name);
         // A response to `If-Range` may omit headers that the client already has, such as `Content-Encoding` (RFC 9110 §15.3.7). Accept that
         // only if the body's length is known, because nothing else distinguishes two encodings with the same `ETag`.
-        let is_left_out = is_part
+        let omits_encoding = is_partial
             && self.has_strong_etag()
             && self.len.is_some()
             && !new.contains_key(CONTENT_ENCODING);
         // Compare the lengths too. Without a validator, a body that begins with the same bytes could still be longer or shorter.
-        let is_as_long = match (self.len, len) {
-            (Some(known), Some(new)) => known == new,
+        let has_same_len = match (self.len, len) {
+            (Some(original), Some(new)) => original == new,
             // Any `ETag` suffices for a mirror, because filtering a document hides its length and makes its `ETag` weak.
             (Some(_), None) => {
                 self.head.has_safe_validator()
-                    || self.request.is_mirror_step() && known.contains_key(ETAG)
+                    || self.request.is_mirror_step() && original.contains_key(ETAG)
             }
             (None, _) => true,
         };
         // A matching digest overrides the `ETag`, because each server of a CDN may have its own `ETag` for the same file.
-        let has_digest = self.digest().is_some() && is_equal(DIGEST_HEADER);
-        let is_same = (has_digest
+        let has_same_digest = self.digest().is_some() && is_equal(DIGEST_HEADER);
+        let is_same_version = (has_same_digest
             || is_equal(ETAG) && (self.has_strong_etag() || is_equal(LAST_MODIFIED)))
-            && (is_left_out || is_equal(CONTENT_ENCODING))
-            && is_as_long
-            && (!self.request.stripe.is_slice() || self.has_witness_in(new));
-        is_same.then_some(bytes)
+            && (omits_encoding || is_equal(CONTENT_ENCODING))
+            && has_same_len
+            && (!self.request.stripe_role.is_slice() || self.has_witness_in(new));
+        is_same_version.then_some(range)
     }
 
-    /// Whether `fields`, the headers stored by another member, have the same origin `ETag` or length (the *witness*) as this body. Without
+    /// Whether `headers`, the headers stored by another member, have the same origin `ETag` or length (the *witness*) as this body. Without
     /// this check, a URL could claim another file's digest and so read that file's slices. Always true if either body was imported.
-    pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
-        witnesses_agree(self.head.headers(), fields)
+    pub(crate) fn has_witness_in(&self, headers: &HeaderMap) -> bool {
+        witnesses_agree(self.head.headers(), headers)
     }
 
     /// Whether `body` is the same version of the file as this response.
@@ -323,24 +329,26 @@ impl OriginFallback {
             && self.has_witness_in(body.head.headers())
     }
 
-    /// Whether the headers `new` match the original response's, apart from [`VOLATILE_HEADERS`]. Always true if the original has an `ETag`
+    /// Whether the headers `new_headers` match the original response's, apart from [`VOLATILE_HEADERS`]. Always true if the original has an `ETag`
     /// or `Last-Modified`. The caller must already have checked those validators by calling [`Self::range_in_response`].
-    fn has_same_head(&self, new: &HeaderMap) -> bool {
-        let known = self.head.headers();
-        let mut shared = known
-            .keys()
-            .filter(|name| new.contains_key(*name) && !VOLATILE_HEADERS.contains(&name.as_str()));
-        known.contains_key(ETAG)
-            || known.contains_key(LAST_MODIFIED)
-            || shared.all(|name| known.get_all(name) == new.get_all(name))
+    fn has_same_head(&self, new_headers: &HeaderMap) -> bool {
+        let original_headers = self.head.headers();
+        let mut common_names = original_headers.keys().filter(|name| {
+            new_headers.contains_key(*name) && !VOLATILE_HEADERS.contains(&name.as_str())
+        });
+        original_headers.contains_key(ETAG)
+            || original_headers.contains_key(LAST_MODIFIED)
+            || common_names.all(|name| original_headers.get_all(name) == new_headers.get_all(name))
     }
 
     /// Whether `response` has the original `Last-Modified` but a different `ETag`. This suggests the same file on a different server.
     fn differs_only_in_etag(&self, response: &OriginResponse) -> bool {
-        let known = self.head.headers();
-        let new = &response.head.headers;
-        known.get(ETAG) != new.get(ETAG)
-            && known.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
+        let original_headers = self.head.headers();
+        let new_headers = &response.head.headers;
+        original_headers.get(ETAG) != new_headers.get(ETAG)
+            && original_headers
+                .get(LAST_MODIFIED)
+                .is_some_and(|date| Some(date) == new_headers.get(LAST_MODIFIED))
     }
 
     /// Returns the header value with the digest that the body must match. `None` if there is no digest, or a mismatch is tolerated.
@@ -352,8 +360,8 @@ impl OriginFallback {
     }
 
     fn has_strong_etag(&self) -> bool {
-        let tag = self.head.headers().get(ETAG);
-        tag.and_then(|tag| EntityTag::parse(tag.as_bytes())).is_some_and(|tag| !tag.weak)
+        let etag = self.head.headers().get(ETAG);
+        etag.and_then(|etag| EntityTag::parse(etag.as_bytes())).is_some_and(|etag| !etag.weak)
     }
 }
 

@@ -54,19 +54,19 @@ pub(crate) struct OriginStream {
     owner: Option<u64>,
     progress: BodyProgress,
     /// The number of bytes to discard from `body` before the next wanted byte.
-    skip: u64,
+    skip_bytes: u64,
     /// The hash of all bytes so far. `None` if no digest is promised, or it has been verified.
     hasher: Option<Box<BackgroundHasher<Hasher>>>,
     /// Checks the bytes against the sender's checksums. Set if the first response came from a member that has verified
     /// them.
-    sums: Option<Box<SumCheck>>,
+    checksums: Option<Box<SumCheck>>,
     /// Whether the stream has switched to a new response whose bytes may be unverified.
     has_resumed: bool,
     /// The hasher to use if a transfer from another member fails and the stream falls back to the origin. It is unused until then, because
     /// the member's checksums verify the bytes.
     spare_hasher: Option<Box<Hasher>>,
     /// Signals that the current response is too slow and should be replaced by a new request.
-    repeat: Option<StragglerSignal>,
+    retry_signal: Option<StragglerSignal>,
 }
 
 impl OriginStream {
@@ -83,12 +83,12 @@ impl OriginStream {
             body,
             owner: None,
             progress,
-            skip: 0,
+            skip_bytes: 0,
             hasher: None,
-            sums: None,
+            checksums: None,
             has_resumed: false,
             spare_hasher: None,
-            repeat: None,
+            retry_signal: None,
         }
     }
 
@@ -96,9 +96,9 @@ impl OriginStream {
     pub(crate) fn for_whole_body(fallback: OriginFallback, mut response: OriginResponse) -> Self {
         let hasher = fallback.hasher();
         let end = fallback.complete_len().unwrap_or(u64::MAX);
-        response.sums.take_if(|sums| sums.bytes != (0..end));
+        response.checksums.take_if(|checksums| checksums.range != (0..end));
         let stream = Self::for_slices(fallback, response, 0..end);
-        if stream.sums.is_some() {
+        if stream.checksums.is_some() {
             Self { spare_hasher: hasher, ..stream }
         } else {
             Self { hasher: hasher.as_deref().map(new_background_hasher), ..stream }
@@ -110,15 +110,21 @@ impl OriginStream {
     pub(crate) fn for_slices(
         fallback: OriginFallback,
         response: OriginResponse,
-        bytes: Range<u64>,
+        range: Range<u64>,
     ) -> Self {
-        let from = (fallback.bodies.clone(), fallback.request.clone());
-        let sums = response
-            .sums
-            .filter(|sums| sums.bytes.start == bytes.start && sums.bytes.end >= bytes.end);
-        let sums = sums.map(|sums| Box::new(sums.into_check()));
-        let stream = Self::new(from, BodyReader::new(response.body), BodyProgress::new(bytes));
-        Self { fallback: Some(fallback), is_shared: true, owner: response.owner, sums, ..stream }
+        let context = (fallback.bodies.clone(), fallback.request.clone());
+        let checksums = response.checksums.filter(|checksums| {
+            checksums.range.start == range.start && checksums.range.end >= range.end
+        });
+        let checksums = checksums.map(|checksums| Box::new(checksums.into_check()));
+        let stream = Self::new(context, BodyReader::new(response.body), BodyProgress::new(range));
+        Self {
+            fallback: Some(fallback),
+            is_shared: true,
+            owner: response.owner,
+            checksums,
+            ..stream
+        }
     }
 
     /// Creates a stream of a response that goes to one client and is not stored.
@@ -129,42 +135,45 @@ impl OriginStream {
         times: Times,
         body: OriginBody,
         owner: Option<u64>,
-        sums: Option<Box<RightSums>>,
+        checksums: Option<Box<RightSums>>,
     ) -> Self {
-        let fields = &head.headers;
-        let own_len = body.size_hint().exact();
-        let part = content_range_of(head.status, fields);
-        let start = part.map_or(0, |part| part.bytes().start);
-        let end =
-            own_len.map(|len| start.saturating_add(len)).or(part.map(|part| part.bytes().end));
+        let headers = &head.headers;
+        let content_len = body.size_hint().exact();
+        let content_range = content_range_of(head.status, headers);
+        let start = content_range.map_or(0, |content_range| content_range.bytes().start);
+        let end = content_len
+            .map(|len| start.saturating_add(len))
+            .or(content_range.map(|content_range| content_range.bytes().end));
         let progress = BodyProgress::new(start..end.unwrap_or(u64::MAX));
-        let from = (bodies.clone(), request.clone());
+        let context = (bodies.clone(), request.clone());
         let body = if owner.is_some() { BodyReader::new(body) } else { BodyReader::framed(body) };
-        let mut stream = Self { owner, ..Self::new(from, body, progress) };
-        if matches!(head.status.as_u16(), 200 | 206) && !is_part(head.status, fields) {
-            match sums.filter(|sums| sums.bytes == stream.progress.rest) {
-                Some(sums) => stream.sums = Some(Box::new(sums.into_check())),
+        let mut stream = Self { owner, ..Self::new(context, body, progress) };
+        if matches!(head.status.as_u16(), 200 | 206) && !is_part(head.status, headers) {
+            match checksums.filter(|checksums| checksums.range == stream.progress.remaining) {
+                Some(checksums) => stream.checksums = Some(Box::new(checksums.into_check())),
                 None => {
                     stream.hasher =
-                        request.hasher(fields, end).as_deref().map(new_background_hasher);
+                        request.hasher(headers, end).as_deref().map(new_background_hasher);
                 }
             }
         }
-        let is_file = request.method == Method::GET
-            && (head.status == StatusCode::OK || part.is_some())
+        let is_resumable = request.method == Method::GET
+            && (head.status == StatusCode::OK || content_range.is_some())
             && head.extensions.get::<HadBody>().is_none()
-            && (owner.is_some() || fields.contains_key(ETAG) || fields.contains_key(LAST_MODIFIED));
-        if !is_file {
+            && (owner.is_some()
+                || headers.contains_key(ETAG)
+                || headers.contains_key(LAST_MODIFIED));
+        if !is_resumable {
             return stream;
         }
-        let version = Stored::restore(
+        let stored_head = Stored::restore(
             request.policy(),
             StatusCode::OK,
-            fields.clone(),
+            headers.clone(),
             request.origin_headers(),
             times,
         );
-        if !version.has_safe_validator() {
+        if !stored_head.has_safe_validator() {
             // Resuming without a safe validator needs a checksum. Compute one only for a body relayed by another member, because that
             // member's failure must not abort a download that the origin would have completed.
             if owner.is_none() {
@@ -172,9 +181,10 @@ impl OriginStream {
             }
             stream.progress.start_checksum(new_checksum);
         }
-        let len = part.map_or(own_len, |part| Some(part.complete_len()));
+        let len =
+            content_range.map_or(content_len, |content_range| Some(content_range.complete_len()));
         Self {
-            fallback: Some(OriginFallback::new(bodies, request, Arc::new(version), len)),
+            fallback: Some(OriginFallback::new(bodies, request, Arc::new(stored_head), len)),
             ..stream
         }
     }
@@ -187,8 +197,8 @@ impl OriginStream {
         hasher: Option<Box<Hasher>>,
         on_outage: OnOutage,
     ) -> Result<Self, OriginError> {
-        let from = (fallback.bodies.clone(), fallback.request.clone());
-        let stream = Self::new(from, BodyReader::framed(OriginBody::empty()), progress);
+        let context = (fallback.bodies.clone(), fallback.request.clone());
+        let stream = Self::new(context, BodyReader::framed(OriginBody::empty()), progress);
         let mut stream = Self { fallback: Some(fallback), ..stream };
         stream.resume(hasher, on_outage).await?;
         Ok(stream)
@@ -196,22 +206,23 @@ impl OriginStream {
 
     /// Skips the bytes before `offset`.
     pub(crate) fn skip_to(&mut self, offset: u64) {
-        let skipped = offset.saturating_sub(self.progress.rest.start);
-        self.skip += skipped;
-        self.progress.rest.start += skipped;
-        if let Some(sums) = self.sums.as_mut().filter(|_| skipped > 0) {
-            sums.seek(offset);
-            self.sums.take_if(|sums| !sums.is_at_boundary());
+        let skipped_bytes = offset.saturating_sub(self.progress.remaining.start);
+        self.skip_bytes += skipped_bytes;
+        self.progress.remaining.start += skipped_bytes;
+        if let Some(checksums) = self.checksums.as_mut().filter(|_| skipped_bytes > 0) {
+            checksums.seek(offset);
+            self.checksums.take_if(|checksums| !checksums.is_at_boundary());
         }
     }
 
     /// Whether all bytes so far came from a cluster member that verified the body's digest, and matched that member's checksums.
     pub(crate) fn is_verified_by_member(&self) -> bool {
-        !self.has_resumed && self.sums.as_ref().is_some_and(|sums| sums.is_at_boundary())
+        !self.has_resumed
+            && self.checksums.as_ref().is_some_and(|checksums| checksums.is_at_boundary())
     }
 
     pub(crate) fn set_retry_signal(&mut self, signal: Arc<Notify>) {
-        self.repeat = Some(StragglerSignal::new(signal));
+        self.retry_signal = Some(StragglerSignal::new(signal));
     }
 
     /// Whether the body is known to have no more bytes. After `false`, the next read may still find the end.
@@ -223,24 +234,24 @@ impl OriginStream {
         }
     }
 
-    /// Appends at most `room` bytes to `buffer` and returns the count, which is 0 at the end of the body. `room` must not be 0.
+    /// Appends at most `capacity` bytes to `buffer` and returns the count, which is 0 at the end of the body. `capacity` must not be 0.
     pub(crate) async fn read(
         &mut self,
         buffer: &mut BodyBuffer,
-        room: usize,
+        capacity: usize,
     ) -> Result<usize, OriginError> {
-        let from = buffer.len();
-        let room = &mut buffer.unfilled()[..room];
+        let start = buffer.len();
+        let capacity = &mut buffer.unfilled()[..capacity];
         let read = self.read_or_resume(|body, cx, max_len| {
-            let max_len =
-                usize::try_from(max_len).map_or(room.len(), |max_len| max_len.min(room.len()));
-            body.poll_read(cx, &mut room[..max_len]).map_ok(|read| (read > 0).then_some(read))
+            let max_len = usize::try_from(max_len)
+                .map_or(capacity.len(), |max_len| max_len.min(capacity.len()));
+            body.poll_read(cx, &mut capacity[..max_len]).map_ok(|read| (read > 0).then_some(read))
         });
         let read = read.await?.unwrap_or(0);
-        self.advance_checked(&room[..read])?;
+        self.advance_checked(&capacity[..read])?;
         buffer.advance(read).map_err(OriginError::broken)?;
         if self.hasher.is_some() {
-            Box::pin(self.hash(buffer.filled().slice(from..))).await?;
+            Box::pin(self.hash(buffer.filled().slice(start..))).await?;
         }
         Ok(read)
     }
@@ -258,7 +269,7 @@ impl OriginStream {
     /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
     fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
-        if self.sums.as_mut().is_some_and(|sums| !sums.accepts(bytes)) {
+        if self.checksums.as_mut().is_some_and(|checksums| !checksums.accepts(bytes)) {
             return Err(self.bodies.note_damage(&self.request));
         }
         Ok(())
@@ -287,30 +298,32 @@ impl OriginStream {
         mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
     ) -> Result<Option<T>, OriginError> {
         while self.progress.remaining() > 0 {
-            let Self { bodies, request, body, owner, progress, skip, repeat, .. } = self;
-            let reading = poll_fn(|cx| {
-                while *skip > 0 {
-                    *skip -=
-                        ready!(body.poll_chunk(cx, *skip))?.ok_or_else(too_short)?.len() as u64;
+            let Self { bodies, request, body, owner, progress, skip_bytes, retry_signal, .. } =
+                self;
+            let read_future = poll_fn(|cx| {
+                while *skip_bytes > 0 {
+                    *skip_bytes -= ready!(body.poll_chunk(cx, *skip_bytes))?
+                        .ok_or_else(too_short)?
+                        .len() as u64;
                 }
                 poll(body, cx, progress.remaining())
             });
-            let is_slow = async {
-                match repeat {
+            let slow_signal = async {
+                match retry_signal {
                     Some(signal) => signal.confirmed().await,
                     None => pending().await,
                 }
             };
             let read = tokio::select! {
                 biased;
-                read = bodies.origins.read_from_owner(request, *owner, reading) => Some(read),
-                () = is_slow => None,
+                read = bodies.origins.read_from_owner(request, *owner, read_future) => Some(read),
+                () = slow_signal => None,
             };
             // Box the futures of rare steps, so that their state does not enlarge the future of every response.
             match read {
                 Some(Ok(Some(next))) => return Ok(Some(next)),
                 Some(Ok(None)) if !self.progress.has_known_end() => {
-                    self.progress.rest.end = self.progress.rest.start;
+                    self.progress.remaining.end = self.progress.remaining.start;
                 }
                 Some(Ok(None)) => Box::pin(self.recover(too_short())).await?,
                 Some(Err(error)) => Box::pin(self.recover(error)).await?,
@@ -322,7 +335,7 @@ impl OriginStream {
 
     async fn recover(&mut self, error: OriginError) -> Result<(), OriginError> {
         let key = self.request.key();
-        let at = self.progress.rest.start;
+        let at = self.progress.remaining.start;
         tracing::debug!(key, %error, at, "a response broke off");
         if error.is_permanent() || self.request.needs_verified {
             return Err(error);
@@ -331,7 +344,7 @@ impl OriginStream {
         // If resuming fails too, report the original error, which is more informative, unless the new error is permanent.
         self.resume(hasher, OnOutage::Wait)
             .await
-            .map_err(|new| if new.is_permanent() { new } else { error })
+            .map_err(|resume_error| if resume_error.is_permanent() { resume_error } else { error })
     }
 
     /// Resumes the download from a new response for the same version of the body. Bytes that were already delivered are not delivered
@@ -342,49 +355,55 @@ impl OriginStream {
         on_outage: OnOutage,
     ) -> Result<(), OriginError> {
         let fallback = self.fallback.as_mut().ok_or(OriginError::Replaced)?;
-        let BodyProgress { start: first, rest, checksum } = &mut self.progress;
-        let from = match (fallback.head.has_safe_validator(), &checksum) {
-            _ if hasher.is_some() => *first,
-            (true, _) => rest.start,
-            (false, Some(_)) => *first,
+        let BodyProgress { start: first_offset, remaining, checksum } = &mut self.progress;
+        let resume_offset = match (fallback.head.has_safe_validator(), &checksum) {
+            _ if hasher.is_some() => *first_offset,
+            (true, _) => remaining.start,
+            (false, Some(_)) => *first_offset,
             (false, None) => return Err(OriginError::Replaced),
         };
         // This loop ends because `fallback.resume` limits the number of attempts at one offset.
         loop {
             let ResumedBody { body, start, is_shareable, has_same_head } =
-                fallback.resume(from..rest.end, rest.start, on_outage).await?;
+                fallback.resume(resume_offset..remaining.end, remaining.start, on_outage).await?;
             // The client already has the old headers, so it must not get the body of another version. If the headers differ, require enough
             // delivered bytes to compare.
-            let may_differ = !has_same_head && rest.start - from < MIN_COMPARED_BYTES;
+            let may_differ = !has_same_head && remaining.start - resume_offset < MIN_COMPARED_BYTES;
             if may_differ || self.is_shared && !is_shareable {
                 return Err(OriginError::Replaced);
             }
             let mut body =
                 if self.is_shared { BodyReader::new(body) } else { BodyReader::framed(body) };
             let mut hasher = hasher.as_deref().map(new_background_hasher);
-            let mut repeated = checksum.as_deref().copied().unwrap_or_else(new_checksum);
-            repeated.reset();
-            let compare = |bytes: &[u8]| repeated.update(bytes);
-            if !consume(&mut body, from - start, |_| {}, None).await
-                || !consume(&mut body, rest.start - from, compare, hasher.as_deref_mut()).await
+            let mut reread_checksum = checksum.as_deref().copied().unwrap_or_else(new_checksum);
+            reread_checksum.reset();
+            let compare = |bytes: &[u8]| reread_checksum.update(bytes);
+            if !consume(&mut body, resume_offset - start, |_| {}, None).await
+                || !consume(
+                    &mut body,
+                    remaining.start - resume_offset,
+                    compare,
+                    hasher.as_deref_mut(),
+                )
+                .await
             {
                 continue;
             }
             // Compare the reread bytes with the delivered bytes. If there is no checksum, the delivered bytes came from a verified body and
             // need no comparison.
-            if from < rest.start
-                && checksum.as_ref().is_some_and(|sum| sum.finalize() != repeated.finalize())
+            if resume_offset < remaining.start
+                && checksum.as_ref().is_some_and(|sum| sum.finalize() != reread_checksum.finalize())
             {
                 if hasher.is_some() {
                     self.bodies.note_wrong_bytes(&self.request);
                 }
                 return Err(OriginError::Replaced);
             }
-            rest.end = rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
+            remaining.end = remaining.end.min(fallback.complete_len().unwrap_or(u64::MAX));
             self.hasher = hasher.or(self.hasher.take());
             self.body = body;
             self.owner = None;
-            self.skip = 0;
+            self.skip_bytes = 0;
             self.has_resumed = true;
             return Ok(());
         }
@@ -392,18 +411,21 @@ impl OriginStream {
 
     /// Tries once to replace a slow response by requesting the remaining range. Keeps the slow response if that fails.
     async fn replace_response(&mut self) {
-        let rest = &self.progress.rest;
+        let remaining = &self.progress.remaining;
         if let Some(fallback) = &self.fallback
             && let Ok(Ok(response)) =
-                timeout(REPLACEMENT_TIMEOUT, fallback.request_range(rest, FirstHop::Owner)).await
+                timeout(REPLACEMENT_TIMEOUT, fallback.request_range(remaining, FirstHop::Owner))
+                    .await
             && response.head.status == StatusCode::PARTIAL_CONTENT
-            && fallback.range_in_response(&response).is_some_and(|bytes| bytes.start == rest.start)
+            && fallback
+                .range_in_response(&response)
+                .is_some_and(|range| range.start == remaining.start)
             && response.may_update(&self.request, &fallback.head)
         {
             self.body = BodyReader::new(response.body);
             self.owner = response.owner;
-            self.skip = 0;
-            self.has_resumed |= response.sums.is_none();
+            self.skip_bytes = 0;
+            self.has_resumed |= response.checksums.is_none();
         }
     }
 }

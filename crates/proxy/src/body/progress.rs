@@ -20,7 +20,7 @@ pub(crate) struct BodyProgress {
     /// The offset of the reader's first byte.
     pub(crate) start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
-    pub(crate) rest: Range<u64>,
+    pub(crate) remaining: Range<u64>,
     /// The running checksum of the bytes read. It is set if the bytes are not verified yet. It is also set if the response has no safe
     /// validator, because a resumed read must then compare checksums to detect a changed body.
     pub(crate) checksum: Option<Box<Digest>>,
@@ -28,17 +28,17 @@ pub(crate) struct BodyProgress {
 
 impl BodyProgress {
     pub(crate) fn new(range: Range<u64>) -> Self {
-        Self { start: range.start, rest: range, checksum: None }
+        Self { start: range.start, remaining: range, checksum: None }
     }
 
     /// Starts a checksum of the bytes read. Call it before the first byte.
-    pub(crate) fn start_checksum(&mut self, new: fn() -> Digest) {
-        self.checksum = Some(Box::new(new()));
+    pub(crate) fn start_checksum(&mut self, make_checksum: fn() -> Digest) {
+        self.checksum = Some(Box::new(make_checksum()));
     }
 
     /// Advances the position past `bytes` and adds them to the checksum.
     pub(crate) fn advance(&mut self, bytes: &[u8]) {
-        self.rest.start += bytes.len() as u64;
+        self.remaining.start += bytes.len() as u64;
         if let Some(checksum) = &mut self.checksum {
             checksum.update(bytes);
         }
@@ -46,10 +46,10 @@ impl BodyProgress {
 
     /// The maximum number of bytes remaining.
     pub(crate) fn remaining(&self) -> u64 {
-        self.rest.end.saturating_sub(self.rest.start)
+        self.remaining.end.saturating_sub(self.remaining.start)
     }
 
     pub(crate) fn has_known_end(&self) -> bool {
-        self.rest.end != u64::MAX
+        self.remaining.end != u64::MAX
     }
 }

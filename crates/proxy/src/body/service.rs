@@ -41,13 +41,13 @@ pub(crate) struct BodyService {
     pub(crate) refusals: RefusalTable,
     pub(crate) memory: MemoryBudget,
     pub(crate) background: BackgroundTasks,
-    too_large: TooLarge,
+    size_warnings: TooLarge,
     /// When the last warning about a response that could not be stored was logged.
-    pub(super) dropped_store: Mutex<Option<Instant>>,
+    pub(super) last_store_warning: Mutex<Option<Instant>>,
     wrong_digests: AtomicU64,
     hashed_bytes: AtomicU64,
     /// The keys and digests of bodies that were delivered although they did not match their publisher's checksum.
-    tolerated: BoundedTable<(), MAX_TOLERATED_MISMATCHES>,
+    tolerated_mismatches: BoundedTable<(), MAX_TOLERATED_MISMATCHES>,
 }
 
 impl BodyService {
@@ -73,11 +73,11 @@ impl BodyService {
             refusals: RefusalTable::default(),
             memory: MemoryBudget::default(),
             background: BackgroundTasks::default(),
-            too_large: TooLarge::default(),
-            dropped_store: Mutex::default(),
+            size_warnings: TooLarge::default(),
+            last_store_warning: Mutex::default(),
             wrong_digests: AtomicU64::new(0),
             hashed_bytes: AtomicU64::new(0),
-            tolerated: BoundedTable::default(),
+            tolerated_mismatches: BoundedTable::default(),
         }
     }
 
@@ -102,8 +102,8 @@ impl BodyService {
     /// The maximum body length in bytes that the operator has set for the route or the node. `None` if the default
     /// applies.
     pub(crate) fn configured_limit(&self, route: &Route) -> Option<u64> {
-        let of_node = || (!self.store.has_default_limit()).then(|| self.store.max_object());
-        route.settings.max_object.or_else(of_node)
+        let node_limit = || (!self.store.has_default_limit()).then(|| self.store.max_object());
+        route.settings.max_object.or_else(node_limit)
     }
 
     /// Logs a warning that a body of at least `len` bytes exceeds the cache's `limit`. Stays silent if the body also exceeds the route's
@@ -112,7 +112,7 @@ impl BodyService {
         if len > limit
             && request.route.settings.max_object.is_none_or(|route_limit| len <= route_limit)
         {
-            self.too_large.warn_once(&request.logged_url(), len, limit, self.store.capacity());
+            self.size_warnings.warn_once(&request.logged_url(), len, limit, self.store.capacity());
         }
     }
 
@@ -172,15 +172,15 @@ impl BodyService {
     /// but cached only if the same bytes arrive a second time.
     fn tolerate_mismatch(&self, request: &ProxyRequest, hasher: &Hasher) {
         let key = request.key().to_owned();
-        let actual = hasher.actual().hex();
-        let is_repeated = self.tolerated.get((&key, &actual)).is_some();
+        let actual_digest = hasher.actual().hex();
+        let is_repeated = self.tolerated_mismatches.get((&key, &actual_digest)).is_some();
         tracing::warn!(
             url = &*request.logged_url(),
-            sha1 = actual,
+            sha1 = actual_digest,
             "a file does not have the checksum in its .sha1 at the origin; it is delivered, and stored if it arrives twice with these bytes"
         );
         if !is_repeated {
-            self.tolerated.insert((&key, &actual), ());
+            self.tolerated_mismatches.insert((&key, &actual_digest), ());
             self.in_flight.mark_purged(&Purge::Key(key.clone()));
             // Remove the key too, because the head of a sliced body has already been stored.
             let store = self.store.clone();
@@ -191,23 +191,23 @@ impl BodyService {
     }
 
     /// Locks the request's key so that the caller can store a response. Returns `None` if a successful response was stored since the
-    /// caller's cache lookup. This stops a slow fetch from overwriting a newer response that is protected from eviction. `seen` is the
+    /// caller's cache lookup. This stops a slow fetch from overwriting a newer response that is protected from eviction. `seen_response_time` is the
     /// receive time of the response that the lookup found.
     pub(crate) async fn lock_unless_superseded(
         &self,
         request: &ProxyRequest,
-        seen: Option<Timestamp>,
+        seen_response_time: Option<Timestamp>,
     ) -> Result<Option<KeyTurn>, CacheError> {
-        let turn = timeout(DISK_TIMEOUT, self.store.lock_key(request.key()))
+        let key_lock = timeout(DISK_TIMEOUT, self.store.lock_key(request.key()))
             .await
             .map_err(|_| CacheError::Stalled)?;
-        let found = self.store.uncounted().find(request).await?.entry;
-        let is_overtaken = found.is_some_and(|entry| {
-            entry.supersedes(seen)
+        let current_entry = self.store.uncounted().find(request).await?.entry;
+        let is_superseded = current_entry.is_some_and(|entry| {
+            entry.supersedes(seen_response_time)
                 && request.compare_with_index(&entry.head) != Some(IndexStanding::Replaced)
                 && !self.fills.is_unjoinable_for(request, entry.slices)
         });
-        Ok((!is_overtaken).then_some(turn))
+        Ok((!is_superseded).then_some(key_lock))
     }
 
     /// The total length in bytes of the bodies that [`Self::verify`] has checked.

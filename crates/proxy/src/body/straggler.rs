@@ -16,25 +16,25 @@ const GRACE: Duration = Duration::from_millis(100);
 /// Signals that a slow slice download should be replaced with a new request. The signal fires once the download has been reported as slow
 /// and a grace period has passed.
 pub(super) struct StragglerSignal {
-    report: Arc<Notify>,
+    slow_report: Arc<Notify>,
     /// The grace period's timer. `Some` from the time the download is reported as slow until it is retried. Boxed to save space, because
     /// few downloads are slow.
-    grace: Option<Pin<Box<Sleep>>>,
+    grace_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl StragglerSignal {
-    pub(super) fn new(report: Arc<Notify>) -> Self {
-        Self { report, grace: None }
+    pub(super) fn new(slow_report: Arc<Notify>) -> Self {
+        Self { slow_report, grace_timer: None }
     }
 
     /// Waits until the download is reported as slow and the grace period has passed. The timer keeps running if this future is dropped, so
     /// calling this again after each received chunk does not extend the grace period.
     pub(super) async fn confirmed(&mut self) {
-        if self.grace.is_none() {
-            self.report.notified().await;
+        if self.grace_timer.is_none() {
+            self.slow_report.notified().await;
         }
-        self.grace.get_or_insert_with(|| Box::pin(sleep(GRACE))).await;
-        self.grace = None;
+        self.grace_timer.get_or_insert_with(|| Box::pin(sleep(GRACE))).await;
+        self.grace_timer = None;
     }
 }
 

@@ -51,82 +51,95 @@ const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs that a cacheable response could not be stored.
-pub(crate) fn warn_of_dropped_store(bodies: &BodyService, request: &ProxyRequest, why: &StoreFailure) {
-    let mut last = bodies.dropped_store.lock();
-    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-        *last = Some(Instant::now());
-        drop(last);
+pub(crate) fn warn_of_dropped_store(
+    bodies: &BodyService,
+    request: &ProxyRequest,
+    reason: &StoreFailure,
+) {
+    let mut last_warning = bodies.last_store_warning.lock();
+    if last_warning.is_none_or(|last_warning| last_warning.elapsed() >= WARNING_INTERVAL) {
+        *last_warning = Some(Instant::now());
+        drop(last_warning);
         tracing::warn!(
             url = &*request.logged_url(),
-            "a response is delivered but not stored: {why}"
+            "a response is delivered but not stored: {reason}"
         );
     }
 }
 
 /// Receives one body from the origin, and passes it to the cache and to its readers.
 pub(crate) struct BodyWriter {
-    shared: Arc<SharedBody>,
+    shared_body: Arc<SharedBody>,
     publisher: Publisher,
     following: Following,
     writer: TimedWriter,
     guard: LeaderGuard,
     fallback: OriginFallback,
     /// The body's share of the memory budget, held until the body is stored.
-    memory: OwnedSemaphorePermit,
-    seen: Option<Timestamp>,
+    memory_permit: OwnedSemaphorePermit,
+    seen_response_time: Option<Timestamp>,
 }
 
 impl BodyWriter {
-    /// Creates a writer for a body of `len` bytes, which `writer` stores under `own_key`. `fallback` supplies the response head and resumes
+    /// Creates a writer for a body of `len` bytes, which `writer` stores under `object_key`. `fallback` supplies the response head and resumes
     /// an interrupted transfer.
     pub(crate) fn new(
         guard: LeaderGuard,
         fallback: OriginFallback,
         len: Option<u64>,
-        (mut writer, own_key): (TimedWriter, String),
-        memory: OwnedSemaphorePermit,
+        (mut writer, object_key): (TimedWriter, String),
+        memory_permit: OwnedSemaphorePermit,
     ) -> Self {
         // Let the cache delay and batch the writes, because no client waits for the body to be stored.
         writer.share_writes();
         let publisher = Publisher::default();
-        let in_cache = writer.follow();
-        let following = in_cache.following.clone();
-        publisher.read_along(Some(Arc::new(in_cache)));
+        let cache_reader = writer.follow();
+        let following = cache_reader.following.clone();
+        publisher.read_along(Some(Arc::new(cache_reader)));
         let arrival = publisher.arrival().clone();
         let store = fallback.bodies.store.clone();
-        let shared = Arc::new(SharedBody::new(
+        let shared_body = Arc::new(SharedBody::new(
             fallback.head.clone(),
             len,
             arrival,
             guard.purge_mark(),
             store,
-            own_key,
+            object_key,
         ));
-        Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
+        Self {
+            shared_body,
+            publisher,
+            following,
+            writer,
+            guard,
+            fallback,
+            memory_permit,
+            seen_response_time: None,
+        }
     }
 
-    /// Records which stored response this body replaces. `seen` is the time at which that response was received. This matters for a key
-    /// that is protected from eviction: an error response must not overwrite a successful response that is newer than `seen`.
-    pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
-        Self { seen, ..self }
+    /// Records which stored response this body replaces. `seen_response_time` is the time at which that response was received. This matters for a key
+    /// that is protected from eviction: an error response must not overwrite a successful response that is newer than `seen_response_time`.
+    pub(crate) fn replacing(self, seen_response_time: Option<Timestamp>) -> Self {
+        Self { seen_response_time, ..self }
     }
 
     pub(crate) fn shared(&self) -> &Arc<SharedBody> {
-        &self.shared
+        &self.shared_body
     }
 
-    /// Starts receiving a whole body in the background, and shares it with waiting clients. A body longer than `limit` is delivered but not
+    /// Starts receiving a whole body in the background, and shares it with waiting clients. A body longer than `max_bytes` is delivered but not
     /// stored. `is_for_client` is true if a client's request caused the fetch.
-    pub(crate) fn start(self, response: OriginResponse, mut limit: u64, is_for_client: bool) {
-        self.guard.publish(FetchState::Arriving(self.shared.clone()));
-        let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
-        let len = self.shared.len;
+    pub(crate) fn start(self, response: OriginResponse, mut max_bytes: u64, is_for_client: bool) {
+        self.guard.publish(FetchState::Arriving(self.shared_body.clone()));
+        let is_short = self.shared_body.len.is_some_and(|len| len <= UNIT_BYTES);
+        let len = self.shared_body.len;
         if len.is_none() && !response.body.has_certain_end() {
-            limit = limit.min(MAX_CLOSE_DELIMITED_BYTES);
+            max_bytes = max_bytes.min(MAX_CLOSE_DELIMITED_BYTES);
         }
         let transfer =
             Transfer::new(OriginStream::for_whole_body(self.fallback.clone(), response), &self);
-        let mut run = boxed::in_place(|| self.run(transfer, limit, is_for_client));
+        let mut run = boxed::in_place(|| self.run(transfer, max_bytes, is_for_client));
         // A short body usually arrives with its head. Poll once before spawning, so that the client gets both in one write.
         if !is_short || run.as_mut().now_or_never().is_none() {
             tokio::spawn(run);
@@ -139,49 +152,58 @@ impl BodyWriter {
         self,
         stream: OriginStream,
     ) -> (oneshot::Receiver<OriginStream>, JoinHandle<()>) {
-        let (sender, rest) = oneshot::channel();
-        let transfer = Transfer { rest: Some(sender), ..Transfer::new(stream, &self) };
-        (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
+        let (sender, stream_receiver) = oneshot::channel();
+        let transfer = Transfer { stream_sender: Some(sender), ..Transfer::new(stream, &self) };
+        (stream_receiver, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    /// Receives the body, and stores it if it is at most `left` bytes long. `is_for_client` is true if a client's request caused the fetch.
+    /// Receives the body, and stores it if it is at most `max_bytes` bytes long. `is_for_client` is true if a client's request caused the fetch.
     /// If such a fetch has an unknown length, it is abandoned once it has no readers.
-    async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
-        let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
+    async fn run(self, mut upstream: Transfer, max_bytes: u64, is_for_client: bool) {
+        let Self {
+            shared_body,
+            publisher,
+            following,
+            writer,
+            guard,
+            fallback,
+            mut memory_permit,
+            seen_response_time,
+        } = self;
         let OriginFallback { bodies, request, .. } = &fallback;
-        let len = shared.len;
-        let is_whole = upstream.rest.is_none();
-        let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_BYTES_WITHOUT_CRC))
+        let len = shared_body.len;
+        let is_whole = upstream.stream_sender.is_none();
+        let needs_checksum = (!is_whole || len.is_none_or(|len| len > MAX_BYTES_WITHOUT_CRC))
             && fallback.digest().is_some();
         let sink = Storing {
-            sum: is_summed.then(SliceSum::new),
+            checksum: needs_checksum.then(SliceSum::new),
             kind: if is_whole { SummedObject::Whole } else { SummedObject::Slice },
             writer: Some(writer),
-            left,
+            remaining: max_bytes,
             guard: &guard,
             fallback: &fallback,
-            own_key: shared.own_key(),
-            seen,
-            first_memory: shared.len.is_none().then_some(&mut memory),
-            last: Bytes::new(),
+            object_key: shared_body.own_key(),
+            seen_response_time,
+            initial_permit: shared_body.len.is_none().then_some(&mut memory_permit),
+            partial_buffer: Bytes::new(),
         };
         let filled = tokio::select! {
             biased;
             filled = fill(&publisher, &mut upstream, sink) => filled,
-            () = pin_if_too_large(&following, publisher.arrival()), if len.is_none_or(|len| len > left) => return,
-            () = wait_until_no_readers(publisher.arrival()), if is_for_client && shared.len.is_none() => return,
+            () = pin_if_too_large(&following, publisher.arrival()), if len.is_none_or(|len| len > max_bytes) => return,
+            () = wait_until_no_readers(publisher.arrival()), if is_for_client && shared_body.len.is_none() => return,
         };
         let key = request.key();
         match filled {
             // Favor a file that was fetched to warm the cache. If the cache is full of objects with hits, the later files of the same run
             // would otherwise evict it.
-            Ok(()) if request.is_warming() => shared.favor(),
+            Ok(()) if request.is_warming() => shared_body.favor(),
             Ok(()) => {}
             // The length was known in advance, so the fetch has already recorded why the body is not stored.
             Err(Unfilled::Store(StoreFailure::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
                 if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
-                    shared.mark_invalid();
+                    shared_body.mark_invalid();
                 }
                 if is_whole {
                     bodies.refusals.record_failure(request, &error);
@@ -194,18 +216,18 @@ impl BodyWriter {
             Err(Unfilled::Store(error)) => {
                 if matches!(error, StoreFailure::TooLong) {
                     // The body's length is unknown here, so report the smallest length that exceeds the limit.
-                    bodies.note_too_large(request, left.saturating_add(1), left);
+                    bodies.note_too_large(request, max_bytes.saturating_add(1), max_bytes);
                     bodies.hints.insert(
                         key,
                         UrlHint::HitForPass { with_credentials: request.head().has_credentials() },
                     );
                 }
                 if is_whole {
-                    let status = shared.head.status();
-                    let fields = shared.head.headers();
-                    let len = len
-                        .or(matches!(error, StoreFailure::TooLong).then_some(left.saturating_add(1)));
-                    bodies.refusals.record(request, error.reason(), status, fields, len);
+                    let status = shared_body.head.status();
+                    let headers = shared_body.head.headers();
+                    let len = len.or(matches!(error, StoreFailure::TooLong)
+                        .then_some(max_bytes.saturating_add(1)));
+                    bodies.refusals.record(request, error.reason(), status, headers, len);
                 }
                 if error.reason() == Reason::CannotStore {
                     warn_of_dropped_store(bodies, request, &error);
@@ -225,10 +247,10 @@ fn pin_for_readers(
     following: &Following,
     arrival: Arc<Arrival>,
 ) -> impl Future<Output = ()> + use<> {
-    let pinned = following.pin_parts();
+    let pins = following.pin_parts();
     async move {
         while timeout(READER_CHECK_INTERVAL, arrival.readers_gone()).await.is_err()
-            && !pinned.is_revoked()
+            && !pins.is_revoked()
         {}
     }
 }
@@ -236,8 +258,8 @@ fn pin_for_readers(
 /// If the body turns out too large to store, pins the part already written so that lagging readers can finish reading it. Never returns.
 async fn pin_if_too_large(following: &Following, arrival: &Arrival) {
     if !arrival.is_stored().await {
-        let pinned = following.pin_parts();
-        while arrival.has_lagging_readers() && !pinned.is_revoked() {
+        let pins = following.pin_parts();
+        while arrival.has_lagging_readers() && !pins.is_revoked() {
             Box::pin(tokio::time::sleep(READER_CHECK_INTERVAL)).await;
         }
     }
@@ -246,10 +268,11 @@ async fn pin_if_too_large(following: &Following, arrival: &Arrival) {
 
 /// Returns once an unfinished body has had no reader at two checks in a row.
 async fn wait_until_no_readers(arrival: &Arrival) {
-    let mut checks = 0;
-    while checks < 2 {
+    let mut idle_checks = 0;
+    while idle_checks < 2 {
         Box::pin(tokio::time::sleep(READER_CHECK_INTERVAL)).await;
-        checks = if arrival.has_readers() || arrival.has_ended() { 0 } else { checks + 1 };
+        idle_checks =
+            if arrival.has_readers() || arrival.has_ended() { 0 } else { idle_checks + 1 };
     }
 }
 
@@ -258,17 +281,17 @@ struct Received {
     /// The filled part of the read buffer, which ends with the new bytes.
     buffer: Bytes,
     /// Offset of the new bytes in `buffer`.
-    from: usize,
+    offset: usize,
     /// Whether the next read goes into another buffer.
     is_full: bool,
     /// Whether another cluster member vouches for all bytes so far. This means that the member verified the body's digest, and that the
     /// bytes received from it match its checksums.
-    is_vouched: bool,
+    is_verified: bool,
 }
 
 impl From<Received> for Bytes {
-    fn from(Received { mut buffer, from, .. }: Received) -> Self {
-        buffer.advance(from);
+    fn from(Received { mut buffer, offset, .. }: Received) -> Self {
+        buffer.advance(offset);
         buffer
     }
 }
@@ -278,51 +301,65 @@ struct Transfer {
     /// The source of the bytes. `None` after it was handed on for the next slice.
     stream: Option<OriginStream>,
     /// The number of bytes still to read, if it is known.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// The number of bytes read so far.
-    read: u64,
+    bytes_read: u64,
     /// The buffer that is partly filled.
     buffer: Option<BodyBuffer>,
     /// Allocates read buffers suitable for writing to the cache's disk.
     buffers: BodyBuffers,
     /// The channel that hands the stream back once the slice is complete, so that the next slice can be read. `None` for a whole body.
-    rest: Option<oneshot::Sender<OriginStream>>,
+    stream_sender: Option<oneshot::Sender<OriginStream>>,
 }
 
 impl Transfer {
-    fn new(stream: OriginStream, body: &BodyWriter) -> Self {
-        let left = body.shared.len;
-        let buffers = body.writer.buffers();
-        Self { stream: Some(stream), left, read: 0, buffer: None, buffers, rest: None }
+    fn new(stream: OriginStream, body_writer: &BodyWriter) -> Self {
+        let remaining = body_writer.shared_body.len;
+        let buffers = body_writer.writer.buffers();
+        Self {
+            stream: Some(stream),
+            remaining,
+            bytes_read: 0,
+            buffer: None,
+            buffers,
+            stream_sender: None,
+        }
     }
 
     /// Reads into the current buffer or a new one.
     async fn read(&mut self) -> Result<Option<Received>, OriginError> {
-        let is_open = |stream: &&mut OriginStream| self.left != Some(0) && !stream.is_at_end();
+        let is_open = |stream: &&mut OriginStream| self.remaining != Some(0) && !stream.is_at_end();
         let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
-        let is_between = self.buffer.as_ref().is_none_or(|buffer| buffer.len() == 0);
-        if is_between && self.read > 0 && self.read.is_multiple_of(YIELD_AFTER_BYTES) {
+        let is_between_buffers = self.buffer.as_ref().is_none_or(|buffer| buffer.len() == 0);
+        if is_between_buffers
+            && self.bytes_read > 0
+            && self.bytes_read.is_multiple_of(YIELD_AFTER_BYTES)
+        {
             tokio::task::yield_now().await;
         }
         let buffer = match &mut self.buffer {
             Some(buffer) => buffer,
-            none => {
-                none.insert(self.buffers.next(self.read, self.left).map_err(OriginError::broken)?)
-            }
+            empty_slot => empty_slot.insert(
+                self.buffers.next(self.bytes_read, self.remaining).map_err(OriginError::broken)?,
+            ),
         };
-        let from = buffer.len();
-        let max_len = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+        let offset = buffer.len();
+        let max_len = usize::try_from(self.remaining.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
         let max_len = max_len.min(buffer.unfilled().len());
-        let read = stream.read(buffer, max_len).await?;
-        let is_vouched = stream.is_verified_by_member();
+        let read_len = stream.read(buffer, max_len).await?;
+        let is_verified = stream.is_verified_by_member();
         let is_full = buffer.unfilled().is_empty();
-        let received =
-            (read > 0).then(|| Received { buffer: buffer.filled(), from, is_full, is_vouched });
+        let received = (read_len > 0).then(|| Received {
+            buffer: buffer.filled(),
+            offset,
+            is_full,
+            is_verified,
+        });
         if is_full {
             self.buffer = self.buffer.take().and_then(BodyBuffer::into_next);
         }
-        self.read += read as u64;
-        self.left = self.left.map(|left| left - read as u64);
+        self.bytes_read += read_len as u64;
+        self.remaining = self.remaining.map(|remaining| remaining - read_len as u64);
         Ok(received)
     }
 }
@@ -332,12 +369,12 @@ impl Upstream<Received> for Transfer {
     /// `false`, because [`OriginStream`] checks the digest.
     const HAS_DIGEST: bool = false;
 
-    async fn next(&mut self, _at: u64) -> Result<Option<Received>, OriginError> {
+    async fn next(&mut self, _offset: u64) -> Result<Option<Received>, OriginError> {
         let received = self.read().await?;
         if received.is_none()
-            && let Some((rest, stream)) = self.rest.take().zip(self.stream.take())
+            && let Some((stream_sender, stream)) = self.stream_sender.take().zip(self.stream.take())
         {
-            drop(rest.send(stream));
+            drop(stream_sender.send(stream));
         }
         Ok(received)
     }
@@ -347,18 +384,18 @@ impl Upstream<Received> for Transfer {
 struct Storing<'a> {
     writer: Option<TimedWriter>,
     /// The number of bytes that may still be written before the body is too long.
-    left: u64,
+    remaining: u64,
     guard: &'a LeaderGuard,
     fallback: &'a OriginFallback,
-    own_key: &'a str,
-    seen: Option<Timestamp>,
+    object_key: &'a str,
+    seen_response_time: Option<Timestamp>,
     /// The running checksum. Set only for a body with a digest.
-    sum: Option<SliceSum>,
+    checksum: Option<SliceSum>,
     kind: SummedObject,
     /// The small memory reservation with which a body of unknown length starts. `None` once the body has a full-size reservation.
-    first_memory: Option<&'a mut OwnedSemaphorePermit>,
+    initial_permit: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
-    last: Bytes,
+    partial_buffer: Bytes,
 }
 
 /// Why a response is not stored.
@@ -394,52 +431,53 @@ impl Sink<Received> for Storing<'_> {
     type Error = StoreFailure;
 
     async fn write(&mut self, received: &Received) -> Result<(), StoreFailure> {
-        let new = received.buffer.len() - received.from;
-        let Some(left) = self.left.checked_sub(new as u64) else {
+        let new_bytes = received.buffer.len() - received.offset;
+        let Some(remaining) = self.remaining.checked_sub(new_bytes as u64) else {
             // Finish without committing, so that lagging readers can still read the bytes already written.
             if let Some(writer) = self.writer.take() {
                 Box::pin(writer.finish_unstored()).await?;
             }
             return Err(StoreFailure::TooLong);
         };
-        if let Some(first) =
-            self.first_memory.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
+        if let Some(permit) =
+            self.initial_permit.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
         {
-            *first = Box::pin(self.fallback.bodies.memory.reserve(None))
+            *permit = Box::pin(self.fallback.bodies.memory.reserve(None))
                 .await
                 .ok_or(StoreFailure::NoMemory)?;
         }
-        if let Some(sum) = &mut self.sum {
-            sum.update(&received.buffer[received.from..]);
+        if let Some(checksum) = &mut self.checksum {
+            checksum.update(&received.buffer[received.offset..]);
             self.kind = match self.kind {
                 SummedObject::Whole => SummedObject::Whole,
-                _ if received.is_vouched => SummedObject::RightSlice,
+                _ if received.is_verified => SummedObject::RightSlice,
                 _ => SummedObject::Slice,
             };
         }
-        self.left = left;
-        self.last = received.buffer.clone();
+        self.remaining = remaining;
+        self.partial_buffer = received.buffer.clone();
         if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
-            writer.write_shared(std::mem::take(&mut self.last)).await?;
+            writer.write_shared(std::mem::take(&mut self.partial_buffer)).await?;
         }
         Ok(())
     }
 
     async fn finish(self) -> Result<(), StoreFailure> {
         let mut writer = self.writer.ok_or(StoreFailure::TooLong)?;
-        writer.write_shared(self.last).await?;
-        let _waiting = self.fallback.bodies.memory.add_to_backlog(writer.written());
+        writer.write_shared(self.partial_buffer).await?;
+        let _backlog_guard = self.fallback.bodies.memory.add_to_backlog(writer.written());
         if self.guard.is_outdated() {
             // The response was purged. Finish without committing, so that its current readers can still complete.
             writer.finish_unstored().await?;
             return Err(StoreFailure::Purged);
         }
         let OriginFallback { bodies, request, head, .. } = self.fallback;
-        if let Some(mut sum) = self.sum {
-            self.kind.store_sum(&mut writer, request.policy(), head, sum.take());
+        if let Some(mut checksum) = self.checksum {
+            self.kind.store_sum(&mut writer, request.policy(), head, checksum.take());
         }
         if matches!(self.kind, SummedObject::Whole) && bodies.store.is_kept(request.key()) {
-            let finishing = finish_kept(writer, self.own_key, self.fallback, self.seen);
+            let finishing =
+                finish_kept(writer, self.object_key, self.fallback, self.seen_response_time);
             return Box::pin(finishing).await;
         }
         writer.finish(None).await?;
@@ -448,27 +486,27 @@ impl Sink<Received> for Storing<'_> {
 }
 
 /// Commits a response whose key is protected from eviction. Also removes the previous response's slices, because eviction would never free
-/// them. `seen` is the receive time of the response that this request found in the cache. If a successful response was stored since that
+/// them. `seen_response_time` is the receive time of the response that this request found in the cache. If a successful response was stored since that
 /// lookup, an error response does not overwrite it.
 async fn finish_kept(
     writer: TimedWriter,
-    own_key: &str,
+    object_key: &str,
     OriginFallback { bodies, request, head, .. }: &OriginFallback,
-    seen: Option<Timestamp>,
+    seen_response_time: Option<Timestamp>,
 ) -> Result<(), StoreFailure> {
     let is_error = head.status().as_u16() >= 400;
-    let turn = if is_error {
+    let key_lock = if is_error {
         bodies
-            .lock_unless_superseded(request, seen)
+            .lock_unless_superseded(request, seen_response_time)
             .await
             .ok_or_log("the response to be replaced cannot be read")
             .flatten()
     } else {
         None
     };
-    if is_error && turn.is_none() {
+    if is_error && key_lock.is_none() {
         writer.finish_unstored().await?;
         return Err(StoreFailure::Overtaken);
     }
-    Ok(bodies.store.commit_replacement(writer, own_key, None).await?)
+    Ok(bodies.store.commit_replacement(writer, object_key, None).await?)
 }

@@ -19,20 +19,20 @@ pub(crate) enum LookupDecision {
 }
 
 impl LookupDecision {
-    /// Applies the HTTP caching rules to the lookup result `found`. Calls `revalidate` if a stale response is to be served while it is
+    /// Applies the HTTP caching rules to the lookup result `candidate`. Calls `revalidate` if a stale response is to be served while it is
     /// revalidated in the background.
     pub(crate) fn decide(
         request: &ProxyRequest,
-        found: &LookupCandidate,
+        candidate: &LookupCandidate,
         revalidate: impl FnOnce(&CachedResponse),
     ) -> Self {
-        let now = found.now;
-        let head = found
+        let now = candidate.now;
+        let head = candidate
             .response
             .as_ref()
             .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
         let (response, served) =
-            match request.policy().look_up(&head, found.response.as_slice(), now) {
+            match request.policy().look_up(&head, candidate.response.as_slice(), now) {
                 Lookup::Serve(response) => (response, Served::Hit),
                 Lookup::ServeAndValidate(response) => (response, Served::Stale),
                 Lookup::Validate(response, Forward::Stale)
@@ -40,13 +40,13 @@ impl LookupDecision {
                 {
                     (response, Served::Hit)
                 }
-                Lookup::Validate(response, why) => {
-                    return Self::Fetch(Some(response.clone()), why);
+                Lookup::Validate(response, forward_reason) => {
+                    return Self::Fetch(Some(response.clone()), forward_reason);
                 }
-                Lookup::Forward(_) if found.variants.is_some() => {
+                Lookup::Forward(_) if candidate.variants.is_some() => {
                     return Self::Fetch(None, Forward::VaryMiss);
                 }
-                Lookup::Forward(why) => return Self::Fetch(None, why),
+                Lookup::Forward(forward_reason) => return Self::Fetch(None, forward_reason),
                 Lookup::Unavailable => return Self::Unavailable,
             };
         let only_if_cached = || request.directives().only_if_cached;

@@ -52,26 +52,26 @@ pub(crate) struct OriginFetch {
     /// The cached response for this request, if it cannot be served without contacting the origin.
     stale: Option<CachedResponse>,
     /// The receive time of the response that the lookup found. It identifies that response, even after a revalidation.
-    seen: Option<Timestamp>,
-    why: Forward,
+    seen_response_time: Option<Timestamp>,
+    forward_reason: Forward,
     /// This fetch's entry in the in-flight table. A fetch that other clients cannot join registers only when it has a response to store.
     guard: Option<LeaderGuard>,
     /// The node's purge counter before the cache lookup, used to detect purges that race with this fetch.
-    purges: u64,
+    purge_count: u64,
     is_for_client: bool,
     /// Set if a change that the node made to the request may have caused an origin error. If the unchanged retry succeeds, this hint is
     /// saved, and disables the change for the URL.
-    blamed: Option<UrlHint>,
+    pending_hint: Option<UrlHint>,
     /// Why the previous response was not stored, if the request is being repeated.
-    refused: Option<Reason>,
+    not_stored_reason: Option<Reason>,
     /// How the origin's latest response affects the stale response, for example whether it replaces it or counts as an outage.
     verdict: AnswerVerdict,
     pub(crate) extensions: Extensions,
     /// Whether the client has already waited for another client's fetch without getting a response.
     pub(crate) has_waited: bool,
-    pub(crate) owner: OwnerRole,
+    pub(crate) owner_role: OwnerRole,
     /// Whether the latest response came from a member that previously owned the key, instead of from the origin.
-    has_taken_over: bool,
+    from_former_owner: bool,
 }
 
 /// How a fetch uses the key's owner, if that is another cluster member. The owner is the member responsible for fetching and storing the
@@ -92,26 +92,26 @@ impl OriginFetch {
         request: &Arc<ProxyRequest>,
         plan: FetchPlan,
         stale: Option<CachedResponse>,
-        why: Forward,
-        purges: u64,
+        forward_reason: Forward,
+        purge_count: u64,
     ) -> Self {
         Self {
             cache: cache.clone(),
             request: request.clone(),
             plan,
-            seen: stale.as_ref().map(|stale| stale.head.times().received),
+            seen_response_time: stale.as_ref().map(|stale| stale.head.times().received),
             stale,
-            why,
+            forward_reason,
             guard: None,
-            purges,
+            purge_count,
             is_for_client: true,
-            blamed: None,
-            refused: None,
+            pending_hint: None,
+            not_stored_reason: None,
             verdict: AnswerVerdict::Unrelated,
             extensions: Extensions::new(),
             has_waited: false,
-            owner: OwnerRole::Supplies,
-            has_taken_over: false,
+            owner_role: OwnerRole::Supplies,
+            from_former_owner: false,
         }
     }
 
@@ -135,27 +135,28 @@ impl OriginFetch {
     /// Sends the request, and retries until the response is usable. Each retry undoes one of the node's changes to the client's request, so
     /// the number of retries is bounded.
     async fn send_until_usable(&mut self) -> Result<ObtainedResponse, ProxyError> {
-        let mut first = None;
+        let mut first_result = None;
         if self.expects_stripes() {
             match Box::pin(self.stripe_by_first_byte()).await {
                 ControlFlow::Break(obtained) => return Ok(obtained),
-                ControlFlow::Continue(answer) => first = answer,
+                ControlFlow::Continue(origin_result) => first_result = origin_result,
             }
         }
         loop {
-            let answer = match first.take() {
-                Some(answer) => *answer,
+            let origin_result = match first_result.take() {
+                Some(origin_result) => *origin_result,
                 None => self.send().await,
             };
-            let head =
-                answer.as_ref().map(|response| (response.head.status, &response.head.extensions));
+            let head = origin_result
+                .as_ref()
+                .map(|response| (response.head.status, &response.head.extensions));
             self.verdict = AnswerVerdict::classify(&self.request, head);
             if self.may_be_superseded()
                 && let Some(obtained) = Box::pin(self.repeat_lookup()).await
             {
                 return Ok(obtained);
             }
-            if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&answer, &self.stale)
+            if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&origin_result, &self.stale)
                 && self.cache.withdraws_kept(&self.request, stale, (head.status, &head.headers))
             {
                 self.verdict = AnswerVerdict::Outage(Failure::Unreachable);
@@ -163,7 +164,7 @@ impl OriginFetch {
             if self.verdict == AnswerVerdict::Refusal && self.should_remove_on_denial() {
                 self.cache.invalidate_stale(self.request.key(), self.request.is_personal()).await;
             }
-            let step = match answer {
+            let step = match origin_result {
                 Ok(response) if response.stripes.is_some() => Box::pin(self.store(response)).await,
                 Ok(response) => self.handle_response(response).await,
                 Err(error) => self.handle_origin_error(error)?,
@@ -203,13 +204,15 @@ impl OriginFetch {
                 match respond(&self.cache, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
-                        self.cache.bypass(&self.request, self.why, self.extensions.clone()).await
+                        self.cache
+                            .bypass(&self.request, self.forward_reason, self.extensions.clone())
+                            .await
                     }
                 }
             }
             ObtainedResponse::Own(response, reason) => {
                 let is_miss =
-                    self.request.method == Method::HEAD || self.owner == OwnerRole::Relays;
+                    self.request.method == Method::HEAD || self.owner_role == OwnerRole::Relays;
                 let served = if is_miss { Served::Miss } else { Served::Bypass };
                 let result =
                     CacheResult::new(self.cache_status(response.head.status), served, reason);
@@ -236,18 +239,18 @@ impl OriginFetch {
             return FetchStep::Repeat(plan);
         }
         if let Some(hint) = self.plan.hint_for_error(&request, status) {
-            self.blamed = Some(hint);
+            self.pending_hint = Some(hint);
             return FetchStep::Repeat(FetchPlan::AS_SENT);
         }
-        if let Some(hint) = self.blamed.take().filter(|_| status.as_u16() < 400) {
+        if let Some(hint) = self.pending_hint.take().filter(|_| status.as_u16() < 400) {
             self.cache.bodies.hints.insert(request.key(), hint);
         }
-        let asked =
+        let validated_responses =
             self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
-        let asked = asked.map(std::slice::from_ref).unwrap_or_default();
+        let validated_responses = validated_responses.map(std::slice::from_ref).unwrap_or_default();
         match request.policy().reconcile(
             &request.head(),
-            asked,
+            validated_responses,
             &(&response.head).into(),
             response.times.received,
         ) {
@@ -282,31 +285,31 @@ impl OriginFetch {
         stale: CachedResponse,
         response: OriginResponse,
     ) -> FetchStep {
-        let status = self.cache_status(response.head.status);
-        let may_extend = response.may_update(&self.request, &stale.head);
+        let cache_status = self.cache_status(response.head.status);
+        let may_update = response.may_update(&self.request, &stale.head);
         let head = response.updated_head(&self.request, &stale.head);
-        let former = stale.head.clone();
-        let confirmed = stale.with_head(head);
-        let reason = if may_extend {
+        let old_head = stale.head.clone();
+        let revalidated = stale.with_head(head);
+        let reason = if may_update {
             for hint in self.pass_hints() {
                 self.cache.bodies.hints.forget(self.request.key(), hint);
             }
             self.cache.bodies.refusals.forget(&self.request);
             if let Some(guard) = &self.guard {
-                guard.record_renewed_tags(&former, &confirmed.head);
+                guard.record_renewed_tags(&old_head, &revalidated.head);
             }
-            if let Some(entry) = confirmed.entry() {
-                self.update_stored_head(entry, &confirmed.head).await;
+            if let Some(entry) = revalidated.entry() {
+                self.update_stored_head(entry, &revalidated.head).await;
             }
-            self.publish(FetchState::Stored(confirmed.clone(), status));
-            Reason::for_fetched(&self.request, self.why, &confirmed.head)
+            self.publish(FetchState::Stored(revalidated.clone(), cache_status));
+            Reason::for_fetched(&self.request, self.forward_reason, &revalidated.head)
         } else {
             self.disable_collapsing(StatusCode::OK);
             self.publish(FetchState::Unshared);
-            self.record_not_updated(&confirmed.head)
+            self.record_not_updated(&revalidated.head)
         };
-        let result = CacheResult::new(status, Served::Revalidated, reason);
-        FetchStep::cached(Grant::for_fetcher(confirmed, response.head.headers), result, None)
+        let result = CacheResult::new(cache_status, Served::Revalidated, reason);
+        FetchStep::cached(Grant::for_fetcher(revalidated, response.head.headers), result, None)
     }
 
     /// Replaces the stored headers of `entry` with `head` after a revalidation. If the purge tags have changed and one of the new tags may
@@ -332,13 +335,14 @@ impl OriginFetch {
         let request = self.request.clone();
         let status = response.head.status;
         // A slice request is sent without `If-Range`. Remove it here too, because the caching rules depend on whether it was sent.
-        let sliced: Option<HeaderMap> = self.plan.requests_slice().then(|| {
-            let mut sent = request.origin_headers().clone();
-            sent.remove(http::header::IF_RANGE);
-            sent
+        let slice_headers: Option<HeaderMap> = self.plan.requests_slice().then(|| {
+            let mut sent_headers = request.origin_headers().clone();
+            sent_headers.remove(http::header::IF_RANGE);
+            sent_headers
         });
-        let head =
-            request.client_head().sent_as(sliced.as_ref().unwrap_or(request.origin_headers()));
+        let head = request
+            .client_head()
+            .sent_as(slice_headers.as_ref().unwrap_or(request.origin_headers()));
         let storable = if response.has_connection_auth() {
             Err(NotStored::Credentials)
         } else {
@@ -367,13 +371,13 @@ impl OriginFetch {
         let storable = storable.map(|(Storable::Whole(head) | Storable::Part(head, _))| head);
         let (response, obstacle) = match facts.decide(storable) {
             StoreDecision::Sliced(head) => {
-                match Box::pin(self.store_sliced(head, response, facts.excess)).await {
+                match Box::pin(self.store_sliced(head, response, facts.oversize_reason)).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
             StoreDecision::Whole(head) => {
-                match self.store_whole(head, facts.len, response, facts.excess).await {
+                match self.store_whole(head, facts.len, response, facts.oversize_reason).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
@@ -392,41 +396,45 @@ impl OriginFetch {
         self.forward_uncached(response, obstacle)
     }
 
-    /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If `excess` is
+    /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If `oversize_reason` is
     /// set, the body is too large to cache and is only shared among current clients.
     async fn store_whole(
         &mut self,
         head: Stored,
         len: Option<u64>,
         mut response: OriginResponse,
-        excess: Option<Reason>,
+        oversize_reason: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
-        let begun = self.begin_body(head, len, excess.is_none()).await;
-        let Ok(Some(writer)) =
-            begun.inspect_err(|why| warn_of_dropped_store(&self.cache.bodies, &self.request, why))
+        let begin_result = self.begin_body(head, len, oversize_reason.is_none()).await;
+        let Ok(Some(writer)) = begin_result
+            .inspect_err(|error| warn_of_dropped_store(&self.cache.bodies, &self.request, error))
         else {
             return Err(Box::new(response));
         };
-        let shared = writer.shared().clone();
-        let fields = std::mem::take(&mut response.head.headers);
-        let first_bytes = FirstBytes::Whole(shared.reader(0, None));
-        let status = self.cache_status(response.head.status);
-        let last = self.cache.bodies.refusals.forget(&self.request);
+        let shared_body = writer.shared().clone();
+        let headers = std::mem::take(&mut response.head.headers);
+        let first_bytes = FirstBytes::Whole(shared_body.reader(0, None));
+        let cache_status = self.cache_status(response.head.status);
+        let previous_reason = self.cache.bodies.refusals.forget(&self.request);
         let bodies = &self.cache.bodies;
-        let mut limit = bodies.max_object_bytes(&self.request, len);
-        let result = if let Some(reason) = excess {
-            limit = bodies.store.joinable_bytes();
-            bodies.refusals.record(&self.request, reason, response.head.status, &fields, len);
-            CacheResult::new(status, Served::Miss, reason)
-        } else if len.is_none() && last == Some(Reason::TooLarge) {
+        let mut max_bytes = bodies.max_object_bytes(&self.request, len);
+        let result = if let Some(reason) = oversize_reason {
+            max_bytes = bodies.store.joinable_bytes();
+            bodies.refusals.record(&self.request, reason, response.head.status, &headers, len);
+            CacheResult::new(cache_status, Served::Miss, reason)
+        } else if len.is_none() && previous_reason == Some(Reason::TooLarge) {
             // The length is unknown, but the previous response exceeded the limit, so report this response as too large as well.
-            CacheResult::new(status, Served::Miss, Reason::TooLarge)
+            CacheResult::new(cache_status, Served::Miss, Reason::TooLarge)
         } else {
-            let reason = Reason::for_fetched(&self.request, self.why, &shared.head);
-            CacheResult::new(status.stored(), Served::Miss, reason)
+            let reason = Reason::for_fetched(&self.request, self.forward_reason, &shared_body.head);
+            CacheResult::new(cache_status.stored(), Served::Miss, reason)
         };
-        writer.start(response, limit, self.is_for_client);
-        Ok(FetchStep::cached(Grant::for_fetcher(shared.into(), fields), result, Some(first_bytes)))
+        writer.start(response, max_bytes, self.is_for_client);
+        Ok(FetchStep::cached(
+            Grant::for_fetcher(shared_body.into(), headers),
+            result,
+            Some(first_bytes),
+        ))
     }
 
     /// Opens the writer of the body. Returns `None` if a purge may apply, or another fetch is already storing the response.
@@ -442,15 +450,15 @@ impl OriginFetch {
         if self.cache.store.is_stalled() {
             return Err(StoreFailure::Stalled);
         }
-        let memory =
+        let memory_permit =
             self.cache.bodies.memory.reserve_initial(len).await.ok_or(StoreFailure::NoMemory)?;
-        let (writer, own_key) =
+        let (writer, object_key) =
             self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await?;
-        self.replace_stale(&own_key).await;
+        self.replace_stale(&object_key).await;
         let fallback = OriginFallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
         let Some(guard) = self.guard.take() else { return Ok(None) };
-        let writer = BodyWriter::new(guard, fallback, len, (writer, own_key), memory);
-        Ok(Some(writer.replacing(self.seen)))
+        let writer = BodyWriter::new(guard, fallback, len, (writer, object_key), memory_permit);
+        Ok(Some(writer.replacing(self.seen_response_time)))
     }
 
     /// Registers this fetch in the in-flight table as the writer of the response. Returns `None` if the response may have been purged since
@@ -458,15 +466,15 @@ impl OriginFetch {
     fn register_as_writer(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
-            let is_same = |flight: &crate::shared::collapse::in_flight::InFlight| {
+            let has_same_variant = |flight: &crate::shared::collapse::in_flight::InFlight| {
                 flight.arriving_body().is_some_and(|body| request.matches_variant(&body.head))
             };
             let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.join_or_lead_at(
                 None,
                 request.key(),
                 request,
-                Some(self.purges),
-                is_same,
+                Some(self.purge_count),
+                has_same_variant,
             ) else {
                 return None;
             };
@@ -483,9 +491,9 @@ impl OriginFetch {
     fn forward_uncached(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
         let status = response.head.status;
         let reason = self.record_not_stored(&response, obstacle);
-        let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
+        let is_request_specific = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
-        self.publish(if is_about_request || is_outdated {
+        self.publish(if is_request_specific || is_outdated {
             FetchState::Retry
         } else {
             FetchState::Unshared
@@ -495,10 +503,10 @@ impl OriginFetch {
         {
             return FetchStep::unshared(response, reason);
         }
-        let has = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
+        let has_hint = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
         if !is_outdated
             && self.plan.changes_range(&self.request)
-            && !self.pass_hints().into_iter().any(has)
+            && !self.pass_hints().into_iter().any(has_hint)
         {
             self.cache.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
         }
@@ -515,7 +523,7 @@ impl OriginFetch {
         if matches!(*error, OriginError::Broken(_))
             && let Some(hint) = self.plan.hint_for_error(&self.request, StatusCode::BAD_GATEWAY)
         {
-            self.blamed = Some(hint);
+            self.pending_hint = Some(hint);
             return Ok(FetchStep::Repeat(FetchPlan::AS_SENT));
         }
         self.cache.bodies.refusals.record_failure(&self.request, &error);
@@ -525,12 +533,12 @@ impl OriginFetch {
 
     /// Serves the stale response if the origin has failed and serving stale content is allowed. Returns `None` otherwise.
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
-        let AnswerVerdict::Outage(how) = self.verdict else { return None };
+        let AnswerVerdict::Outage(failure) = self.verdict else { return None };
         let stale = self.stale.as_ref()?;
         let request = &self.request;
-        let grant = self.cache.grant_in_outage(request, stale, how)?;
-        self.note_outage(how, error.map(Arc::as_ref));
-        self.publish(FetchState::Failed(how, error.cloned()));
+        let grant = self.cache.grant_in_outage(request, stale, failure)?;
+        self.note_outage(failure, error.map(Arc::as_ref));
+        self.publish(FetchState::Failed(failure, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
         Some(FetchStep::cached(grant, result, None))
     }
@@ -558,13 +566,13 @@ impl OriginFetch {
         UrlHint::for_bypass(self.request.head().has_credentials())
     }
 
-    fn cache_status(&self, answered: StatusCode) -> CacheStatus {
-        let mut status = CacheStatus::forwarded(self.why);
+    fn cache_status(&self, origin_status: StatusCode) -> CacheStatus {
+        let mut status = CacheStatus::forwarded(self.forward_reason);
         if self.has_waited {
             status = status.collapsed(false);
         }
-        if matches!(self.why, Forward::Stale | Forward::Request) {
-            status.status(answered)
+        if matches!(self.forward_reason, Forward::Stale | Forward::Request) {
+            status.status(origin_status)
         } else {
             status
         }

@@ -48,10 +48,10 @@ impl HttpCache {
         let mut outgoing =
             request.to_origin(request.method.clone(), request.forwarded_headers(), body);
         *outgoing.extensions_mut() = extensions;
-        let purges = self.bodies.in_flight.purge_count();
+        let purge_count = self.bodies.in_flight.purge_count();
         let mut response = self.origins.send(&request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
-        let purges = purges + self.invalidate_after(&routes, &request, &response).await;
+        let purge_count = purge_count + self.invalidate_after(&routes, &request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         if is_read || !request.route.settings.cache || request.preset().is_some() {
             return Ok(ProxyResponse::pass_through(
@@ -76,8 +76,14 @@ impl HttpCache {
             ));
         }
         // Store the response, because a response to a `POST` may answer a later `GET` (RFC 9110 §9.3.3).
-        let fetch =
-            OriginFetch::new(&self, &request, FetchPlan::AS_SENT, None, Forward::Method, purges);
+        let fetch = OriginFetch::new(
+            &self,
+            &request,
+            FetchPlan::AS_SENT,
+            None,
+            Forward::Method,
+            purge_count,
+        );
         fetch.answer_with(response).await
     }
 
@@ -97,12 +103,13 @@ impl HttpCache {
         if request.preset().is_some() && !keys.is_empty() {
             // A mirror may store these URLs under normalized keys, so invalidate those keys too.
             keys.extend(keys.iter().flat_map(|key| routes.identities(key)).collect::<Vec<_>>());
-            let changed = request.route.prefixes_changed_by(request.original.path_and_query.path());
-            join_all(changed.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;
+            let changed_prefixes =
+                request.route.prefixes_changed_by(request.original.path_and_query.path());
+            join_all(changed_prefixes.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;
         }
-        let mut purges = 0;
+        let mut purge_count = 0;
         for key in &keys {
-            purges += self.invalidate(key).await;
+            purge_count += self.invalidate(key).await;
         }
         if let Some(members) = &self.origins.members {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
@@ -114,6 +121,6 @@ impl HttpCache {
                 self.invalidate_derived(key).await;
             }
         }
-        purges
+        purge_count
     }
 }

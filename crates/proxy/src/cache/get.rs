@@ -45,11 +45,11 @@ struct Miss {
     /// The extensions for the first request to the origin.
     extensions: Extensions,
     /// The number of other clients' fetches that this request has waited for.
-    waits: u32,
+    wait_count: u32,
     deadline: Instant,
     /// Whether the request has stopped waiting for other clients' fetches.
-    is_alone: bool,
-    owner: OwnerRole,
+    skips_collapsing: bool,
+    owner_role: OwnerRole,
 }
 
 impl HttpCache {
@@ -63,22 +63,22 @@ impl HttpCache {
         if !request.route.settings.cache {
             return self.bypass(request, Forward::Bypass, extensions()).await;
         }
-        if request.stripe.is_control() {
+        if request.stripe_role.is_control() {
             return Ok(self.answer_call(request).await);
         }
-        let mut found = self.look_up(request, true).await;
+        let mut candidate = self.look_up(request, true).await;
 
-        let mut decision = self.decide(request, &found);
+        let mut decision = self.decide(request, &candidate);
         if let LookupDecision::Serve(grant, result) = &decision {
             if result.served == Served::Hit {
-                hot::insert_response(self, request, found.variants.as_ref(), grant);
+                hot::insert_response(self, request, candidate.variants.as_ref(), grant);
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
                 if response.head.status().as_u16() >= 400 && self.origins.members.is_some() {
                     return self.fall_back_to_holders(request, Ok(response)).await;
                 }
                 if request.is_mirror_step()
-                    && let Some(source) = FreshSource::from_grant(&found, grant)
+                    && let Some(source) = FreshSource::from_grant(&candidate, grant)
                 {
                     response.head.extensions_mut().insert(source);
                 }
@@ -86,23 +86,23 @@ impl HttpCache {
             }
             // The stored response was unusable, so look again. A slice request may have removed it on finding a new version at the origin,
             // and that version can be stored.
-            found = Box::pin(self.look_up(request, false)).await;
-            if let Some(stored) = &found.response {
+            candidate = Box::pin(self.look_up(request, false)).await;
+            if let Some(stored) = &candidate.response {
                 // Relay a request for verified bytes to the owner. The local copy lacks a slice, and such a request is not allowed to fetch
                 // it.
                 if request.needs_verified
-                    && !request.stripe.is_slice()
+                    && !request.stripe_role.is_slice()
                     && stored.entry().is_some_and(|entry| !entry.is_striped())
                     && let Some(relayed) = self
-                        .relay(request, Forward::Partial, found.purges, &Extensions::new())
+                        .relay(request, Forward::Partial, candidate.purge_count, &Extensions::new())
                         .await
                 {
                     return relayed;
                 }
-                let passed = self.bypass(request, Forward::Miss, extensions()).await;
-                return self.fall_back_to_holders(request, passed).await;
+                let bypass_result = self.bypass(request, Forward::Miss, extensions()).await;
+                return self.fall_back_to_holders(request, bypass_result).await;
             }
-            decision = self.decide(request, &found);
+            decision = self.decide(request, &candidate);
         }
         // Mirror requests wait for the full response timeout. They are never long polls, and giving up early would download a large file
         // twice.
@@ -110,7 +110,7 @@ impl HttpCache {
         let max_wait =
             if request.is_mirror_step() { settings.response_timeout } else { MAX_COLLAPSE_WAIT };
         // Do not collapse a request that has looped back to this node, because it would wait for itself.
-        let is_alone =
+        let skips_collapsing =
             !request.client.is_member && self.origins.client_for(request).is_loop(&request.headers);
         let cache = self.clone();
         let request = request.clone();
@@ -119,21 +119,21 @@ impl HttpCache {
             cache,
             request,
             extensions: extensions(),
-            waits: 0,
+            wait_count: 0,
             deadline,
-            is_alone,
-            owner: OwnerRole::Supplies,
+            skips_collapsing,
+            owner_role: OwnerRole::Supplies,
         };
-        miss.answer(found, decision).await
+        miss.answer(candidate, decision).await
     }
 
     fn decide(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
-        found: &LookupCandidate,
+        candidate: &LookupCandidate,
     ) -> LookupDecision {
-        LookupDecision::decide(request, found, |stale| {
-            self.revalidate_in_background(request, stale, found);
+        LookupDecision::decide(request, candidate, |stale| {
+            self.revalidate_in_background(request, stale, candidate);
         })
     }
 
@@ -142,15 +142,18 @@ impl HttpCache {
         self: &Arc<Self>,
         request: &ProxyRequest,
         stale: &CachedResponse,
-        found: &LookupCandidate,
+        candidate: &LookupCandidate,
     ) {
         let request = Arc::new(request.for_background(&stale.head));
-        let is_same = |flight: &InFlight| {
-            flight.arriving_body().is_some() || is_same_variant(found, flight, &request)
+        let can_join = |flight: &InFlight| {
+            flight.arriving_body().is_some() || is_same_variant(candidate, flight, &request)
         };
-        if let CollapseRole::Leader(guard) =
-            self.bodies.in_flight.join_or_lead(request.key(), &request, Some(found.purges), is_same)
-        {
+        if let CollapseRole::Leader(guard) = self.bodies.in_flight.join_or_lead(
+            request.key(),
+            &request,
+            Some(candidate.purge_count),
+            can_join,
+        ) {
             let plan = FetchPlan::new(self, &request, Some(stale), false);
             let fetch = OriginFetch::new(
                 self,
@@ -158,7 +161,7 @@ impl HttpCache {
                 plan,
                 Some(stale.clone()),
                 Forward::Stale,
-                found.purges,
+                candidate.purge_count,
             );
             self.bodies.background.spawn(fetch.with_leader_guard(guard).run_in_background());
         }
@@ -166,13 +169,16 @@ impl HttpCache {
 }
 
 /// Whether `request` is likely to get the same variant as the running fetch `flight`. The fetch must still be waiting for response headers.
-/// Both requests must use the same scheme (HTTP or HTTPS), and agree in all `Vary` headers known from `found`.
-fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
-    let variants = found.variants.as_ref();
+/// Both requests must use the same scheme (HTTP or HTTPS), and agree in all `Vary` headers known from `candidate`.
+fn is_same_variant(candidate: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
+    let variants = candidate.variants.as_ref();
     flight.is_waiting()
-        && flight.cause.client.is_https == request.client.is_https
+        && flight.leader_request.client.is_https == request.client.is_https
         && variants.is_none_or(|(variants, _)| {
-            variants.select_same_variant(request.origin_headers(), flight.cause.origin_headers())
+            variants.select_same_variant(
+                request.origin_headers(),
+                flight.leader_request.origin_headers(),
+            )
         })
 }
 
@@ -181,96 +187,104 @@ impl Miss {
     /// crates.
     fn answer(
         self,
-        found: LookupCandidate,
+        candidate: LookupCandidate,
         decision: LookupDecision,
     ) -> BoxFuture<'static, Answer> {
-        boxed::in_place(|| self.run(found, decision))
+        boxed::in_place(|| self.run(candidate, decision))
     }
 
-    async fn run(mut self, mut found: LookupCandidate, mut decision: LookupDecision) -> Answer {
+    async fn run(mut self, mut candidate: LookupCandidate, mut decision: LookupDecision) -> Answer {
         loop {
-            let answer = match decision {
+            let response = match decision {
                 LookupDecision::Serve(grant, result) => {
                     Some(Box::pin(self.serve(&grant, result)).await)
                 }
                 // Nothing usable is stored here, but the key's owner may have the response.
                 LookupDecision::Unavailable => Some(
-                    self.relay(&found, Forward::UriMiss)
+                    self.relay(&candidate, Forward::UriMiss)
                         .await
                         .unwrap_or(Err(ProxyError::NotStored)),
                 ),
-                LookupDecision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
-            };
-            if let Some(answer) = answer {
-                if self.cache.origins.members.is_some() {
-                    return self.cache.fall_back_to_holders(&self.request, answer).await;
+                LookupDecision::Fetch(stale, forward_reason) => {
+                    self.collapse(&candidate, stale, forward_reason).await
                 }
-                return answer;
+            };
+            if let Some(response) = response {
+                if self.cache.origins.members.is_some() {
+                    return self.cache.fall_back_to_holders(&self.request, response).await;
+                }
+                return response;
             }
-            self.is_alone |= self.waits >= MAX_COLLAPSE_ATTEMPTS || Instant::now() >= self.deadline;
-            found = Box::pin(self.cache.look_up(&self.request, true)).await;
-            decision = self.cache.decide(&self.request, &found);
+            self.skips_collapsing |=
+                self.wait_count >= MAX_COLLAPSE_ATTEMPTS || Instant::now() >= self.deadline;
+            candidate = Box::pin(self.cache.look_up(&self.request, true)).await;
+            decision = self.cache.decide(&self.request, &candidate);
         }
     }
 
-    async fn relay(&self, found: &LookupCandidate, why: Forward) -> Option<Answer> {
-        self.cache.relay(&self.request, why, found.purges, &self.extensions).await
+    async fn relay(&self, candidate: &LookupCandidate, forward_reason: Forward) -> Option<Answer> {
+        self.cache
+            .relay(&self.request, forward_reason, candidate.purge_count, &self.extensions)
+            .await
     }
 
     /// Handles a miss: relays it to the owning member, starts a shared fetch, joins one, or fetches alone. Returns `None` if the caller
     /// must repeat the lookup.
     async fn collapse(
         &mut self,
-        found: &LookupCandidate,
+        candidate: &LookupCandidate,
         stale: Option<CachedResponse>,
-        why: Forward,
+        forward_reason: Forward,
     ) -> Option<Answer> {
         let cache = self.cache.clone();
         let request = self.request.clone();
         // Fetch the body even if this client would accept a 304. After an unsuccessful wait, other clients may join this fetch and need the
         // body. A mirror needs the body to serve it in an outage.
-        let for_others = self.waits > 0 && !self.is_alone || request.is_mirror_step();
-        let plan = FetchPlan::new(&cache, &request, stale.as_ref(), for_others);
-        let is_first_try = self.waits == 0 && self.owner == OwnerRole::Supplies;
+        let needs_body = self.wait_count > 0 && !self.skips_collapsing || request.is_mirror_step();
+        let plan = FetchPlan::new(&cache, &request, stale.as_ref(), needs_body);
+        let is_first_try = self.wait_count == 0 && self.owner_role == OwnerRole::Supplies;
         if is_first_try && stale.is_none() && plan.is_shareable() && cache.should_relay(&request) {
-            if let Some(answer) = self.relay(found, why).await {
-                return Some(answer);
+            if let Some(response) = self.relay(candidate, forward_reason).await {
+                return Some(response);
             }
-            self.owner = OwnerRole::Failed;
+            self.owner_role = OwnerRole::Failed;
         }
-        let guard = if self.is_alone || request.method == Method::HEAD || !plan.is_shareable() {
-            None
-        } else {
-            let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
-            let fits = |flight: &InFlight| {
-                is_same_variant(found, flight, &request)
-                    && found.may_join(flight)
-                    && (!is_personal || flight.cause.head().has_same_credentials(&request.head()))
+        let guard =
+            if self.skips_collapsing || request.method == Method::HEAD || !plan.is_shareable() {
+                None
+            } else {
+                let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
+                let can_join = |flight: &InFlight| {
+                    is_same_variant(candidate, flight, &request)
+                        && candidate.may_join(flight)
+                        && (!is_personal
+                            || flight.leader_request.head().has_same_credentials(&request.head()))
+                };
+                match cache.bodies.in_flight.join_or_lead(
+                    request.key(),
+                    &request,
+                    Some(candidate.purge_count),
+                    can_join,
+                ) {
+                    CollapseRole::Leader(guard) => {
+                        Some(self.confirm_lead(guard, stale.as_ref()).await?)
+                    }
+                    CollapseRole::Follower(flight) => {
+                        return Box::pin(self.follow(&flight, stale, forward_reason)).await;
+                    }
+                    CollapseRole::Outdated => return None,
+                }
             };
-            match cache.bodies.in_flight.join_or_lead(
-                request.key(),
-                &request,
-                Some(found.purges),
-                fits,
-            ) {
-                CollapseRole::Leader(guard) => {
-                    Some(self.confirm_lead(guard, stale.as_ref()).await?)
-                }
-                CollapseRole::Follower(flight) => {
-                    return Box::pin(self.follow(&flight, stale, why)).await;
-                }
-                CollapseRole::Outdated => return None,
-            }
-        };
-        let mut fetch = OriginFetch::new(&cache, &request, plan, stale, why, found.purges);
+        let mut fetch =
+            OriginFetch::new(&cache, &request, plan, stale, forward_reason, candidate.purge_count);
         fetch.extensions = std::mem::take(&mut self.extensions);
-        fetch.owner = self.owner;
+        fetch.owner_role = self.owner_role;
         let Some(guard) = guard else {
-            fetch.has_waited = self.waits > 0;
+            fetch.has_waited = self.wait_count > 0;
             return Some(boxed::in_place(|| fetch.run()).await);
         };
         let flight = guard.flight.clone();
-        let leading = DetachableFuture::new(
+        let leader_fetch = DetachableFuture::new(
             boxed::in_place(|| fetch.with_leader_guard(guard).run()),
             move |fetch| {
                 if flight.has_followers() {
@@ -283,7 +297,7 @@ impl Miss {
                 }
             },
         );
-        Some(leading.await)
+        Some(leader_fetch.await)
     }
 
     /// Repeats the lookup after this request became the fetch leader. Returns `guard`, or `None` if another fetch has produced a response
@@ -296,11 +310,11 @@ impl Miss {
         if !self.cache.store.may_hold(self.request.key()) {
             return Some(guard);
         }
-        let again = Box::pin(self.cache.look_up(&self.request, false)).await;
-        let asked_at = |response: &CachedResponse| response.head.times().requested;
-        let is_newer = again.response.is_some_and(|response| {
+        let second_lookup = Box::pin(self.cache.look_up(&self.request, false)).await;
+        let requested_at = |response: &CachedResponse| response.head.times().requested;
+        let is_newer = second_lookup.response.is_some_and(|response| {
             stale.is_none_or(|stale| {
-                asked_at(&response) > asked_at(stale) && !response.head.is_never_fresh()
+                requested_at(&response) > requested_at(stale) && !response.head.is_never_fresh()
             })
         });
         (!is_newer).then_some(guard)
@@ -311,32 +325,32 @@ impl Miss {
         &mut self,
         flight: &InFlight,
         stale: Option<CachedResponse>,
-        why: Forward,
+        forward_reason: Forward,
     ) -> Option<Answer> {
-        self.waits += 1;
-        let (response, status) =
+        self.wait_count += 1;
+        let (response, cache_status) =
             match timeout_at(self.deadline, flight.wait_for_response()).await.ok()? {
-                FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(why)),
-                FetchState::Stored(response, status) => (response, status),
+                FetchState::Arriving(body) => (body.into(), CacheStatus::forwarded(forward_reason)),
+                FetchState::Stored(response, cache_status) => (response, cache_status),
                 FetchState::Waiting | FetchState::Retry => return None,
                 FetchState::Unshared => {
                     // The leader's credentials may have made the response unshareable, so clients without credentials try again to share a
                     // fetch.
-                    self.is_alone = self.request.head().has_credentials()
-                        || !flight.cause.head().has_credentials();
+                    self.skips_collapsing = self.request.head().has_credentials()
+                        || !flight.leader_request.head().has_credentials();
                     return None;
                 }
-                FetchState::Failed(how, error) => {
+                FetchState::Failed(failure, error) => {
                     let is_refusal = |error: &Arc<OriginError>| {
                         AnswerVerdict::classify(&self.request, Err(error)) == AnswerVerdict::Refusal
                     };
                     let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
                     if let Some(grant) = stale
                         .as_ref()
-                        .and_then(|stale| self.cache.grant_in_outage(&self.request, stale, how))
+                        .and_then(|stale| self.cache.grant_in_outage(&self.request, stale, failure))
                     {
-                        let status = CacheResult::origin_error(grant.head(), now()).status;
-                        let result = CacheResult::joined(status, Reason::OriginError);
+                        let cache_status = CacheResult::origin_error(grant.head(), now()).status;
+                        let result = CacheResult::joined(cache_status, Reason::OriginError);
                         return Some(self.serve(&grant, result).await);
                     }
                     // Fail after a timeout, because the client has waited long enough. Retry after any other error, which may have affected
@@ -351,16 +365,16 @@ impl Miss {
         let Some(grant) = Grant::for_shared(
             &response,
             &self.request,
-            Occasion::Waited(flight.cause.head()),
+            Occasion::Waited(flight.leader_request.head()),
             now(),
         ) else {
             // A client that needs another variant can still share a new fetch. If the variant matches, the credentials differ, so the
             // client fetches alone.
-            self.is_alone |= self.request.matches_variant(&response.head);
+            self.skips_collapsing |= self.request.matches_variant(&response.head);
             return None;
         };
-        let reason = Reason::for_fetched(&self.request, why, &response.head);
-        Some(self.serve(&grant, CacheResult::joined(status, reason)).await)
+        let reason = Reason::for_fetched(&self.request, forward_reason, &response.head);
+        Some(self.serve(&grant, CacheResult::joined(cache_status, reason)).await)
     }
 
     async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {

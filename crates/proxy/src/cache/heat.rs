@@ -54,8 +54,9 @@ impl RelayHeat {
     /// Records that `len` bytes were relayed for `key`. For a range response, `complete_len` is the file's length, and the range counts as
     /// a fraction of one request.
     pub(crate) fn note_response(&self, key: &str, len: u64, complete_len: Option<u64>) {
-        let share = |whole: u64| (len.max(SMALL_BYTES) as f64 / whole as f64).min(1.0);
-        self.add_relay_count(key, complete_len.map_or(0.0, share), len);
+        let fraction_of =
+            |total_len: u64| (len.max(SMALL_BYTES) as f64 / total_len as f64).min(1.0);
+        self.add_relay_count(key, complete_len.map_or(0.0, fraction_of), len);
     }
 
     /// Whether a body of `len` bytes counts as large. A local copy of a large body evicts many other responses, so this member makes one
@@ -69,19 +70,19 @@ impl RelayHeat {
         self.add_relay_count(key, -1.0, 0);
     }
 
-    /// Adds `more` to the key's relay count and `bytes` to the period's total. Returns the previous count.
-    fn add_relay_count(&self, key: &str, more: f64, bytes: u64) -> f64 {
+    /// Adds `delta` to the key's relay count and `bytes` to the period's total. Returns the previous count.
+    fn add_relay_count(&self, key: &str, delta: f64, bytes: u64) -> f64 {
         let hash = self.hasher.hash_one(key);
         let Periods { current, previous, relayed_bytes } = &mut *self.periods.lock();
-        let heat = current.get(&hash).or(previous.get(&hash)).copied().unwrap_or_default();
+        let relay_count = current.get(&hash).or(previous.get(&hash)).copied().unwrap_or_default();
         if *relayed_bytes >= self.period_bytes || current.len() >= MAX_KEYS {
             std::mem::swap(current, previous);
             current.clear();
             *relayed_bytes = 0;
         }
-        current.insert(hash, (heat + more).max(0.0));
+        current.insert(hash, (relay_count + delta).max(0.0));
         *relayed_bytes = relayed_bytes.saturating_add(bytes);
-        heat
+        relay_count
     }
 }
 

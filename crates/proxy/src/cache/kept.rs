@@ -24,11 +24,11 @@ impl HttpCache {
         &self,
         request: &ProxyRequest,
         stale: &CachedResponse,
-        (status, fields): (StatusCode, &HeaderMap),
+        (status, headers): (StatusCode, &HeaderMap),
     ) -> bool {
         let is_withdrawn = is_withdrawal(request, status)
             && self.is_kept(request, stale)
-            && !(HubRequest::is_absent(status, fields)
+            && !(HubRequest::is_absent(status, headers)
                 && self.is_kept_by_commit(request, &stale.head));
         if is_withdrawn {
             self.note_withdrawn(request, status);
@@ -54,21 +54,21 @@ impl HttpCache {
         &self,
         request: &ProxyRequest,
         stale: &CachedResponse,
-        how: Failure,
+        failure: Failure,
     ) -> Option<Grant> {
-        Grant::on_error(stale, request, how)
+        Grant::on_error(stale, request, failure)
             .or_else(|| self.is_kept(request, stale).then(|| Grant::for_kept(stale, request))?)
     }
 
-    /// If `answer` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
-    /// `answer`.
+    /// If `origin_result` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
+    /// `origin_result`.
     pub(super) fn fall_back_to_holders<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
-        answer: Result<ProxyResponse, ProxyError>,
+        origin_result: Result<ProxyResponse, ProxyError>,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            let is_failure = match &answer {
+            let is_failure = match &origin_result {
                 Ok(ProxyResponse { head, .. }) => {
                     StatusClass::from_status(head.status()) == StatusClass::Outage
                         || is_withdrawal(request, head.status())
@@ -81,38 +81,39 @@ impl HttpCache {
             };
             if !is_failure
                 || request.client.is_member
-                || request.stripe.is_slice()
+                || request.stripe_role.is_slice()
                 || !self.bodies.may_ask_holders(request)
             {
-                return answer;
+                return origin_result;
             }
-            let asking = self.origins.ask_holders(
+            let pending_response = self.origins.ask_holders(
                 request,
                 request.method.clone(),
                 request.forwarded_headers(),
             );
-            let Some(held) = asking.await else { return answer };
+            let Some(holder_response) = pending_response.await else { return origin_result };
             let result = CacheResult::new(
                 CacheStatus::forwarded(Forward::UriMiss),
                 Served::Stale,
                 Reason::OriginError,
             );
-            Ok(ProxyResponse::pass_through(&self.bodies, request, held, result))
+            Ok(ProxyResponse::pass_through(&self.bodies, request, holder_response, result))
         })
     }
 
     /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content.
     pub(crate) fn note_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
         let url = request.logged_url();
-        let subject =
-            request.preset().zip(request.mirrored.as_ref()).and_then(|(preset, mirrored)| {
+        let subject = request.preset().zip(request.mirror_request.as_ref()).and_then(
+            |(preset, mirror_request)| {
                 Some((
                     &request.route.settings.path,
-                    preset.subject(&mirrored.located.place)?.repository,
+                    preset.subject(&mirror_request.located.place)?.repository,
                 ))
-            });
+            },
+        );
         let key = subject.ok_or(&url);
-        let table = self.withdrawn.lock();
+        let table = self.withdrawal_warnings.lock();
         if table.get(&key).is_none() {
             table.insert(&key, ());
             drop(table);
@@ -132,11 +133,11 @@ impl HttpCache {
     /// when a newer commit deletes the file from the branch. The branch's URL must then stop serving the stale copy, or clients would mix
     /// files from two commits.
     fn is_kept_by_commit(&self, request: &ProxyRequest, head: &Stored) -> bool {
-        let by_commit = || {
-            let located = &request.mirrored.as_ref()?.located;
+        let locate_by_commit = || {
+            let located = &request.mirror_request.as_ref()?.located;
             let path = request.preset()?.versioned_path(&located.place.path, head.headers())?;
             request.route.relocate(located, path)
         };
-        by_commit().is_some_and(|located| self.store.is_kept_anywhere(&located.target.key))
+        locate_by_commit().is_some_and(|located| self.store.is_kept_anywhere(&located.target.key))
     }
 }

@@ -23,19 +23,19 @@ pub(crate) struct LookupCandidate {
     /// The list of `Vary` variants for this key, with a handle to the cache object that stores the list. `None` if responses do not vary.
     pub(crate) variants: Option<(Arc<VariantList>, Known)>,
     /// The node's purge counter before the lookup, used to detect later purges.
-    pub(crate) purges: u64,
+    pub(crate) purge_count: u64,
     /// The time after the lookup.
     pub(crate) now: Timestamp,
     /// If this member may have missed a purge, the time at which the lookup began. The request must not join a fetch that started earlier,
     /// because it could return purged content. `None` if the member is up to date.
-    unsure_until: Option<Instant>,
+    join_cutoff: Option<Instant>,
 }
 
 impl LookupCandidate {
     /// Whether the request may share the running fetch `flight`. If this member may have missed a purge, an older fetch could return purged
     /// content, so only fetches started after the lookup began qualify.
     pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
-        self.unsure_until.is_none_or(|until| flight.began >= Some(until))
+        self.join_cutoff.is_none_or(|cutoff| flight.started_at >= Some(cutoff))
     }
 }
 
@@ -59,18 +59,18 @@ impl HttpCache {
         may_wait: bool,
     ) -> LookupCandidate {
         // Check before the lookup that this member has applied every acknowledged purge, so that the lookup cannot find a purged response.
-        let unsure_until = match &self.origins.members {
+        let join_cutoff = match &self.origins.members {
             Some(members) if !members.is_surely_current() => {
-                let began = Instant::now();
+                let started_at = Instant::now();
                 let is_current = may_wait && Box::pin(members.is_current()).await;
-                (!is_current).then_some(began)
+                (!is_current).then_some(started_at)
             }
             _ => None,
         };
-        let purges = self.bodies.in_flight.purge_count();
-        let mut found = find_stored(store, request).await;
-        found.entry.take_if(|entry| self.bodies.fills.is_unjoinable_for(request, entry.slices));
-        let mut response = found.entry.take().map(CachedResponse::from);
+        let purge_count = self.bodies.in_flight.purge_count();
+        let mut lookup = find_stored(store, request).await;
+        lookup.entry.take_if(|entry| self.bodies.fills.is_unjoinable_for(request, entry.slices));
+        let mut response = lookup.entry.take().map(CachedResponse::from);
         self.mark_stale_if_outdated(request, &mut response);
         let is_fresh = |response: &CachedResponse| {
             !response.head.is_never_fresh() && response.head.freshness().is_fresh(now())
@@ -98,18 +98,24 @@ impl HttpCache {
                     .is_some_and(|entry| store.has_replaced(entry)),
             };
             if has_successor {
-                found = find_stored(store, request).await;
-                response = found.entry.take().map(CachedResponse::from);
+                lookup = find_stored(store, request).await;
+                response = lookup.entry.take().map(CachedResponse::from);
                 self.mark_stale_if_outdated(request, &mut response);
             }
         }
-        if unsure_until.is_some() && !self.serves_without_majority(request) {
+        if join_cutoff.is_some() && !self.serves_without_majority(request) {
             response = response.map(|response| {
                 let head = response.head.invalidated();
                 response.with_head(head)
             });
         }
-        LookupCandidate { response, variants: found.variants, purges, now: now(), unsure_until }
+        LookupCandidate {
+            response,
+            variants: lookup.variants,
+            purge_count,
+            now: now(),
+            join_cutoff,
+        }
     }
 
     fn serves_without_majority(&self, request: &ProxyRequest) -> bool {
@@ -117,24 +123,30 @@ impl HttpCache {
             && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Applies soft purges and package index changes to the cached response `found`. If the index now lists a different file, sets `found`
-    /// to `None`. After a soft purge or another index change, marks `found` stale. A body shared by several mirror URLs is never marked
+    /// Applies soft purges and package index changes to the cached response `cached_response`. If the index now lists a different file, sets `cached_response`
+    /// to `None`. After a soft purge or another index change, marks `cached_response` stale. A body shared by several mirror URLs is never marked
     /// stale, because each URL has its own entry to revalidate.
-    fn mark_stale_if_outdated(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
-        let Some(response) = found else { return };
-        let purges = &self.store.soft_purges;
+    fn mark_stale_if_outdated(
+        &self,
+        request: &ProxyRequest,
+        cached_response: &mut Option<CachedResponse>,
+    ) {
+        let Some(response) = cached_response else { return };
+        let soft_purges = &self.store.soft_purges;
         let head = &response.head;
-        let stale = match request.compare_with_index(head) {
-            Some(IndexStanding::Replaced) => return *found = None,
+        let stale_head = match request.compare_with_index(head) {
+            Some(IndexStanding::Replaced) => return *cached_response = None,
             Some(IndexStanding::Doubted(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
             }
-            _ => purges.stale_copy_if_purged(request.key(), head, || request.mutable_url(head)),
+            _ => {
+                soft_purges.stale_copy_if_purged(request.key(), head, || request.mutable_url(head))
+            }
         };
-        if let Some(stale) = stale
+        if let Some(stale_head) = stale_head
             && !request.is_for_shared_body()
         {
-            response.head = Arc::new(stale);
+            response.head = Arc::new(stale_head);
         }
     }
 }

@@ -17,16 +17,16 @@ use crate::upstream::no_body;
 impl HttpCache {
     /// Whether `request` skips request collapsing because a recent response for its key was uncacheable (hit-for-pass).
     pub(crate) fn is_hit_for_pass(&self, request: &ProxyRequest) -> bool {
-        let has = |hint| self.bodies.hints.has(request.key(), hint);
+        let has_hint = |hint| self.bodies.hints.has(request.key(), hint);
         let [after_success, after_error] = UrlHint::for_bypass(request.head().has_credentials());
-        has(after_success) || has(after_error) && !self.origins.has_other_owner(request)
+        has_hint(after_success) || has_hint(after_error) && !self.origins.has_other_owner(request)
     }
 
     /// Forwards a `GET` or `HEAD` directly to the origin, bypassing the cache and the other cluster members.
     pub(crate) fn bypass<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
-        why: Forward,
+        forward_reason: Forward,
         extensions: Extensions,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
@@ -37,7 +37,8 @@ impl HttpCache {
                 request.to_origin(request.method.clone(), request.forwarded_headers(), no_body());
             *outgoing.extensions_mut() = extensions;
             let response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
-            let result = CacheResult::bypass(why, Reason::for_bypass(request, why));
+            let result =
+                CacheResult::bypass(forward_reason, Reason::for_bypass(request, forward_reason));
             Ok(ProxyResponse::pass_through(&self.bodies, request, response, result))
         })
     }

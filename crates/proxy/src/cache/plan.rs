@@ -46,42 +46,46 @@ impl FetchPlan {
     pub(crate) const AS_SENT: Self =
         Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
 
-    /// Plans how to modify a request for the origin. Set `for_others` to fetch a body that other clients can share. Even with no stored
+    /// Plans how to modify a request for the origin. Set `needs_body` to fetch a body that other clients can share. Even with no stored
     /// response to revalidate, the client's conditional headers are then removed, so that the origin sends the body instead of a 304.
     pub(crate) fn new(
         cache: &HttpCache,
         request: &ProxyRequest,
         stale: Option<&CachedResponse>,
-        for_others: bool,
+        needs_body: bool,
     ) -> Self {
-        let has = |hint| cache.bodies.hints.has(request.key(), hint);
+        let has_hint = |hint| cache.bodies.hints.has(request.key(), hint);
         let is_storable = !request.directives().no_store && !cache.is_hit_for_pass(request);
         let may_slice = || {
             is_storable
                 && !request.is_signed
-                && !has(UrlHint::KeepRange)
+                && !has_hint(UrlHint::KeepRange)
                 && !cache.store.is_stalled()
         };
-        let slice = request
+        let slice_range = request
             .range()
             .filter(|_| may_slice())
             .and_then(|range| first_slice_range(range, cache.store.slice_len()));
         // Do not revalidate a stored error. A 304 would only confirm that the error page is unchanged, yet it would extend the error's
         // lifetime.
-        let is_confirmable = stale.is_some_and(|stale| {
+        let can_revalidate = stale.is_some_and(|stale| {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
         });
         let conditions = match () {
-            () if request.is_signed || has(UrlHint::NoConditions) => Conditions::AsSent,
-            () if is_confirmable => Conditions::Revalidate,
-            () if for_others && is_storable => Conditions::Removed,
+            () if request.is_signed || has_hint(UrlHint::NoConditions) => Conditions::AsSent,
+            () if can_revalidate => Conditions::Revalidate,
+            () if needs_body && is_storable => Conditions::Removed,
             () => Conditions::AsSent,
         };
         let is_shareable = is_storable
             && (request.range().is_none()
-                || slice.is_some()
+                || slice_range.is_some()
                 || conditions == Conditions::Revalidate);
-        Self { range: slice.map_or(RangePlan::AsSent, RangePlan::Slice), conditions, is_shareable }
+        Self {
+            range: slice_range.map_or(RangePlan::AsSent, RangePlan::Slice),
+            conditions,
+            is_shareable,
+        }
     }
 
     pub(crate) fn is_shareable(&self) -> bool {
@@ -117,8 +121,8 @@ impl FetchPlan {
         if !(is_whole && matches!(status.as_u16(), 400 | 413) && self.is_shareable) {
             return None;
         }
-        let first = RangePlan::Slice(range_field(&(0..slice_len)));
-        (self.range != first).then(|| Self { range: first, ..self.clone() })
+        let first_slice = RangePlan::Slice(range_field(&(0..slice_len)));
+        (self.range != first_slice).then(|| Self { range: first_slice, ..self.clone() })
     }
 
     pub(crate) fn without_revalidation(&self) -> Self {
@@ -128,26 +132,26 @@ impl FetchPlan {
     /// Applies the planned range and conditions to the fields of the outgoing request.
     pub(crate) fn apply(
         &self,
-        fields: &mut HeaderMap,
+        headers: &mut HeaderMap,
         request: &ProxyRequest,
         stale: Option<&CachedResponse>,
     ) {
         if self.conditions != Conditions::AsSent {
             for name in &CONDITIONAL_HEADERS {
-                fields.remove(name);
+                headers.remove(name);
             }
         }
         if let Some(stale) = stale.filter(|_| self.revalidates()) {
             let mut validators = HeaderMap::new();
             stale.head.make_conditional(&request.method, &mut validators);
-            fields.extend(validators);
+            headers.extend(validators);
         }
         if self.range != RangePlan::AsSent {
-            fields.remove(IF_RANGE);
-            fields.remove(RANGE);
+            headers.remove(IF_RANGE);
+            headers.remove(RANGE);
         }
         if let RangePlan::Slice(range) = &self.range {
-            fields.insert(RANGE, range.clone());
+            headers.insert(RANGE, range.clone());
         }
     }
 
@@ -164,12 +168,12 @@ impl FetchPlan {
     /// Whether the origin may have sent only the requested range, but with status 200 instead of 206. This is suspected if the body's
     /// length fits that range.
     pub(crate) fn may_be_range(&self, request: &ProxyRequest, head: &response::Parts) -> bool {
-        let sent = match &self.range {
+        let sent_range = match &self.range {
             RangePlan::AsSent => request.range(),
             RangePlan::Slice(range) => Some(range),
             RangePlan::Whole => None,
         };
-        sent.is_some_and(|sent| may_be_range(sent, head.status, &head.headers))
+        sent_range.is_some_and(|sent_range| may_be_range(sent_range, head.status, &head.headers))
     }
 
     /// Checks whether the origin's error `status` may be due to this plan's changes to the `Range` or conditional headers. If so, returns a
@@ -189,12 +193,12 @@ impl FetchPlan {
 
     /// Whether a response with `status` is also valid for the client's unmodified request, and so can be forwarded.
     pub(crate) fn can_forward_response(&self, request: &ProxyRequest, status: StatusCode) -> bool {
-        let has_guard =
+        let has_precondition =
             [IF_MATCH, IF_UNMODIFIED_SINCE].iter().any(|name| request.headers.contains_key(name));
-        let is_unguarded = has_guard && self.conditions != Conditions::AsSent;
+        let drops_precondition = has_precondition && self.conditions != Conditions::AsSent;
         match status {
             StatusCode::NOT_MODIFIED => !self.revalidates(),
-            _ if status.is_success() => !self.changes_range(request) && !is_unguarded,
+            _ if status.is_success() => !self.changes_range(request) && !drops_precondition,
             _ => true,
         }
     }
@@ -210,30 +214,30 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// Widens the client's `Range` header `field` to the whole slice in which its first range starts. Slices are `len` bytes long. Suffix
+/// Widens the client's `Range` header `header` to the whole slice in which its first range starts. Slices are `slice_len` bytes long. Suffix
 /// ranges and `bytes=0-` are not widened. Neither is a short range far into a slice, because the client would have to wait for the bytes
 /// before it. Returns `None` if the header cannot be parsed.
-fn first_slice_range(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
-    let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
-    let first = ranges.split(',').next()?.trim();
+fn first_slice_range(header: &HeaderValue, slice_len: u64) -> Option<HeaderValue> {
+    let ranges = header.to_str().ok()?.strip_prefix("bytes=")?;
+    let first_range = ranges.split(',').next()?.trim();
     // Do not convert these ranges to a slice. `0-` is the whole body, which is better stored whole. The slice of a suffix range depends on
     // the body's length, which is unknown.
-    if ranges == "0-" || first.starts_with('-') {
-        return HeaderValue::try_from(format!("bytes={first}")).ok();
+    if ranges == "0-" || first_range.starts_with('-') {
+        return HeaderValue::try_from(format!("bytes={first_range}")).ok();
     }
-    let (from, to) = first.split_once('-')?;
-    let from = from.parse::<u64>().ok()?;
-    let start = from / len * len;
+    let (first_byte, last_byte) = first_range.split_once('-')?;
+    let first_byte = first_byte.parse::<u64>().ok()?;
+    let slice_start = first_byte / slice_len * slice_len;
     // Send a short range far into a slice unchanged, so that the client need not wait for the bytes before it. The slice is fetched in the
     // background.
-    let is_short = |to: u64| {
-        to.checked_sub(from).is_some_and(|more| more < SHORT_RANGE_BYTES)
-            && to - start >= SHORT_RANGE_BYTES
+    let is_short = |last_byte: u64| {
+        last_byte.checked_sub(first_byte).is_some_and(|span| span < SHORT_RANGE_BYTES)
+            && last_byte - slice_start >= SHORT_RANGE_BYTES
     };
-    if first == ranges && to.parse().is_ok_and(is_short) {
-        return Some(field.clone());
+    if first_range == ranges && last_byte.parse().is_ok_and(is_short) {
+        return Some(header.clone());
     }
-    Some(range_field(&(start..start.checked_add(len)?)))
+    Some(range_field(&(slice_start..slice_start.checked_add(slice_len)?)))
 }
 
 #[cfg(test)]

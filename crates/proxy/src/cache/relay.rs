@@ -26,7 +26,7 @@ struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
 
 impl Drop for LargeRelay {
     fn drop(&mut self) {
-        self.0.heat.note_end(self.1.key());
+        self.0.relay_heat.note_end(self.1.key());
     }
 }
 
@@ -41,8 +41,8 @@ impl HttpCache {
             && request.method == Method::GET
             && !is_multipart
             // For a slice of a striped body, the reader has already decided whether to relay.
-            && !request.stripe.is_slice()
-            && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
+            && !request.stripe_role.is_slice()
+            && (request.is_warming() || !self.relay_heat.note_request(request.key(), range.is_none()))
     }
 
     /// Runs `request` in the background and discards the body, so that this member caches a popular response. Used when the client's own
@@ -59,13 +59,13 @@ impl HttpCache {
         });
     }
 
-    /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails. `purges` is
+    /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails. `purge_count` is
     /// the purge count before the lookup.
     pub(crate) fn relay<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
-        why: Forward,
-        purges: u64,
+        forward_reason: Forward,
+        purge_count: u64,
         extensions: &'a Extensions,
     ) -> BoxFuture<'a, Option<Result<ProxyResponse, ProxyError>>> {
         Box::pin(async move {
@@ -76,7 +76,7 @@ impl HttpCache {
             let len = response.body.size_hint().exact();
             if let Some(len) = len {
                 let range = response.range_and_total_len().0;
-                self.heat.note_response(
+                self.relay_heat.note_response(
                     request.key(),
                     len,
                     range.map(|range| range.complete_len()),
@@ -85,32 +85,41 @@ impl HttpCache {
             // A request for verified bytes cannot fill the cache, so copy a popular response in the background. Skip striped bodies, whose
             // reader copies popular slices itself.
             if request.needs_verified
-                && !request.stripe.is_slice()
+                && !request.stripe_role.is_slice()
                 && response.stripes.is_none()
                 && matches!(response.head.status, StatusCode::OK | StatusCode::PARTIAL_CONTENT)
-                && self.heat.note_request(request.key(), request.range().is_none())
+                && self.relay_heat.note_request(request.key(), request.range().is_none())
             {
-                let mut fields = request.headers.clone();
-                fields.remove(CACHE_CONTROL);
-                self.copy_in_background(Arc::new(request.subrequest(Method::GET, fields)));
+                let mut headers = request.headers.clone();
+                headers.remove(CACHE_CONTROL);
+                self.copy_in_background(Arc::new(request.subrequest(Method::GET, headers)));
             }
-            let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
+            let mut fetch = OriginFetch::new(
+                self,
+                request,
+                FetchPlan::AS_SENT,
+                None,
+                forward_reason,
+                purge_count,
+            );
             fetch.extensions = std::mem::take(outgoing.extensions_mut());
-            fetch.owner = OwnerRole::Relays;
+            fetch.owner_role = OwnerRole::Relays;
             let is_large =
-                request.range().is_none() && len.is_some_and(|len| self.heat.is_large(len));
-            let relay = is_large.then(|| LargeRelay(self.clone(), request.clone()));
-            Some(fetch.answer_with(response).await.map(|response| match (response.body, relay) {
-                (ProxyBody::Stream(body), Some(relay)) => {
-                    let body = body.inspect(move |_| {
-                        let _held = &relay;
-                    });
-                    ProxyResponse {
-                        body: ProxyBody::Stream(Delivery::from_stream(body, len)),
-                        ..response
+                request.range().is_none() && len.is_some_and(|len| self.relay_heat.is_large(len));
+            let relay_guard = is_large.then(|| LargeRelay(self.clone(), request.clone()));
+            Some(fetch.answer_with(response).await.map(|response| {
+                match (response.body, relay_guard) {
+                    (ProxyBody::Stream(body), Some(relay_guard)) => {
+                        let body = body.inspect(move |_| {
+                            let _guard = &relay_guard;
+                        });
+                        ProxyResponse {
+                            body: ProxyBody::Stream(Delivery::from_stream(body, len)),
+                            ..response
+                        }
                     }
+                    (body, _) => ProxyResponse { body, ..response },
                 }
-                (body, _) => ProxyResponse { body, ..response },
             }))
         })
     }

@@ -32,7 +32,7 @@ struct Responder<'a> {
     cache: &'a Arc<HttpCache>,
     request: &'a Arc<ProxyRequest>,
     grant: &'a Grant,
-    fields: HeaderMap,
+    headers: HeaderMap,
     result: CacheResult,
     /// Set if the bytes come from several members.
     stripes: Option<StripeLayout>,
@@ -58,19 +58,19 @@ pub(crate) async fn respond(
         Answer::Whole
     };
     // Ignore the range if another member only takes the head of a striped body, because that member applies the range itself.
-    let for_member = stripes.filter(|_| request.stripe == StripeRole::TakesHead);
+    let layout_for_member = stripes.filter(|_| request.stripe_role == StripeRole::TakesHead);
     let answer = match answer {
         Answer::Forward | Answer::NotModified => answer,
-        _ if for_member.is_some() => Answer::Whole,
+        _ if layout_for_member.is_some() => Answer::Whole,
         _ => answer,
     };
-    let mut fields = match answer {
+    let mut headers = match answer {
         Answer::NotModified => head.not_modified_headers_at(now),
         Answer::Unsatisfiable if len.is_some() => HeaderMap::new(),
         _ => head.headers_at(now),
     };
-    grant.personalize(&mut fields, request, result.served == Served::Miss);
-    let mut to = Responder { cache, request, grant, fields, result, stripes };
+    grant.personalize(&mut headers, request, result.served == Served::Miss);
+    let mut responder = Responder { cache, request, grant, headers, result, stripes };
     let (status, body) = match (answer, len) {
         (Answer::Forward, _) => return Err(UnusableResponse),
         (Answer::NotModified, _) => (StatusCode::NOT_MODIFIED, ProxyBody::Empty),
@@ -78,12 +78,12 @@ pub(crate) async fn respond(
             (StatusCode::RANGE_NOT_SATISFIABLE, ProxyBody::Unsatisfiable(len))
         }
         (Answer::Part(range), Some(len)) => {
-            to.fields.remove(CONTENT_LENGTH);
-            to.fields.insert(CONTENT_RANGE, content_range(&range, len));
-            (StatusCode::PARTIAL_CONTENT, to.body(range.start, Some(range.end)).await?)
+            responder.headers.remove(CONTENT_LENGTH);
+            responder.headers.insert(CONTENT_RANGE, content_range(&range, len));
+            (StatusCode::PARTIAL_CONTENT, responder.body(range.start, Some(range.end)).await?)
         }
         (Answer::Parts(ranges), Some(len)) => {
-            (StatusCode::PARTIAL_CONTENT, Box::pin(to.multipart(ranges, len)).await?)
+            (StatusCode::PARTIAL_CONTENT, Box::pin(responder.multipart(ranges, len)).await?)
         }
         // A range cannot be served while the body's length is unknown, so let the origin answer. If this request caused the fetch, the
         // origin has already ignored its range, so send the whole body instead.
@@ -94,31 +94,31 @@ pub(crate) async fn respond(
         }
         _ if request.method == Method::HEAD || len == Some(0) => {
             if let Some(len) = len.filter(|_| head.status() != StatusCode::NO_CONTENT) {
-                to.fields.insert(CONTENT_LENGTH, len.into());
+                responder.headers.insert(CONTENT_LENGTH, len.into());
             }
             (head.status(), ProxyBody::Empty)
         }
-        _ if for_member.is_some() => {
-            to.fields.insert(CONTENT_LENGTH, 0.into());
-            to.fields.insert(
+        _ if layout_for_member.is_some() => {
+            responder.headers.insert(CONTENT_LENGTH, 0.into());
+            responder.headers.insert(
                 STRIPE_LAYOUT_HEADER,
-                for_member.and_then(StripeLayout::to_value).ok_or(UnusableResponse)?,
+                layout_for_member.and_then(StripeLayout::to_value).ok_or(UnusableResponse)?,
             );
             (head.status(), ProxyBody::Empty)
         }
         _ => {
             // Remove `Content-Length`, because the HTTP server derives it from the body.
-            to.fields.remove(CONTENT_LENGTH);
-            (head.status(), to.body(0, len).await?)
+            responder.headers.remove(CONTENT_LENGTH);
+            (head.status(), responder.body(0, len).await?)
         }
     };
     if status == StatusCode::PARTIAL_CONTENT {
-        remove_checksums(&mut to.fields);
+        remove_checksums(&mut responder.headers);
     }
     let mut response = Response::new(());
     *response.status_mut() = status;
-    *response.headers_mut() = to.fields;
-    Ok(ProxyResponse::new(request, response, body, to.result))
+    *response.headers_mut() = responder.headers;
+    Ok(ProxyResponse::new(request, response, body, responder.result))
 }
 
 /// Returns the stripe layout if the body must be read from several members, or `None` if it is served locally.
@@ -130,12 +130,14 @@ fn stripes_of(
 ) -> Option<StripeLayout> {
     match grant.body() {
         CachedBody::Striped(stripes) => Some(*stripes),
-        CachedBody::Stored(entry) if !request.stripe.is_slice() => {
+        CachedBody::Stored(entry) if !request.stripe_role.is_slice() => {
             let body = cache.striped_body(entry)?;
             // Give another member the layout even if every slice is stored here. It then reads from all members, which spreads the load.
-            (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body)).then(
-                || StripeLayout { is_new: result.served == Served::Miss, ..body.stripe_layout() },
-            )
+            (request.stripe_role == StripeRole::TakesHead || !cache.store.has_each_slice(&body))
+                .then(|| StripeLayout {
+                    is_new: result.served == Served::Miss,
+                    ..body.stripe_layout()
+                })
         }
         _ => None,
     }
@@ -173,8 +175,8 @@ impl Responder<'_> {
             && let store = self.cache.store.uncounted()
             && let Some(sums) = store.verified_sums_header(&body, start..end).await
         {
-            self.fields.insert(VERIFIED_HEADER, sums);
-            reader.is_vouched = true;
+            self.headers.insert(VERIFIED_HEADER, sums);
+            reader.promised_verified = true;
         }
         Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))
     }
@@ -192,24 +194,24 @@ impl Responder<'_> {
         {
             return Err(UnusableResponse);
         }
-        let octets = HeaderValue::from_static("application/octet-stream");
+        let default_type = HeaderValue::from_static("application/octet-stream");
         let boundary = format!("{:016x}", getrandom::u64().map_err(|_| UnusableResponse)?);
         let framing = MultipartFraming::new(
             &boundary,
-            self.fields.get(CONTENT_TYPE).cloned().unwrap_or(octets),
+            self.headers.get(CONTENT_TYPE).cloned().unwrap_or(default_type),
             len,
         );
-        self.fields.remove(CONTENT_LENGTH);
-        self.fields.insert(CONTENT_TYPE, MultipartFraming::content_type(&boundary));
+        self.headers.remove(CONTENT_LENGTH);
+        self.headers.insert(CONTENT_TYPE, MultipartFraming::content_type(&boundary));
         let mut parts = Vec::with_capacity(ranges.len());
-        let end = framing.end();
-        let mut total = end.len() as u64;
+        let closing_boundary = framing.end();
+        let mut total_len = closing_boundary.len() as u64;
         for range in ranges {
-            let before = framing.before(&range);
-            total += before.len() as u64 + range.end - range.start;
+            let part_header = framing.before(&range);
+            total_len += part_header.len() as u64 + range.end - range.start;
             // Open each part in advance until the origin has confirmed the version, because fetching a missing slice could reveal a new
             // version.
-            let is_opened = parts.is_empty() || self.result.served.is_from_cache();
+            let opens_eagerly = parts.is_empty() || self.result.served.is_from_cache();
             let part = match self.stripes {
                 Some(stripes) if parts.is_empty() => self.open_stripes(stripes, range).await?,
                 Some(stripes) => {
@@ -217,12 +219,12 @@ impl Responder<'_> {
                     Box::new(StripeReader::new(self.cache, self.request, body, range))
                         .into_delivery()
                 }
-                None if is_opened => Delivery::new(self.open(range).await?, None),
+                None if opens_eagerly => Delivery::new(self.open(range).await?, None),
                 None => Delivery::new(self.reader(self.grant.body().clone(), range), None),
             };
-            parts.push((before, part));
+            parts.push((part_header, part));
         }
-        Ok(ProxyBody::Stream(Delivery::multipart(parts, end, total)))
+        Ok(ProxyBody::Stream(Delivery::multipart(parts, closing_boundary, total_len)))
     }
 
     fn reader(&self, body: CachedBody, range: Range<u64>) -> DeliveryReader {
@@ -242,33 +244,34 @@ impl Responder<'_> {
         stripes: StripeLayout,
         range: Range<u64>,
     ) -> Result<Delivery, UnusableResponse> {
-        let opened = self.cache.read_stripes(self.request, (self.grant.head(), stripes), range);
+        let pending_delivery =
+            self.cache.read_stripes(self.request, (self.grant.head(), stripes), range);
         if self.result.served == Served::Hit {
             let status = CacheStatus::forwarded(Forward::UriMiss);
             self.result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
         }
-        opened.await.ok_or(UnusableResponse)
+        pending_delivery.await.ok_or(UnusableResponse)
     }
 
     /// Opens a reader for `range` and checks that the first bytes are available. Failing before the headers are sent lets the caller fall
     /// back to the origin instead of truncating the response.
     async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, UnusableResponse> {
         let body = self.grant.body().clone();
-        if let CachedBody::Arriving(arriving) = &body {
-            let place = arriving.reader(range.start, arriving.len.map(|_| range.end));
-            if arriving.is_far_ahead(range.start) || place.is_too_late() {
+        if let CachedBody::Arriving(shared_body) = &body {
+            let shared_reader = shared_body.reader(range.start, shared_body.len.map(|_| range.end));
+            if shared_body.is_far_ahead(range.start) || shared_reader.is_too_late() {
                 return Err(UnusableResponse);
             }
             return Ok(self
                 .reader(body.clone(), range)
-                .with_shared_source(arriving.clone(), place));
+                .with_shared_source(shared_body.clone(), shared_reader));
         }
         let mut reader = self.reader(body, range);
-        let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
-        let opened = reader.open_first(has_asked).await;
+        let is_confirmed = matches!(self.result.served, Served::Miss | Served::Revalidated);
+        let opened = reader.open_first(is_confirmed).await;
         let source = opened.ok_or_log("a sliced response is unusable").ok_or(UnusableResponse)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
-        let fetched = match source {
+        let fetch_result = match source {
             SliceSource::Cache => return Ok(reader),
             // For a client that wants the whole body, report a running download as "not yet stored" rather than as a missing slice.
             SliceSource::Joined if self.request.range().is_none() => {
@@ -280,7 +283,7 @@ impl Responder<'_> {
             }
         };
         if self.result.served.is_from_cache() {
-            self.result = fetched;
+            self.result = fetch_result;
         }
         Ok(reader)
     }

@@ -91,9 +91,10 @@ impl CacheResult {
         Self::new(status.collapsed(true), Served::Joined, reason)
     }
 
-    pub(crate) fn bypass(why: Forward, reason: Reason) -> Self {
-        let status = CacheStatus::forwarded(why);
-        let status = if why == Forward::Method { status } else { status.detail(reason.name()) };
+    pub(crate) fn bypass(forward_reason: Forward, reason: Reason) -> Self {
+        let status = CacheStatus::forwarded(forward_reason);
+        let status =
+            if forward_reason == Forward::Method { status } else { status.detail(reason.name()) };
         Self { status, served: Served::Bypass, reason: Some(reason) }
     }
 }
@@ -117,7 +118,7 @@ impl ProxyResponse {
         {
             *location = mapped;
         }
-        request.own_fields.add_to(head.headers_mut());
+        request.collected_headers.add_to(head.headers_mut());
         // Append this node's entry, so that it follows the entries of upstream caches.
         head.headers_mut().append(CACHE_STATUS, result.status.to_value(CACHE_NAME));
         Self { head, body, result }
@@ -152,7 +153,7 @@ impl ProxyResponse {
         response: OriginResponse,
         result: CacheResult,
     ) -> Self {
-        let OriginResponse { mut head, body, times, owner, sums, .. } = response;
+        let OriginResponse { mut head, body, times, owner, checksums: sums, .. } = response;
         // Answer with HTTP/1.1 even if the origin uses HTTP/1.0. There, closing the connection ends a body of unknown length, so the client
         // could not detect truncation.
         head.version = Version::HTTP_11;
@@ -182,13 +183,13 @@ impl ProxyBody {
 }
 
 impl StoredBody {
-    /// Returns a stream of the range after its first `sent` bytes. The stream falls back to the origin if the object is corrupt or the
+    /// Returns a stream of the range after its first `sent_bytes` bytes. The stream falls back to the origin if the object is corrupt or the
     /// cache reclaims its space. `None` if the object is not an origin response.
-    pub fn rest(self, sent: u64) -> Option<Delivery> {
+    pub fn rest(self, sent_bytes: u64) -> Option<Delivery> {
         let Self { object, range, bodies, request } = self;
-        let len = range.end - range.start - sent;
+        let len = range.end - range.start - sent_bytes;
         Some(Delivery::new(
-            DeliveryReader::resume_stored(&bodies, &request, object, range, sent)?,
+            DeliveryReader::resume_stored(&bodies, &request, object, range, sent_bytes)?,
             Some(len),
         ))
     }

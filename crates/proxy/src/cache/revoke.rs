@@ -18,33 +18,38 @@ const MAX_CONCURRENT_PURGES: usize = 32;
 const UNMATCHED_REVOKE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
-    /// Removes the responses under `key` because the origin no longer serves them. Set `ends_login` if the cause is that a user lost
-    /// access. If the key is protected from eviction, `ends_login` also removes its responses from the other members.
-    pub(crate) async fn invalidate_stale(&self, key: &str, ends_login: bool) {
-        if ends_login && self.store.is_kept_anywhere(key) {
-            let keys = Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
-            Box::pin(self.revoke(keys)).await;
+    /// Removes the responses under `key` because the origin no longer serves them. Set `revokes_access` if the cause is that a user lost
+    /// access. If the key is protected from eviction, `revokes_access` also removes its responses from the other members.
+    pub(crate) async fn invalidate_stale(&self, key: &str, revokes_access: bool) {
+        if revokes_access && self.store.is_kept_anywhere(key) {
+            let revocation =
+                Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
+            Box::pin(self.revoke(revocation)).await;
         }
         Box::pin(self.store.remove(key)).await;
     }
 
     /// Revokes a user's access by removing their cached responses on all members. An offline member or disk may also have such responses.
     /// If one is offline, the revocation is recorded durably even when no key on this node matches.
-    pub(crate) async fn revoke(&self, keys: Revocation) {
-        let has_found = self.revoke_here(&keys).await;
+    pub(crate) async fn revoke(&self, revocation: Revocation) {
+        let has_matches = self.revoke_here(&revocation).await;
         let members = self.origins.members.as_ref();
         if let Some(members) = members {
-            members.notify_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
+            members.notify_holders(ProxyCall::Revoke(serde_json::json!(revocation))).await;
         }
-        let lacks_cache =
+        let has_offline_cache =
             members.is_some_and(Peers::has_unreachable_member) || self.store.may_lack_disk();
         let is_recorded = || {
-            self.blind_revocations
-                .get(&keys)
+            self.unmatched_revocations
+                .get(&revocation)
                 .is_some_and(|((), age)| age < UNMATCHED_REVOKE_INTERVAL)
         };
-        if !has_found && lacks_cache && !is_recorded() && self.record_revocation(&keys).await {
-            self.blind_revocations.insert(&keys, ());
+        if !has_matches
+            && has_offline_cache
+            && !is_recorded()
+            && self.record_revocation(&revocation).await
+        {
+            self.unmatched_revocations.insert(&revocation, ());
         }
     }
 
@@ -57,7 +62,7 @@ impl HttpCache {
             keys.extend(store.sorted_keys(prefix, MAX_KEYS).await);
         }
         keys.retain(|key| {
-            revocation.ends.iter().any(|end| key.ends_with(end)) && store.may_hold(key)
+            revocation.ends.iter().any(|suffix| key.ends_with(suffix)) && store.may_hold(key)
         });
         if keys.is_empty() {
             return false;

@@ -22,50 +22,50 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
-    pub(super) heat: RelayHeat,
-    pub(super) checks: StripeChecks,
+    pub(super) relay_heat: RelayHeat,
+    pub(super) stripe_checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
     /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
-    pub(super) spare_blocks: Arc<Semaphore>,
+    pub(super) block_permits: Arc<Semaphore>,
     /// The eviction-protected models, images and URLs for which the node has recently warned that the origin removed them. Prevents
     /// repeated warnings. Holds up to 1,024 entries.
-    pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
+    pub(super) withdrawal_warnings: Mutex<BoundedTable<(), 1024>>,
     /// The access revocations that were recently recorded although they matched no response on this node. Prevents recording the same
     /// revocation repeatedly.
-    pub(super) blind_revocations: BoundedTable<(), 4096>,
+    pub(super) unmatched_revocations: BoundedTable<(), 4096>,
     /// Gives access to artifact records. The reference is weak to avoid a cycle, because the [`RecordSource`] holds the proxy.
-    pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
+    pub(crate) record_source: OnceLock<Weak<dyn RecordSource>>,
 }
 
 impl HttpCache {
     pub(crate) fn new(bodies: BodyService) -> Self {
-        let heat = RelayHeat::new(bodies.store.capacity());
+        let relay_heat = RelayHeat::new(bodies.store.capacity());
         Self {
-            heat,
-            checks: StripeChecks::default(),
+            relay_heat,
+            stripe_checks: StripeChecks::default(),
             range_ledgers: RangeLedgers::default(),
-            spare_blocks: Arc::new(Semaphore::new(128)),
+            block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),
             bodies: Arc::new(bodies),
-            withdrawn: Mutex::default(),
-            blind_revocations: BoundedTable::default(),
-            records: OnceLock::new(),
+            withdrawal_warnings: Mutex::default(),
+            unmatched_revocations: BoundedTable::default(),
+            record_source: OnceLock::new(),
         }
     }
 
     pub(crate) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
-        self.records.get()?.upgrade()
+        self.record_source.get()?.upgrade()
     }
 
     /// Removes the responses stored under `key`, and prevents running fetches from storing new ones. Returns how many times this call
     /// incremented the node's purge counter. If the counter grew by more, the caller knows that another purge ran concurrently.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
-        let what = Purge::Key(key.to_owned());
-        self.bodies.in_flight.mark_purged(&what);
+        let purge = Purge::Key(key.to_owned());
+        self.bodies.in_flight.mark_purged(&purge);
         self.store.invalidate(key).await;
-        self.bodies.in_flight.mark_purged(&what);
+        self.bodies.in_flight.mark_purged(&purge);
         2
     }
 
@@ -83,11 +83,11 @@ impl HttpCache {
     /// use in an outage.
     pub(crate) async fn mark_mutable_stale(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
-        let is_done = match &self.origins.members {
+        let is_purged = match &self.origins.members {
             Some(members) => members.purge_softly(&rule).await,
             None => false,
         };
-        if !is_done && let Err(error) = self.store.purge_softly(&Purge::Prefix(rule)).await {
+        if !is_purged && let Err(error) = self.store.purge_softly(&Purge::Prefix(rule)).await {
             tracing::warn!(%error, "after a restart, a mirror may serve pointers from before a write");
         }
     }

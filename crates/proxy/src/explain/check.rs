@@ -83,9 +83,9 @@ pub struct CacheRoom {
 
 struct StoredVisit {
     mirrors: Arc<MirrorService>,
-    stores_end: Instant,
+    write_deadline: Instant,
     /// The cache capacities reported by the other members that this check consulted.
-    others: Mutex<Vec<CacheRoom>>,
+    peer_caches: Mutex<Vec<CacheRoom>>,
     is_kept: AtomicBool,
 }
 
@@ -94,32 +94,33 @@ pub(crate) async fn check(
     request: &Arc<ProxyRequest>,
 ) -> CheckReport {
     let bodies = &mirrors.bodies;
-    let began = Instant::now();
-    let stores_end = began + STORE_TIMEOUT;
-    let (others, is_kept) = Default::default();
-    let visit = Arc::new(StoredVisit { mirrors: mirrors.clone(), stores_end, others, is_kept });
-    let checking = async {
-        let found = match request.preset() {
+    let started_at = Instant::now();
+    let write_deadline = started_at + STORE_TIMEOUT;
+    let (peer_caches, is_kept) = Default::default();
+    let visit =
+        Arc::new(StoredVisit { mirrors: mirrors.clone(), write_deadline, peer_caches, is_kept });
+    let check_future = async {
+        let response = match request.preset() {
             Some(preset) => {
-                let answer = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
-                let head = answer.ok()?.head;
+                let result = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
+                let head = result.ok()?.head;
                 (head.status() == StatusCode::OK)
                     .then(|| CheckedResponse::from_headers(head.headers()))?
             }
             None => visit.find(request).await?,
         };
-        bodies.store.flush().await.is_ok().then_some(found)
+        bodies.store.flush().await.is_ok().then_some(response)
     };
-    let stored = timeout_at(began + CHECK_TIMEOUT, checking).await.ok().flatten();
-    let mut caches = std::mem::take(&mut *visit.others.lock());
-    let bytes = bodies.store.largest_possible();
+    let stored = timeout_at(started_at + CHECK_TIMEOUT, check_future).await.ok().flatten();
+    let mut caches = std::mem::take(&mut *visit.peer_caches.lock());
+    let capacity_bytes = bodies.store.largest_possible();
     let kept_bytes = bodies.store.kept_bytes();
-    caches.push(CacheRoom { member: None, bytes, kept_bytes });
+    caches.push(CacheRoom { member: None, bytes: capacity_bytes, kept_bytes });
     let sizes = match &bodies.origins.members {
         Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
             let offers = members.collect_offers().await;
-            let others = offers.into_iter().map(|offer| Some(offer?.room_bytes));
-            others.chain([Some(bytes)]).collect::<Option<_>>().unwrap_or_default()
+            let peer_caches = offers.into_iter().map(|offer| Some(offer?.room_bytes));
+            peer_caches.chain([Some(capacity_bytes)]).collect::<Option<_>>().unwrap_or_default()
         }
         _ => Vec::new(),
     };
@@ -134,10 +135,10 @@ pub(crate) async fn check(
 }
 
 impl CheckedResponse {
-    fn from_headers(fields: &HeaderMap) -> Self {
+    fn from_headers(headers: &HeaderMap) -> Self {
         Self {
-            len: parse_header(fields, &CONTENT_LENGTH),
-            etag: parse_header(fields, &ETAG),
+            len: parse_header(headers, &CONTENT_LENGTH),
+            etag: parse_header(headers, &ETAG),
             needs_origin: false,
         }
     }
@@ -151,22 +152,25 @@ impl StoredVisit {
             return None;
         }
         // Only a file counts as kept, because a model's file list may be kept although the requested file is not.
-        let form = request.mirrored.as_ref().map(|mirrored| mirrored.located.resource.form);
+        let form = request
+            .mirror_request
+            .as_ref()
+            .map(|mirror_request| mirror_request.located.resource.form);
         let is_file = !matches!(form, Some(Form::Document(_)));
         let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
         let bodies = &self.mirrors.bodies;
-        let found = match self.find_at_owner(request).await {
+        let response = match self.find_at_owner(request).await {
             None => self.find_here(request).await,
-            found => found,
+            response => response,
         };
-        if found.is_some() || request.client.is_member || !bodies.may_ask_holders(request) {
-            return found;
+        if response.is_some() || request.client.is_member || !bodies.may_ask_holders(request) {
+            return response;
         }
         // Use `GET`, because a `HEAD` would succeed even if slices are missing.
-        let held =
+        let holder_response =
             bodies.origins.ask_holders(request, Method::GET, request.forwarded_headers()).await?;
-        Some(CheckedResponse::from_headers(&held.head.headers))
+        Some(CheckedResponse::from_headers(&holder_response.head.headers))
     }
 
     async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
@@ -181,8 +185,10 @@ impl StoredVisit {
             return Some(CheckedResponse::default());
         };
         self.is_kept.fetch_or(is_kept, Relaxed);
-        let owner_room = caches.into_iter().find(|cache| cache.member.is_none());
-        self.others.lock().extend(owner_room.map(|owner_room| CacheRoom { member, ..owner_room }));
+        let owner_cache = caches.into_iter().find(|cache| cache.member.is_none());
+        self.peer_caches
+            .lock()
+            .extend(owner_cache.map(|owner_cache| CacheRoom { member, ..owner_cache }));
         stored
     }
 
@@ -192,32 +198,32 @@ impl StoredVisit {
         let store = bodies.store.uncounted();
         loop {
             // Check the in-flight table before the cache. In the other order, both checks would miss a write that finishes between them.
-            let mut is_under_way = bodies.in_flight.contains(request.key());
-            let is_late = Instant::now() >= self.stores_end;
-            if self.mirrors.is_prefetching_for_warm(request) && !is_late {
+            let mut is_in_flight = bodies.in_flight.contains(request.key());
+            let is_past_deadline = Instant::now() >= self.write_deadline;
+            if self.mirrors.is_prefetching_for_warm(request) && !is_past_deadline {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
-            let found = cache.look_up_in(&store, request, true).await.response;
-            if let Some(entry) = found.as_ref().and_then(CachedResponse::entry) {
+            let cached_response = cache.look_up_in(&store, request, true).await.response;
+            if let Some(entry) = cached_response.as_ref().and_then(CachedResponse::entry) {
                 // Wait for a local fill only if the body is not striped. For a striped body, each member waits for its own slices.
                 if let Some(slices) = entry.slices.filter(|_| cache.striped_body(entry).is_none()) {
-                    is_under_way |= bodies.fills.find(slices.number).await.is_some();
+                    is_in_flight |= bodies.fills.find(slices.body_id).await.is_some();
                 }
                 if store.favor_whole(entry).await || self.is_on_members(request, entry).await {
                     // Delay the eviction of the request's own key too, because it may hold the list of variants.
                     store.favor(request.key());
                     let etag = parse_header(entry.head.headers(), &ETAG);
-                    let needs_origin = found
+                    let needs_origin = cached_response
                         .as_ref()
                         .is_some_and(|response| Grant::for_kept(response, request).is_none());
                     return Some(CheckedResponse { len: Some(entry.len()), etag, needs_origin });
                 }
             }
-            if !is_under_way || is_late {
+            if !is_in_flight || is_past_deadline {
                 return None;
             }
-            drop(found);
+            drop(cached_response);
             store.hurry();
             sleep(RETRY_DELAY).await;
         }
@@ -230,9 +236,9 @@ impl StoredVisit {
         let Some(body) = cache.striped_body(entry) else {
             return false;
         };
-        let mut warming = request.subrequest(Method::GET, request.headers.clone());
-        warming.headers.insert(WARMING, HeaderValue::from_static("1"));
-        cache.query_held_slices(&warming, &body.head, body.stripe_layout()).await.is_whole()
+        let mut warm_request = request.subrequest(Method::GET, request.headers.clone());
+        warm_request.headers.insert(WARMING, HeaderValue::from_static("1"));
+        cache.query_held_slices(&warm_request, &body.head, body.stripe_layout()).await.is_whole()
     }
 }
 
@@ -244,17 +250,17 @@ impl DryRun for StoredVisit {
         Box::pin(async move {
             self.find(request).await.ok_or(ProxyError::NotStored)?;
             // The mirror may need the content of a name entry or a document, such as a file list. For anything else, a `HEAD` is enough.
-            let is_read = request.mirrored.as_ref().is_some_and(|mirrored| {
-                matches!(mirrored.step, MirrorStep::Name)
-                    || matches!(mirrored.located.resource.form, Form::Document(_))
+            let needs_body = request.mirror_request.as_ref().is_some_and(|mirror_request| {
+                matches!(mirror_request.step, MirrorStep::Name)
+                    || matches!(mirror_request.located.resource.form, Form::Document(_))
             });
-            let mut fields = request.headers.clone();
+            let mut headers = request.headers.clone();
             if !request.directives().only_if_cached {
-                fields.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
+                headers.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
             }
-            let method = if is_read { request.method.clone() } else { Method::HEAD };
-            let step = Arc::new(request.subrequest(method, fields));
-            self.mirrors.cache.get(&step, Extensions::new).await
+            let method = if needs_body { request.method.clone() } else { Method::HEAD };
+            let subrequest = Arc::new(request.subrequest(method, headers));
+            self.mirrors.cache.get(&subrequest, Extensions::new).await
         })
     }
 

@@ -81,12 +81,12 @@ impl<'a> RequestExplainer<'a> {
     }
 
     async fn explain_here(&self, request: &ProxyRequest) -> RequestFinding {
-        let found =
+        let candidate =
             self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
-        let last = self.bodies.refusals.last(request);
-        let mut finding = match LookupDecision::decide(request, &found, |_| {}) {
+        let last_unstored = self.bodies.refusals.last(request);
+        let mut finding = match LookupDecision::decide(request, &candidate, |_| {}) {
             LookupDecision::Serve(_, result) => {
-                match self.predict_miss_or_bypass(request, &found) {
+                match self.predict_miss_or_bypass(request, &candidate) {
                     Some((served, reason)) => self.finding(request, served, Some(reason)),
                     None => self.finding(request, result.served, result.reason),
                 }
@@ -106,43 +106,51 @@ impl<'a> RequestExplainer<'a> {
             LookupDecision::Fetch(Some(stale), _) if self.would_serve_stale(request, &stale) => {
                 self.finding(request, Served::Stale, Some(Reason::OriginError))
             }
-            LookupDecision::Fetch(stale, why) => {
-                let (served, reason) = predict_outcome(request, stale.as_ref(), why, last.as_ref());
+            LookupDecision::Fetch(stale, forward_reason) => {
+                let (served, reason) = predict_outcome(
+                    request,
+                    stale.as_ref(),
+                    forward_reason,
+                    last_unstored.as_ref(),
+                );
                 self.finding(request, served, Some(reason))
             }
         };
-        finding.stored = (found.response.as_ref())
-            .map(|response| stored::facts(&self.bodies.store, request, response, found.now));
-        let entry = found.response.as_ref().and_then(CachedResponse::entry);
+        finding.stored = (candidate.response.as_ref())
+            .map(|response| stored::facts(&self.bodies.store, request, response, candidate.now));
+        let entry = candidate.response.as_ref().and_then(CachedResponse::entry);
         if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
-            let held = self
+            let held_slices = self
                 .mirrors
                 .cache
                 .query_held_slices(request, &body.head, body.stripe_layout())
                 .await;
             if let Some(slices) = finding.stored.as_mut().and_then(|stored| stored.slices.as_mut())
             {
-                slices.stored = held.count();
+                slices.stored = held_slices.count();
             }
-            if held.is_whole() && finding.reason == Some(Reason::MissingSlice) {
+            if held_slices.is_whole() && finding.reason == Some(Reason::MissingSlice) {
                 finding.reason = Some(Reason::OtherMember);
             }
         }
-        finding.fields = found
+        finding.fields = candidate
             .response
             .as_ref()
             .map(|response| response.head.headers().clone())
             .unwrap_or_default();
-        finding.varies_by = varies_by(&found);
+        finding.varies_by = varies_by(&candidate);
         finding.was_evicted =
-            stored::was_evicted(&self.bodies.store, request, found.response.as_ref());
+            stored::was_evicted(&self.bodies.store, request, candidate.response.as_ref());
         // Bodies of unknown length have a separate limit, and one that exceeds it is recorded as one byte longer. Report that limit in this
         // case.
-        let of_unknown_len = self.bodies.max_object_bytes(request, None);
-        if last.as_ref().is_some_and(|last| last.len == Some(of_unknown_len + 1)) {
-            finding.max_object = of_unknown_len;
+        let unknown_len_limit = self.bodies.max_object_bytes(request, None);
+        if last_unstored
+            .as_ref()
+            .is_some_and(|last_unstored| last_unstored.len == Some(unknown_len_limit + 1))
+        {
+            finding.max_object = unknown_len_limit;
         }
-        RequestFinding { last, ..finding }
+        RequestFinding { last: last_unstored, ..finding }
     }
 
     /// Whether a mirror would serve `stale` because recent requests to its origin have failed.
@@ -162,11 +170,12 @@ impl<'a> RequestExplainer<'a> {
     fn predict_miss_or_bypass(
         &self,
         request: &ProxyRequest,
-        found: &LookupCandidate,
+        candidate: &LookupCandidate,
     ) -> Option<(Served, Reason)> {
-        let response = found.response.as_ref()?;
+        let response = candidate.response.as_ref()?;
         let entry = response.entry()?;
-        let ranges = match response.head.answer(&request.client_head(), entry.len(), found.now) {
+        let ranges = match response.head.answer(&request.client_head(), entry.len(), candidate.now)
+        {
             Answer::Forward => return Some((Served::Bypass, Reason::Unusable)),
             Answer::NotModified | Answer::Unsatisfiable => return None,
             Answer::Whole => std::iter::once(0..entry.len()).collect(),
@@ -223,30 +232,33 @@ impl<'a> RequestExplainer<'a> {
 fn predict_outcome(
     request: &ProxyRequest,
     stale: Option<&CachedResponse>,
-    why: Forward,
-    last: Option<&UnstoredResponse>,
+    forward_reason: Forward,
+    last_unstored: Option<&UnstoredResponse>,
 ) -> (Served, Reason) {
-    let recurs = |last: &&UnstoredResponse| match last.reason {
-        _ if last.is_outdated => false,
+    let would_recur = |last_unstored: &&UnstoredResponse| match last_unstored.reason {
+        _ if last_unstored.is_outdated => false,
         Reason::Credentials => request.head().has_credentials(),
         Reason::Range => request.range().is_some(),
         Reason::RequestNoStore | Reason::Superseded => false,
         _ => true,
     };
-    if let Some(last) = last.filter(recurs) {
-        let status = last.status.and_then(|status| StatusCode::from_u16(status).ok());
-        let how = status.map_or(Failure::Unreachable, Failure::Status);
-        let stand_in = stale.and_then(|stale| Grant::on_error(stale, request, how));
-        if last.reason == Reason::OriginError && stand_in.is_some() {
-            return (Served::Stale, last.reason);
+    if let Some(last_unstored) = last_unstored.filter(would_recur) {
+        let status = last_unstored.status.and_then(|status| StatusCode::from_u16(status).ok());
+        let failure = status.map_or(Failure::Unreachable, Failure::Status);
+        let stale_grant = stale.and_then(|stale| Grant::on_error(stale, request, failure));
+        if last_unstored.reason == Reason::OriginError && stale_grant.is_some() {
+            return (Served::Stale, last_unstored.reason);
         }
-        return (if last.status.is_some() { Served::Bypass } else { Served::Failed }, last.reason);
+        return (
+            if last_unstored.status.is_some() { Served::Bypass } else { Served::Failed },
+            last_unstored.reason,
+        );
     }
     if request.directives().no_store {
         return (Served::Bypass, Reason::RequestNoStore);
     }
     let Some(head) = stale.map(|stale| &*stale.head) else {
-        return (Served::Miss, Reason::from_forward(why));
+        return (Served::Miss, Reason::from_forward(forward_reason));
     };
     let has_validator =
         ["etag", "last-modified"].iter().any(|name| head.headers().contains_key(*name));
@@ -257,13 +269,13 @@ fn predict_outcome(
     };
     // Do not derive the reason from a head that was invalidated or stored under older settings, because its replacement may be fresh.
     if head.times().validated.is_none() || stored::has_outdated_lifetime(request, head) {
-        return (served, Reason::from_forward(why));
+        return (served, Reason::from_forward(forward_reason));
     }
-    (served, Reason::for_fetched(request, why, head))
+    (served, Reason::for_fetched(request, forward_reason, head))
 }
 
-fn varies_by(found: &LookupCandidate) -> Vec<String> {
-    let sets = found.variants.iter().flat_map(|(variants, _)| &variants.sets);
+fn varies_by(candidate: &LookupCandidate) -> Vec<String> {
+    let sets = candidate.variants.iter().flat_map(|(variants, _)| &variants.vary_sets);
     let names = sets.flat_map(HeaderMap::values).flat_map(|line| members(line.as_bytes()));
     let mut names: Vec<_> =
         names.map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect();

@@ -22,29 +22,29 @@ const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
 /// Asks the member that owns the response to explain or check `request`, and parses the JSON reply.
 ///
-/// Fails if the owner does not respond within `limit` or requires a token. If the owner does not support the command `kind`, the
+/// Fails if the owner does not respond within `reply_timeout` or requires a token. If the owner does not support the command `command`, the
 /// reply is parsed as `null`.
 pub(super) async fn ask<T: DeserializeOwned>(
     origins: &OriginService,
     members: &Peers,
     request: &ProxyRequest,
-    (kind, limit): (&'static str, Duration),
+    (command, reply_timeout): (&'static str, Duration),
 ) -> Result<T, MemberError> {
-    let (owner, way) = members
+    let (owner, owner_route) = members
         .owner(request.placement_key(), &request.route.settings)
         .ok_or(MemberError::NoMember)?;
-    let mut question = request.to_member(&request.to_origin(
+    let mut outgoing = request.to_member(&request.to_origin(
         Method::OPTIONS,
         request.forwarded_headers(),
         no_body(),
     ));
-    question.headers_mut().insert(QUESTION.0, HeaderValue::from_static(kind));
+    outgoing.headers_mut().insert(QUESTION.0, HeaderValue::from_static(command));
     // Use a separate connection pool. A connection is tied to the event loop that opened it, and this code runs outside the network
     // threads.
     let client = origins.client_for(request).another();
-    let client = members.authenticate_to(&client, owner, question.headers_mut());
-    let answer = async {
-        let response = client.send(&way, question).await?;
+    let client = members.authenticate_to(&client, owner, outgoing.headers_mut());
+    let reply = async {
+        let response = client.send(&owner_route, outgoing).await?;
         if response.status() == StatusCode::NO_CONTENT {
             return Ok(serde_json::from_str("null")?);
         }
@@ -58,5 +58,5 @@ pub(super) async fn ask<T: DeserializeOwned>(
             .to_bytes();
         Ok(serde_json::from_slice(&bytes)?)
     };
-    timeout(limit, answer).await.map_err(|_| MemberError::Unanswered)?
+    timeout(reply_timeout, reply).await.map_err(|_| MemberError::Unanswered)?
 }

@@ -23,23 +23,24 @@ pub(super) fn facts(
 ) -> StoredFacts {
     let head = &*response.head;
     let entry = response.entry();
-    let fields = head.headers();
+    let headers = head.headers();
     let freshness = head.freshness();
-    let stated = request.mirrored.as_ref().and_then(|_| parse_header(fields, &LENGTH_HEADER));
+    let declared_len =
+        request.mirror_request.as_ref().and_then(|_| parse_header(headers, &LENGTH_HEADER));
     // Take the real age from the stored head, because a soft purge inflates the age of the copy that the lookup returns.
-    let unpurged = entry.map_or(freshness, |entry| entry.head.freshness());
+    let stored_freshness = entry.map_or(freshness, |entry| entry.head.freshness());
     StoredFacts {
         status: head.status().as_u16(),
-        len: stated.or(entry.map(StoredResponse::len)),
-        age_s: unpurged.age(now).as_secs(),
+        len: declared_len.or(entry.map(StoredResponse::len)),
+        age_s: stored_freshness.age(now).as_secs(),
         lifetime_s: Some(freshness.lifetime().as_secs()),
         lifetime_source: lifetime_source(request, head).to_owned(),
         is_fresh: freshness.is_fresh(now) && !freshness.must_validate(),
-        is_soft_purged: unpurged.is_fresh(now) && !freshness.is_fresh(now),
-        etag: parse_header(fields, &ETAG),
-        last_modified: parse_header(fields, &LAST_MODIFIED),
-        cache_control: parse_header(fields, &CACHE_CONTROL),
-        digest: request.mirrored.as_ref().and_then(|_| parse_header(fields, &DIGEST_HEADER)),
+        is_soft_purged: stored_freshness.is_fresh(now) && !freshness.is_fresh(now),
+        etag: parse_header(headers, &ETAG),
+        last_modified: parse_header(headers, &LAST_MODIFIED),
+        cache_control: parse_header(headers, &CACHE_CONTROL),
+        digest: request.mirror_request.as_ref().and_then(|_| parse_header(headers, &DIGEST_HEADER)),
         slices: entry.and_then(|entry| count_slices(store, entry, &(0..entry.len()))),
     }
 }
@@ -50,15 +51,15 @@ pub(super) fn was_evicted(
     request: &ProxyRequest,
     response: Option<&CachedResponse>,
 ) -> bool {
-    let is_named = request
-        .mirrored
+    let is_shared_body = request
+        .mirror_request
         .as_ref()
-        .is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)));
-    let is_remembered = match response.and_then(CachedResponse::entry) {
+        .is_some_and(|mirror_request| matches!(mirror_request.step, MirrorStep::Body(_)));
+    let has_ghost = match response.and_then(CachedResponse::entry) {
         Some(entry) => store.stored_bytes(entry).1,
         None => store.was_evicted(request.key()),
     };
-    !store.is_kept(request.key()) && (is_remembered || is_named && store.has_been_full())
+    !store.is_kept(request.key()) && (has_ghost || is_shared_body && store.has_been_full())
 }
 
 /// Counts the slices that overlap `range`, and how many of them are stored. Returns `None` if the body is not sliced.
@@ -70,16 +71,18 @@ pub(super) fn count_slices(
     let body = entry.sliced_body()?;
     let indices = body.slice_indices(range);
     let total = indices.end.saturating_sub(indices.start);
-    let held = indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.slice_key(*index)));
-    Some(SliceCount { stored: held.count() as u64, total })
+    let stored_slices =
+        indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.slice_key(*index)));
+    Some(SliceCount { stored: stored_slices.count() as u64, total })
 }
 
 /// Whether the route's current settings would give the response a different lifetime than it was stored with.
 pub(super) fn has_outdated_lifetime(request: &ProxyRequest, head: &Stored) -> bool {
-    let fields = head.headers().clone();
-    let selecting = head.selecting();
-    let anew = Stored::restore(request.policy(), head.status(), fields, &selecting, head.times());
-    anew.freshness().lifetime() != head.freshness().lifetime()
+    let headers = head.headers().clone();
+    let selecting_headers = head.selecting();
+    let recomputed_head =
+        Stored::restore(request.policy(), head.status(), headers, &selecting_headers, head.times());
+    recomputed_head.freshness().lifetime() != head.freshness().lifetime()
 }
 
 /// Returns the name of the directive, header or route setting that determines a response's lifetime. The node writes some settings into the
@@ -88,29 +91,31 @@ fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let settings = &request.route.settings;
     let policy = request.policy();
     let lifetime = head.freshness().lifetime();
-    let fields = head.headers();
-    let (key, chosen) = match head.status().as_u16() {
+    let headers = head.headers();
+    let (setting_name, configured_ttl) = match head.status().as_u16() {
         404 | 410 => ("not_found_ttl", policy.not_found_lifetime),
         _ => ("ttl", policy.default_lifetime),
     };
-    let source = policy.lifetime_source(head.status(), fields);
-    let (field, name) = match source {
+    let source = policy.lifetime_source(head.status(), headers);
+    let (header_name, name) = match source {
         LifetimeSource::Targeted => ("cdn-cache-control", "CDN-Cache-Control"),
         LifetimeSource::SMaxAge => ("cache-control", "s-maxage"),
         LifetimeSource::MaxAge => ("cache-control", "max-age"),
         LifetimeSource::Expires => ("expires", "Expires"),
         _ if has_outdated_lifetime(request, head) => return "earlier settings",
-        LifetimeSource::Policy => return key,
-        LifetimeSource::Heuristic if fields.contains_key(LAST_MODIFIED) => return "Last-Modified",
+        LifetimeSource::Policy => return setting_name,
+        LifetimeSource::Heuristic if headers.contains_key(LAST_MODIFIED) => return "Last-Modified",
         LifetimeSource::Heuristic => return "none",
     };
-    let is_set =
-        |(name, value): &(http::HeaderName, _)| name == field && fields.get(name) == Some(value);
-    let is_chosen = chosen.is_some_and(|chosen| chosen.as_secs() == lifetime.as_secs());
+    let is_set_by_route = |(name, value): &(http::HeaderName, _)| {
+        name == header_name && headers.get(name) == Some(value)
+    };
+    let matches_setting =
+        configured_ttl.is_some_and(|configured_ttl| configured_ttl.as_secs() == lifetime.as_secs());
     match settings.mirror {
-        _ if settings.response_headers.set.iter().any(is_set) => "response_headers",
+        _ if settings.response_headers.set.iter().any(is_set_by_route) => "response_headers",
         Some(_) if lifetime == IMMUTABLE_LIFETIME => "mirror",
-        Some(_) if is_chosen => key,
+        Some(_) if matches_setting => setting_name,
         None if settings.immutable && lifetime == IMMUTABLE_LIFETIME => "immutable",
         _ => name,
     }

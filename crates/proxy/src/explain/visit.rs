@@ -21,9 +21,9 @@ use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, set_header};
 struct DryVisit {
     mirrors: Arc<MirrorService>,
     /// The prediction for the most recent lookup that found a name entry. A name entry is a bodiless response that points to a shared body.
-    name: Mutex<Option<RequestFinding>>,
+    name_finding: Mutex<Option<RequestFinding>>,
     /// The prediction for the last cache request that would get no response.
-    failure: Mutex<Option<RequestFinding>>,
+    failure_finding: Mutex<Option<RequestFinding>>,
 }
 
 pub(super) async fn explain(
@@ -31,27 +31,29 @@ pub(super) async fn explain(
     request: &Arc<ProxyRequest>,
     preset: &'static dyn Preset,
 ) -> RequestFinding {
-    let (name, failure) = Default::default();
-    let run = Arc::new(DryVisit { mirrors: mirrors.clone(), name, failure });
+    let (name_finding, failure_finding) = Default::default();
+    let dry_run = Arc::new(DryVisit { mirrors: mirrors.clone(), name_finding, failure_finding });
     let explainer = RequestExplainer::new(mirrors);
-    match mirrors.get(request, preset, StepSource::DryRun(run.clone())).await {
+    match mirrors.get(request, preset, StepSource::DryRun(dry_run.clone())).await {
         Ok(mut response) => {
             let CacheResult { served, reason, .. } = response.result;
-            if let Some(last) = response.head.extensions_mut().remove::<RequestFinding>() {
-                return RequestFinding { served, reason, ..last };
+            if let Some(last_finding) = response.head.extensions_mut().remove::<RequestFinding>() {
+                return RequestFinding { served, reason, ..last_finding };
             }
-            if let Some(failure) =
-                run.failure.lock().take().filter(|_| reason == Some(Reason::OwnAnswer))
+            if let Some(failure_finding) =
+                dry_run.failure_finding.lock().take().filter(|_| reason == Some(Reason::OwnAnswer))
             {
-                return failure;
+                return failure_finding;
             }
             let refusal = request.route.refusal(&request.original.path_and_query, false);
             let error = refusal.filter(|_| reason == Some(Reason::Denied));
             RequestFinding { error, ..explainer.finding(request, served, reason) }
         }
-        Err(error) => {
-            run.failure.lock().take().unwrap_or(explainer.failure_finding(request, &error))
-        }
+        Err(error) => dry_run
+            .failure_finding
+            .lock()
+            .take()
+            .unwrap_or(explainer.failure_finding(request, &error)),
     }
 }
 
@@ -69,17 +71,17 @@ impl DryRun for DryVisit {
             }
             // Return the real content when the mirror is looking for a substitute response, because it has to read these lists and name
             // entries.
-            let is_read = request.directives().max_stale.is_some()
-                && request.mirrored.as_ref().is_some_and(|mirrored| {
-                    matches!(mirrored.step, MirrorStep::Name)
-                        || matches!(mirrored.located.resource.form, Form::Document(_))
+            let needs_body = request.directives().max_stale.is_some()
+                && request.mirror_request.as_ref().is_some_and(|mirror_request| {
+                    matches!(mirror_request.step, MirrorStep::Name)
+                        || matches!(mirror_request.located.resource.form, Form::Document(_))
                 });
             let mut response = self.respond(request, finding)?;
-            if is_read && !request.client.is_member {
-                let step =
+            if needs_body && !request.client.is_member {
+                let subrequest =
                     Arc::new(request.subrequest(request.method.clone(), request.headers.clone()));
                 let ProxyResponse { head, body, .. } =
-                    self.mirrors.cache.get(&step, Extensions::new).await?;
+                    self.mirrors.cache.get(&subrequest, Extensions::new).await?;
                 *response.head.headers_mut() = head.into_parts().0.headers;
                 response.body = body;
             }
@@ -102,20 +104,23 @@ impl DryVisit {
         finding: RequestFinding,
     ) -> Result<ProxyResponse, ProxyError> {
         let RequestFinding { served, reason, .. } = finding;
-        let is_in_vain =
+        let would_fail =
             finding.stored.is_none() && RequestExplainer::new(&self.mirrors).is_in_outage(request);
-        if served == Served::Failed || is_in_vain {
-            *self.failure.lock() = Some(finding);
+        if served == Served::Failed || would_fail {
+            *self.failure_finding.lock() = Some(finding);
             return Err(ProxyError::NotStored);
         }
         let mut head = expected_head(&finding);
-        let finding = match request.mirrored.as_ref().map(|mirrored| &mirrored.step) {
-            Some(MirrorStep::Name) if finding.stored.is_some() => {
-                self.name.lock().insert(finding).clone()
-            }
-            Some(MirrorStep::Body(_)) => merge_name_and_body(self.name.lock().clone(), finding),
-            _ => finding,
-        };
+        let finding =
+            match request.mirror_request.as_ref().map(|mirror_request| &mirror_request.step) {
+                Some(MirrorStep::Name) if finding.stored.is_some() => {
+                    self.name_finding.lock().insert(finding).clone()
+                }
+                Some(MirrorStep::Body(_)) => {
+                    merge_name_and_body(self.name_finding.lock().clone(), finding)
+                }
+                _ => finding,
+            };
         head.extensions_mut().insert(finding);
         let result = CacheResult { status: CacheStatus::forwarded(Forward::Miss), served, reason };
         Ok(ProxyResponse { head, body: ProxyBody::Empty, result })
@@ -125,18 +130,20 @@ impl DryVisit {
 /// Builds the response head that `finding` predicts, for the mirror's dry run. An unknown status becomes 304, because the mirror makes no
 /// further requests after a 304.
 fn expected_head(finding: &RequestFinding) -> Response<()> {
-    let last = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
-    let error = last.and_then(|last| last.status).filter(|status| *status >= 400);
-    let status = error.or(finding.stored.as_ref().map(|stored| stored.status));
+    let last_unstored = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
+    let error_status = last_unstored
+        .and_then(|last_unstored| last_unstored.status)
+        .filter(|status| *status >= 400);
+    let status = error_status.or(finding.stored.as_ref().map(|stored| stored.status));
     let mut head = Response::new(());
     *head.status_mut() =
         status.and_then(|status| status.try_into().ok()).unwrap_or(StatusCode::NOT_MODIFIED);
     *head.headers_mut() = finding.fields.clone();
     // Restore the `ETag` and the digest from `stored`, because a prediction from another member carries no headers.
     if let Some(stored) = &finding.stored {
-        for (field, value) in [(ETAG, &stored.etag), (DIGEST_HEADER, &stored.digest)] {
+        for (name, value) in [(ETAG, &stored.etag), (DIGEST_HEADER, &stored.digest)] {
             if let Some(value) = value {
-                set_header(head.headers_mut(), field, value.clone());
+                set_header(head.headers_mut(), name, value.clone());
             }
         }
     }
@@ -147,8 +154,12 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
 /// from `body`, and the freshness from `name`.
 fn merge_name_and_body(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
     let Some(name) = name else { return body };
-    let both = body.stored.clone().zip(name.stored.clone());
-    let stored = both.map(|(of, name)| StoredFacts { len: of.len, slices: of.slices, ..name });
-    let is_about_name = body.served == Served::Hit && name.served != Served::Hit;
-    RequestFinding { stored, ..if is_about_name { name } else { body } }
+    let stored_pair = body.stored.clone().zip(name.stored.clone());
+    let stored = stored_pair.map(|(body_facts, name)| StoredFacts {
+        len: body_facts.len,
+        slices: body_facts.slices,
+        ..name
+    });
+    let uses_name_finding = body.served == Served::Hit && name.served != Served::Hit;
+    RequestFinding { stored, ..if uses_name_finding { name } else { body } }
 }

@@ -33,7 +33,7 @@ type Answer = Result<Response<OriginBody>, OriginError>;
 struct Ask<'a> {
     mirrors: &'a Arc<MirrorService>,
     request: &'a ProxyRequest,
-    mirrored: &'a MirrorRequest,
+    mirror_request: &'a MirrorRequest,
     preset: &'static dyn Preset,
 }
 
@@ -44,7 +44,9 @@ impl StepOrigin for MirrorService {
         request::Parts { method, headers, .. }: request::Parts,
     ) -> BoxFuture<'_, Answer> {
         Box::pin(async move {
-            let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+            let Some((preset, mirror_request)) =
+                request.preset().zip(request.mirror_request.as_deref())
+            else {
                 return Err(OriginError::Refused("the request is not a step of a mirror".into()));
             };
             // Requests for a model imported from a folder must not reach the service. Check here too, because prefetches, repairs and
@@ -52,37 +54,38 @@ impl StepOrigin for MirrorService {
             if self.is_about_own_model(request).await {
                 return Err(OriginError::OwnModel);
             }
-            let ask = Ask { mirrors: &self, request, mirrored, preset };
+            let service_request = Ask { mirrors: &self, request, mirror_request, preset };
             let store = &self.store;
-            let sent = Instant::now();
-            let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {
+            let sent_at = Instant::now();
+            let mut result = match Box::pin(service_request.run_for_version(method, headers)).await
+            {
                 Ok(response) => Ok(response),
                 Err(IndexReadError::Status(status)) => Ok(status_only_response(status)),
-                Err(IndexReadError::Outage(status, advice)) => {
+                Err(IndexReadError::Outage(status, advisory)) => {
                     let mut response = status_only_response(status);
-                    response.headers_mut().extend(advice);
+                    response.headers_mut().extend(advisory);
                     Ok(response)
                 }
                 Err(IndexReadError::Error(error)) => Err(error),
             };
-            if mirrored.is_personal()
+            if mirror_request.is_personal()
                 && store.has_keeps()
-                && let Ok(response) = &mut answer
+                && let Ok(response) = &mut result
             {
-                Box::pin(self.denials.detect_revocation(&self.cache, request, sent, response))
+                Box::pin(self.denials.detect_revocation(&self.cache, request, sent_at, response))
                     .await;
             }
-            let head = answer.as_ref().map(|response| (response.status(), response.extensions()));
+            let head = result.as_ref().map(|response| (response.status(), response.extensions()));
             if AnswerVerdict::classify(request, head) == AnswerVerdict::Refusal {
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
                 if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
                     Box::pin(self.forget_other_form(request)).await;
                 }
-                if mirrored.is_personal() {
-                    Box::pin(self.revoke_cached_access(request, mirrored)).await;
+                if mirror_request.is_personal() {
+                    Box::pin(self.revoke_cached_access(request, mirror_request)).await;
                 }
             }
-            let mut response = answer?;
+            let mut response = result?;
             // A mirror should serve stale responses in any outage, but the caching rules allow that only for some statuses. Convert the
             // other outage statuses to 502.
             if fields::is_outage(response.status())
@@ -90,8 +93,8 @@ impl StepOrigin for MirrorService {
             {
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
             }
-            let changes = &request.route.settings.response_headers;
-            apply_response_headers(response.status(), response.headers_mut(), changes);
+            let header_rules = &request.route.settings.response_headers;
+            apply_response_headers(response.status(), response.headers_mut(), header_rules);
             // Ignore an error from a backup origin, because it may only mean that the backup lacks the file.
             if response.status().as_u16() < 400
                 || response.extensions().get::<FromBackup>().is_none()
@@ -109,74 +112,89 @@ impl Ask<'_> {
     async fn run_for_version(
         &self,
         method: Method,
-        sent: HeaderMap,
+        request_headers: HeaderMap,
     ) -> Result<Response<OriginBody>, IndexReadError> {
-        let MirrorStep::Body(BodyName { versioned_path: Some(path), .. }) = &self.mirrored.step
+        let MirrorStep::Body(BodyName { versioned_path: Some(path), .. }) =
+            &self.mirror_request.step
         else {
-            return self.run(method, sent).await;
+            return self.run(method, request_headers).await;
         };
-        let current = Box::pin(self.run(method.clone(), sent.clone())).await;
-        let status = match &current {
+        let first_result = Box::pin(self.run(method.clone(), request_headers.clone())).await;
+        let status = match &first_result {
             Ok(response) => response.status(),
             Err(IndexReadError::Status(status)) => *status,
-            Err(_) => return current,
+            Err(_) => return first_result,
         };
         let may_have_moved = matches!(status.as_u16(), 403 | 404 | 409 | 410 | 416);
-        let moved = may_have_moved
-            .then(|| self.request.route.relocate(&self.mirrored.located, path.clone()))
+        let relocated = may_have_moved
+            .then(|| self.request.route.relocate(&self.mirror_request.located, path.clone()))
             .flatten();
-        let Some(located) = moved.map(Arc::new) else { return current };
-        let mirrored = &MirrorRequest { located, ..self.mirrored.clone() };
+        let Some(located) = relocated.map(Arc::new) else { return first_result };
+        let mirror_request = &MirrorRequest { located, ..self.mirror_request.clone() };
         // If the retry fails, use the first response. The branch's current version is better than none.
-        match Box::pin(Ask { mirrored, ..*self }.run(method, sent)).await {
-            Ok(bound) if !fields::is_outage(bound.status()) => Ok(bound),
-            _ => current,
+        match Box::pin(Ask { mirror_request, ..*self }.run(method, request_headers)).await {
+            Ok(versioned_response) if !fields::is_outage(versioned_response.status()) => {
+                Ok(versioned_response)
+            }
+            _ => first_result,
         }
     }
 
     async fn run(
         &self,
         method: Method,
-        mut sent: HeaderMap,
+        mut request_headers: HeaderMap,
     ) -> Result<Response<OriginBody>, IndexReadError> {
-        let step = &self.mirrored.step;
-        let resource = self.mirrored.resource();
-        let asked_tag = sent.get(IF_NONE_MATCH).cloned();
-        if matches!(step, MirrorStep::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
+        let step = &self.mirror_request.step;
+        let resource = self.mirror_request.resource();
+        let request_etag = request_headers.get(IF_NONE_MATCH).cloned();
+        if matches!(step, MirrorStep::Body(name) if request_etag.as_ref() == Some(&name.etag)) {
             let mut response = status_only_response(StatusCode::NOT_MODIFIED);
-            *response.headers_mut() = asked_tag.map(|tag| (ETAG, tag)).into_iter().collect();
+            *response.headers_mut() = request_etag.map(|etag| (ETAG, etag)).into_iter().collect();
             return Ok(response);
         }
-        self.prepare(&mut sent);
-        let mut call = ServiceCall::new(self.mirrors, self.request, self.mirrored);
-        call.has_name = matches!(step, MirrorStep::Name) && asked_tag.is_some();
+        self.prepare(&mut request_headers);
+        let mut call = ServiceCall::new(self.mirrors, self.request, self.mirror_request);
+        call.revalidates_name = matches!(step, MirrorStep::Name) && request_etag.is_some();
         let destination = self.destination().await?;
-        let followed = self.send(&call, &destination, &method, &sent).await;
+        let followed = self.send(&call, &destination, &method, &request_headers).await;
         let mut followed = followed.map_err(IndexReadError::Error)?;
-        if let Some(other) = self.prepare_retry(followed.response.status(), destination, &mut sent)
-            && let Ok(second) = Box::pin(self.send(&call, &other, &method, &sent)).await
-            && (StatusClass::from_status(second.response.status()) == StatusClass::Found
+        if let Some(retry_destination) =
+            self.prepare_retry(followed.response.status(), destination, &mut request_headers)
+            && let Ok(retry_response) =
+                Box::pin(self.send(&call, &retry_destination, &method, &request_headers)).await
+            && (StatusClass::from_status(retry_response.response.status()) == StatusClass::Found
                 || fields::is_outage(followed.response.status()))
         {
-            followed = second;
+            followed = retry_response;
         }
-        let mut kept =
-            fields::headers_to_store(&self.request.route, self.preset, self.mirrored, &followed);
+        let mut stored_headers = fields::headers_to_store(
+            &self.request.route,
+            self.preset,
+            self.mirror_request,
+            &followed,
+        );
         let is_file = !matches!(resource.form, Form::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
-            self.examine_file(&followed, &mut kept).await?;
+            self.examine_file(&followed, &mut stored_headers).await?;
         }
         if matches!(step, MirrorStep::Name) && followed.response.status() == StatusCode::OK {
-            self.fetch_moved_tag(&kept, asked_tag.as_ref()).await?;
-            if asked_tag.is_some() {
-                former::embed_headers(self.mirrors, self.request, self.mirrored, &mut kept).await;
+            self.fetch_moved_tag(&stored_headers, request_etag.as_ref()).await?;
+            if request_etag.is_some() {
+                former::embed_headers(
+                    self.mirrors,
+                    self.request,
+                    self.mirror_request,
+                    &mut stored_headers,
+                )
+                .await;
             }
         }
         let FollowedResponse { mut response, url, .. } = followed;
-        *response.headers_mut() = kept;
+        *response.headers_mut() = stored_headers;
         match (step, resource.form) {
             (_, Form::Document(rewrite)) => {
-                document::receive(self.request, rewrite, asked_tag, url, response)
+                document::receive(self.request, rewrite, request_etag, url, response)
                     .map_err(IndexReadError::Error)
             }
             (MirrorStep::Name, _) => Ok(to_name_entry(response)),
@@ -184,29 +202,31 @@ impl Ask<'_> {
         }
     }
 
-    fn prepare(&self, sent: &mut HeaderMap) {
+    fn prepare(&self, request_headers: &mut HeaderMap) {
         // Do not send `Cache-Control` to the service. The node added these directives itself, for other cluster members.
-        sent.remove(CACHE_CONTROL);
-        sent.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        if matches!(self.mirrored.form(), Form::Document(_)) {
-            return document::prepare(sent);
+        request_headers.remove(CACHE_CONTROL);
+        request_headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        if matches!(self.mirror_request.form(), Form::Document(_)) {
+            return document::prepare(request_headers);
         }
-        let is_other_version = match &self.mirrored.step {
+        let is_other_version = match &self.mirror_request.step {
             MirrorStep::Whole => return,
             MirrorStep::Name => true,
             // Evaluate `If-Range` here, because the origin does not know an `ETag` that the node derived from the digest. The origin's
             // response is checked against the expected version later anyway.
-            MirrorStep::Body(name) => sent.get(IF_RANGE).is_some_and(|tag| tag != name.etag),
+            MirrorStep::Body(name) => {
+                request_headers.get(IF_RANGE).is_some_and(|etag| etag != name.etag)
+            }
         };
         for name in
             CONDITIONAL_HEADERS.iter().chain([&IF_RANGE]).chain(is_other_version.then_some(&RANGE))
         {
-            sent.remove(name);
+            request_headers.remove(name);
         }
     }
 
     async fn destination(&self) -> Result<RequestDestination, IndexReadError> {
-        let located = &*self.mirrored.located;
+        let located = &*self.mirror_request.located;
         if located.resource.is_located_by_index {
             let link = self.index_entry().await?.link.as_ref();
             let root = self.request.route.url_of(&located.root).parse().unwrap_or_default();
@@ -227,34 +247,37 @@ impl Ask<'_> {
         call: &ServiceCall<'_>,
         destination: &RequestDestination,
         method: &Method,
-        sent: &HeaderMap,
+        request_headers: &HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
-        if matches!(self.mirrored.step, MirrorStep::Name) || method == Method::HEAD {
-            call.probe(destination, sent.clone()).await
+        if matches!(self.mirror_request.step, MirrorStep::Name) || method == Method::HEAD {
+            call.probe(destination, request_headers.clone()).await
         } else {
-            self.get(call, destination, sent).await
+            self.get(call, destination, request_headers).await
         }
     }
 
     /// Decides whether to retry once after the error `status`, and returns where to send the retry. A 403, 404 or 410 is retried with the
-    /// usual spelling of the URL. A 500 or 501 is retried without the conditional headers, which are removed from `sent`. Without the
+    /// usual spelling of the URL. A 500 or 501 is retried without the conditional headers, which are removed from `request_headers`. Without the
     /// retry, an error caused by this one request would affect all clients.
     fn prepare_retry(
         &self,
         status: StatusCode,
-        first: RequestDestination,
-        sent: &mut HeaderMap,
+        first_destination: RequestDestination,
+        request_headers: &mut HeaderMap,
     ) -> Option<RequestDestination> {
         match status.as_u16() {
             403 | 404 | 410 => {
-                let usual = self.request.route.in_usual_spelling(&self.mirrored.located)?;
-                (!fields::is_signed(&usual)).then(|| RequestDestination::for_resource(&usual))
+                let canonical =
+                    self.request.route.in_usual_spelling(&self.mirror_request.located)?;
+                (!fields::is_signed(&canonical))
+                    .then(|| RequestDestination::for_resource(&canonical))
             }
             // Retry without the conditional headers. Some servers fail on every conditional request, so the stale response would be served
             // forever.
             500 | 501 => {
-                let removed = [IF_NONE_MATCH, IF_MODIFIED_SINCE].map(|name| sent.remove(name));
-                removed.iter().any(Option::is_some).then_some(first)
+                let removed =
+                    [IF_NONE_MATCH, IF_MODIFIED_SINCE].map(|name| request_headers.remove(name));
+                removed.iter().any(Option::is_some).then_some(first_destination)
             }
             _ => None,
         }
@@ -265,24 +288,27 @@ impl Ask<'_> {
         &self,
         call: &ServiceCall<'_>,
         destination: &RequestDestination,
-        sent: &HeaderMap,
+        request_headers: &HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
-        let located = &*self.mirrored.located;
-        let digest = self.mirrored.step.digest();
-        let lasting =
+        let located = &*self.mirror_request.located;
+        let digest = self.mirror_request.step.digest();
+        let digest_path =
             digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
-        let lasting = lasting.filter(|path| *path != located.place.path);
-        if let Some(moved) = lasting.and_then(|path| self.request.route.relocate(located, path)) {
-            let followed = call.get(&RequestDestination::for_resource(&moved), sent).await?;
+        let digest_path = digest_path.filter(|path| *path != located.place.path);
+        if let Some(relocated) =
+            digest_path.and_then(|path| self.request.route.relocate(located, path))
+        {
+            let followed =
+                call.get(&RequestDestination::for_resource(&relocated), request_headers).await?;
             if !matches!(followed.response.status().as_u16(), 400..=405 | 410 | 500 | 501) {
                 return Ok(followed);
             }
         }
-        call.get(destination, sent).await
+        call.get(destination, request_headers).await
     }
 
     async fn index_entry(&self) -> Result<&straightway_mirrors::Entry, IndexReadError> {
-        index::find_entry(self.mirrors, self.request, self.mirrored, self.preset).await
+        index::find_entry(self.mirrors, self.request, self.mirror_request, self.preset).await
     }
 
     /// Whether the origin's index links to the path that the client has asked for.
@@ -295,79 +321,87 @@ impl Ask<'_> {
             .is_some_and(|link| self.request.is_target_of(link)))
     }
 
-    /// Adds a file's digest and `ETag` to the headers to be stored (`kept`). Also prevents a web page, such as a login form, from being
+    /// Adds a file's digest and `ETag` to the headers to be stored (`stored_headers`). Also prevents a web page, such as a login form, from being
     /// stored as the file.
     async fn examine_file(
         &self,
         followed: &FollowedResponse,
-        kept: &mut HeaderMap,
+        stored_headers: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
-        let MirrorRequest { located, step, credentials, .. } = self.mirrored;
-        let stated =
-            followed.first_server_headers().find_map(|fields| self.preset.promised_digest(fields));
-        let relayed = fields::relayed_digest(self.preset, followed);
+        let MirrorRequest { located, step, credentials, .. } = self.mirror_request;
+        let origin_digest = followed
+            .first_server_headers()
+            .find_map(|headers| self.preset.promised_digest(headers));
+        let relayed_digest = fields::relayed_digest(self.preset, followed);
         // For a Git LFS object, the stated digest only repeats the digest in the client's path, so it does not prove that the response is
         // the file.
-        let is_repeated = self.request.route.lfs_object(&located.place.path).is_some();
-        let is_page = (is_repeated || stated.is_none() && relayed.is_none())
+        let is_lfs_object = self.request.route.lfs_object(&located.place.path).is_some();
+        let is_web_page = (is_lfs_object || origin_digest.is_none() && relayed_digest.is_none())
             && fields::is_unexpected_web_page(located, followed);
         match step {
             // Remove the `ETag`, so that the web page does not point to a shared body. The client's response is then fetched separately.
-            MirrorStep::Name if is_page => drop(kept.remove(ETAG)),
+            MirrorStep::Name if is_web_page => drop(stored_headers.remove(ETAG)),
             // Skip the digest, because the anonymous name entry of a plain file is only used to answer `HEAD`. The exception is an entry
             // that the node requested itself, with `no-cache`.
             MirrorStep::Name
                 if located.resource.form == Form::File
                     && credentials.is_none()
                     && !self.request.directives().no_cache => {}
-            _ => self.add_expected_digest(followed, (stated, relayed), kept).await?,
+            _ => {
+                self.add_expected_digest(followed, (origin_digest, relayed_digest), stored_headers)
+                    .await?;
+            }
         }
         // The response may be the real file with a wrong `Content-Type`. Make the digest check mandatory, so that a web page is rejected
         // before it is stored.
-        if let Some(digest) = parse_header::<Digest>(kept, &DIGEST_HEADER).filter(|_| is_page) {
-            set_header(kept, DIGEST_HEADER, digest.binding().to_string());
+        if let Some(digest) =
+            parse_header::<Digest>(stored_headers, &DIGEST_HEADER).filter(|_| is_web_page)
+        {
+            set_header(stored_headers, DIGEST_HEADER, digest.binding().to_string());
         }
-        let is_verified =
-            kept.contains_key(DIGEST_HEADER) && followed.response.status() == StatusCode::OK;
-        if is_page && !is_verified {
-            fields::forbid_storing(kept);
+        let is_verified = stored_headers.contains_key(DIGEST_HEADER)
+            && followed.response.status() == StatusCode::OK;
+        if is_web_page && !is_verified {
+            fields::forbid_storing(stored_headers);
         }
         Ok(())
     }
 
-    /// Adds the file's expected digest to the headers to be stored (`kept`).
+    /// Adds the file's expected digest to the headers to be stored (`stored_headers`).
     ///
-    /// `stated` is the digest that the origin itself sent. `relayed` is the digest that a redirect target sent. A relayed digest does not
+    /// `origin_digest` is the digest that the origin itself sent. `relayed_digest` is the digest that a redirect target sent. A relayed digest does not
     /// give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a different version of
     /// the file than was requested.
     async fn add_expected_digest(
         &self,
         followed: &FollowedResponse,
-        (stated, relayed): (Option<Digest>, Option<Digest>),
-        kept: &mut HeaderMap,
+        (origin_digest, relayed_digest): (Option<Digest>, Option<Digest>),
+        stored_headers: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
-        let message = followed.response.headers();
-        let in_path = &self.mirrored.resource().digest;
-        let is_name = matches!(self.mirrored.step, MirrorStep::Name);
-        let promised = in_path.clone().or_else(|| stated.clone()).or(relayed);
-        if let MirrorStep::Body(name) = &self.mirrored.step {
-            let is_other = match (&name.digest, promised) {
-                (Some(named), Some(promised)) => {
-                    named.algorithm() == promised.algorithm() && *named != promised
+        let response_headers = followed.response.headers();
+        let path_digest = &self.mirror_request.resource().digest;
+        let is_name = matches!(self.mirror_request.step, MirrorStep::Name);
+        let promised_digest =
+            path_digest.clone().or_else(|| origin_digest.clone()).or(relayed_digest);
+        if let MirrorStep::Body(name) = &self.mirror_request.step {
+            let is_other_version = match (&name.digest, promised_digest) {
+                (Some(expected_digest), Some(promised_digest)) => {
+                    expected_digest.algorithm() == promised_digest.algorithm()
+                        && *expected_digest != promised_digest
                 }
                 (Some(_), None) => false,
-                (None, _) => kept.get(ETAG) != Some(&name.etag),
+                (None, _) => stored_headers.get(ETAG) != Some(&name.etag),
             };
-            kept.insert(ETAG, name.etag.clone());
-            kept.insert(WITNESS_HEADER, fields::witness(message));
-            name.write_headers(kept);
-            return if is_other {
+            stored_headers.insert(ETAG, name.etag.clone());
+            stored_headers.insert(WITNESS_HEADER, fields::witness(response_headers));
+            name.write_headers(stored_headers);
+            return if is_other_version {
                 Err(IndexReadError::Status(StatusCode::CONFLICT))
             } else {
                 Ok(())
             };
         }
-        let digest = match promised {
+        let digest = match promised_digest {
             Some(digest) => Some(digest),
             None => match self.index_entry().await {
                 Ok(entry) => entry.digest.clone(),
@@ -379,9 +413,9 @@ impl Ask<'_> {
                 }
                 // The index is unavailable, so the file cannot be verified. Deliver the file without storing it.
                 Err(_) => {
-                    fields::forbid_storing(kept);
+                    fields::forbid_storing(stored_headers);
                     if is_name {
-                        kept.remove(ETAG);
+                        stored_headers.remove(ETAG);
                     }
                     None
                 }
@@ -389,44 +423,45 @@ impl Ask<'_> {
         };
         let Some(digest) = digest else { return Ok(()) };
         if is_name {
-            if stated.as_ref() != Some(&digest) {
+            if origin_digest.as_ref() != Some(&digest) {
                 // Do not grant access to a shared body on digest and length alone. The client chose the digest in the path, and might also
                 // control the length of a web page. Its response is fetched separately.
-                if in_path.is_some() && !message.contains_key(ETAG) {
+                if path_digest.is_some() && !response_headers.contains_key(ETAG) {
                     return Ok(());
                 }
-                kept.insert(WITNESS_HEADER, fields::witness(message));
+                stored_headers.insert(WITNESS_HEADER, fields::witness(response_headers));
             }
-            set_header(kept, ETAG, format!("\"{}\"", digest.hex()));
+            set_header(stored_headers, ETAG, format!("\"{}\"", digest.hex()));
         }
-        set_header(kept, DIGEST_HEADER, digest.to_string());
+        set_header(stored_headers, DIGEST_HEADER, digest.to_string());
         Ok(())
     }
 
     /// If an image tag now points to a new manifest, fetches that manifest before the cached tag is updated. A rate-limiting registry may
     /// answer the `HEAD` for the tag but refuse the `GET` for the manifest. The tag must then stay on the previous version, which can still
-    /// be served. `kept` holds the tag's new headers, and `former` its cached `ETag`.
+    /// be served. `new_headers` holds the tag's new headers, and `cached_etag` its cached `ETag`.
     async fn fetch_moved_tag(
         &self,
-        kept: &HeaderMap,
-        former: Option<&HeaderValue>,
+        new_headers: &HeaderMap,
+        cached_etag: Option<&HeaderValue>,
     ) -> Result<(), IndexReadError> {
-        let path = self.mirrored.path();
-        let moved = BodyName::from_headers(kept).filter(|name| {
-            former.is_some_and(|former| former != name.etag)
+        let path = self.mirror_request.path();
+        let new_body_name = BodyName::from_headers(new_headers).filter(|name| {
+            cached_etag.is_some_and(|cached_etag| cached_etag != name.etag)
                 && name
                     .digest
                     .as_ref()
                     .is_some_and(|digest| self.preset.lasting_path(path, digest).is_some())
         });
-        let Some(name) = moved else { return Ok(()) };
-        let body = MirrorRequest { step: MirrorStep::Body(name), ..self.mirrored.clone() };
+        let Some(name) = new_body_name else { return Ok(()) };
+        let body_request =
+            MirrorRequest { step: MirrorStep::Body(name), ..self.mirror_request.clone() };
         let at = self.request.original.path_and_query.clone();
         let request = keys::build_request(
             self.mirrors,
             self.request,
             at,
-            body,
+            body_request,
             Method::GET,
             HeaderMap::new(),
         );
@@ -453,11 +488,11 @@ impl Ask<'_> {
 /// `LENGTH_HEADER` header.
 fn to_name_entry(mut response: Response<OriginBody>) -> Response<OriginBody> {
     let is_found = response.status() == StatusCode::OK;
-    let fields = response.headers_mut();
-    let len = fields.insert(CONTENT_LENGTH, 0.into());
+    let headers = response.headers_mut();
+    let len = headers.insert(CONTENT_LENGTH, 0.into());
     if is_found {
-        fields.extend(len.map(|len| (LENGTH_HEADER, len)));
-        fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        headers.extend(len.map(|len| (LENGTH_HEADER, len)));
+        headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     }
     response.map(|_| OriginBody::empty())
 }

@@ -63,9 +63,9 @@ pub(super) async fn is_origin_centre(
     }
     if route.waits_for_probe() {
         let client = mirrors.origins.client_for(request);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let is_centre = Box::pin(probe(mirrors, client, route, credentials, false)).await;
-        if !is_centre && began.elapsed() >= SLOW_PROBE_THRESHOLD {
+        if !is_centre && started_at.elapsed() >= SLOW_PROBE_THRESHOLD {
             route.try_begin_probe();
         }
         return is_centre;
@@ -94,32 +94,34 @@ async fn probe(
     credentials: Option<&HeaderValue>,
     is_serving: bool,
 ) -> bool {
-    let failure = "the origin does not say whether it is a mirror";
-    let Some(mut head) = send_probe(client, route, None).await.ok_or_log(failure) else {
+    let failure_message = "the origin does not say whether it is a mirror";
+    let Some(mut head) = send_probe(client, route, None).await.ok_or_log(failure_message) else {
         return false;
     };
     if wants_node_token(head.headers()) {
-        let is_admitted = |head: &Response<()>| {
+        let is_authorized = |head: &Response<()>| {
             !matches!(head.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
         };
         // Treat the origin as a centre even if the token is missing or wrong. Otherwise the request would bypass the centre.
-        let Some(admitted) =
-            send_probe(client, route, credentials).await.ok_or_log(failure).filter(is_admitted)
+        let Some(authorized_head) = send_probe(client, route, credentials)
+            .await
+            .ok_or_log(failure_message)
+            .filter(is_authorized)
         else {
             return true;
         };
-        head = admitted;
+        head = authorized_head;
     }
     if !is_outage(head.status()) {
-        let file = &mirrors.store.centres;
+        let centres_file = &mirrors.store.centres;
         let centre = parse_centre(&head);
-        if let Some(Centre { origin, public }) = &centre {
-            file.set(origin.to_string(), Some(public.to_string())).await;
+        if let Some(Centre { origin, public_url: public }) = &centre {
+            centres_file.set(origin.to_string(), Some(public.to_string())).await;
         } else if is_serving
             && head.status().is_client_error()
-            && let Some(former) = route.take_centre()
+            && let Some(former_centre) = route.take_centre()
         {
-            file.set(former.origin.to_string(), None).await;
+            centres_file.set(former_centre.origin.to_string(), None).await;
         }
         route.note_centre(centre);
     }
@@ -140,27 +142,27 @@ async fn send_probe(
     *request.uri_mut() = target.path_and_query.into();
     request.headers_mut().extend([(HOST, target.host), (USER_AGENT, NODE_USER_AGENT)]);
     request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
-    let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request))
+    let response = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request))
         .await
         .map_err(|_| OriginError::TimedOut)?;
-    Ok(answer?.map(drop))
+    Ok(response?.map(drop))
 }
 
 fn parse_centre(head: &Response<()>) -> Option<Centre> {
-    let public: Uri = head.headers().get(MIRROR_URL_HEADER)?.to_str().ok()?.parse().ok()?;
-    let AskedUrl(asked) = head.extensions().get::<AskedUrl>()?;
-    let origin: Uri = asked.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
-    let is_folder = public.scheme().is_some() && public.path().ends_with('/');
-    is_folder.then_some(Centre { origin, public })
+    let public_url: Uri = head.headers().get(MIRROR_URL_HEADER)?.to_str().ok()?.parse().ok()?;
+    let AskedUrl(probe_url) = head.extensions().get::<AskedUrl>()?;
+    let origin: Uri = probe_url.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
+    let is_folder = public_url.scheme().is_some() && public_url.path().ends_with('/');
+    is_folder.then_some(Centre { origin, public_url })
 }
 
 /// Whether `Cache-Status` shows that a Straightway node has sent or forwarded the response.
-pub(super) fn has_passed_node(fields: &HeaderMap) -> bool {
-    let mut lines = fields.get_all(CACHE_STATUS).iter();
+pub(super) fn has_passed_node(headers: &HeaderMap) -> bool {
+    let mut lines = headers.get_all(CACHE_STATUS).iter();
     lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))
 }
 
-fn wants_node_token(fields: &HeaderMap) -> bool {
-    let mut lines = fields.get_all(WWW_AUTHENTICATE).iter();
+fn wants_node_token(headers: &HeaderMap) -> bool {
+    let mut lines = headers.get_all(WWW_AUTHENTICATE).iter();
     lines.any(|line| line.as_bytes().ends_with(b" realm=\"straightway\""))
 }

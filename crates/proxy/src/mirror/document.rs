@@ -21,38 +21,38 @@ const ETAG_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b
 
 /// Prepares the origin request headers for a metadata document: accepts gzip, removes ranges, and restores the origin's `ETag` in
 /// `If-None-Match`.
-pub(super) fn prepare(fields: &mut HeaderMap) {
-    fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+pub(super) fn prepare(headers: &mut HeaderMap) {
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     // Always request the whole document. A resumed transfer uses offsets in the decompressed and rewritten text, which do not match the
     // origin's bytes.
-    fields.remove(RANGE);
-    fields.remove(IF_RANGE);
-    if let Some(tag) =
-        fields.remove(IF_NONE_MATCH).and_then(|client_tag| unwrap_origin_etag(&client_tag))
+    headers.remove(RANGE);
+    headers.remove(IF_RANGE);
+    if let Some(etag) =
+        headers.remove(IF_NONE_MATCH).and_then(|client_etag| unwrap_origin_etag(&client_etag))
     {
-        fields.insert(IF_NONE_MATCH, tag);
+        headers.insert(IF_NONE_MATCH, etag);
     }
 }
 
 /// Converts the origin's response into its stored form by decompressing it and rewriting its links. `url` is the response's final URL.
-/// `asked_tag` is the request's original `If-None-Match` value, before [`prepare`] changed it. A 304 response gets that value as its
+/// `request_etag` is the request's original `If-None-Match` value, before [`prepare`] changed it. A 304 response gets that value as its
 /// `ETag`.
 pub(super) fn receive(
     request: &ProxyRequest,
     rewrite: Option<Rewrite>,
-    asked_tag: Option<HeaderValue>,
+    request_etag: Option<HeaderValue>,
     url: Uri,
     response: Response<OriginBody>,
 ) -> Result<Response<OriginBody>, OriginError> {
     let (mut head, body) = response.into_parts();
-    let fields = &mut head.headers;
-    fields.remove(ACCEPT_RANGES);
-    let tag = fields.remove(ETAG).and_then(|tag| wrap_origin_etag(&tag));
+    let headers = &mut head.headers;
+    headers.remove(ACCEPT_RANGES);
+    let etag = headers.remove(ETAG).and_then(|etag| wrap_origin_etag(&etag));
     // For a 304, reuse the requested `ETag`. Some servers mark the `ETag` of a compressed body as weak, but send it unmarked in a 304.
-    let tag = if head.status == StatusCode::NOT_MODIFIED { asked_tag } else { tag };
-    fields.extend(tag.map(|tag| (ETAG, tag)));
+    let etag = if head.status == StatusCode::NOT_MODIFIED { request_etag } else { etag };
+    headers.extend(etag.map(|etag| (ETAG, etag)));
     let coding =
-        fields.remove(CONTENT_ENCODING).map(|coding| coding.as_bytes().to_ascii_lowercase());
+        headers.remove(CONTENT_ENCODING).map(|coding| coding.as_bytes().to_ascii_lowercase());
     let is_gzip = match coding.as_deref() {
         None | Some(b"identity") => false,
         Some(b"gzip" | b"x-gzip") => true,
@@ -61,27 +61,27 @@ pub(super) fn receive(
         }
     };
     let rewriter = rewrite.filter(|_| head.status == StatusCode::OK).map(|rewrite| {
-        let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         Rewriter::new(rewrite, content_type.unwrap_or_default(), link_map(request, rewrite, url))
             .sparing_above(request.route.xet_from())
     });
     if !is_gzip && rewriter.is_none() {
         return Ok(Response::from_parts(head, body));
     }
-    fields.remove(CONTENT_LENGTH);
+    headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, body.filtered(DocumentFilter::new(is_gzip, rewriter))))
 }
 
 pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
     let route: Arc<Route> = request.route.clone();
-    let node = if rewrite.names_node() { request.node_url() } else { String::new() };
+    let node_url = if rewrite.names_node() { request.node_url() } else { String::new() };
     if let Rewrite::Fixed(_, path) = rewrite {
-        return Box::new(move |_| Some(format!("{node}{}{path}", route.settings.path)));
+        return Box::new(move |_| Some(format!("{node_url}{}{path}", route.settings.path)));
     }
     Box::new(move |link| {
-        let fragment = link.find('#').map_or("", |at| &link[at..]);
+        let fragment = link.find('#').map_or("", |index| &link[index..]);
         let path = route.path_for_client(&resolve_reference(&url, link.as_bytes())?)?;
-        Some(format!("{node}{path}{fragment}"))
+        Some(format!("{node_url}{path}{fragment}"))
     })
 }
 
@@ -106,11 +106,11 @@ pub(super) fn rewrite_body(body: Delivery, rewriter: Rewriter) -> Delivery {
 }
 
 /// The `ETag` for a body that the node has changed. It is weak, and contains the origin's `ETag`.
-fn wrap_origin_etag(of_origin: &HeaderValue) -> Option<HeaderValue> {
-    format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), ETAG_ENCODE_SET)).try_into().ok()
+fn wrap_origin_etag(origin_etag: &HeaderValue) -> Option<HeaderValue> {
+    format!("W/\"{}\"", percent_encode(origin_etag.as_bytes(), ETAG_ENCODE_SET)).try_into().ok()
 }
 
-fn unwrap_origin_etag(client_tag: &HeaderValue) -> Option<HeaderValue> {
-    let encoded = client_tag.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
+fn unwrap_origin_etag(client_etag: &HeaderValue) -> Option<HeaderValue> {
+    let encoded = client_etag.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
     HeaderValue::from_bytes(&percent_decode(encoded).collect::<Vec<_>>()).ok()
 }

@@ -36,17 +36,17 @@ pub enum DocumentError {
 
 #[derive(Debug)]
 pub(super) struct DocumentReader {
-    from_hub: Semaphore,
-    /// Limits concurrent reads of long documents from the cache. Separate from `from_hub`, so that a stalled hub cannot block reads of
+    hub_permits: Semaphore,
+    /// Limits concurrent reads of long documents from the cache. Separate from `hub_permits`, so that a stalled hub cannot block reads of
     /// cached documents.
-    from_cache: Semaphore,
+    cache_permits: Semaphore,
 }
 
 impl DocumentReader {
     pub(super) fn new() -> Self {
         Self {
-            from_hub: Semaphore::new(MAX_CONCURRENT_LONG_READS),
-            from_cache: Semaphore::new(MAX_CONCURRENT_LONG_READS),
+            hub_permits: Semaphore::new(MAX_CONCURRENT_LONG_READS),
+            cache_permits: Semaphore::new(MAX_CONCURRENT_LONG_READS),
         }
     }
 
@@ -58,7 +58,7 @@ impl DocumentReader {
         stated_len: Option<usize>,
         mut body: impl Stream<Item = Result<Bytes, ProxyError>> + Unpin,
     ) -> Result<Bytes, DocumentError> {
-        let permits = if served.is_from_cache() { &self.from_cache } else { &self.from_hub };
+        let permits = if served.is_from_cache() { &self.cache_permits } else { &self.hub_permits };
         let mut document = Vec::new();
         let mut permit = None;
         loop {
@@ -71,8 +71,8 @@ impl DocumentReader {
                 let acquired = timeout(PERMIT_TIMEOUT, permits.acquire()).await;
                 permit = Some(acquired.map_err(|_| DocumentError::Busy)?);
             }
-            let Some(piece) = body.next().await else { return Ok(document.into()) };
-            document.extend_from_slice(&piece?);
+            let Some(chunk) = body.next().await else { return Ok(document.into()) };
+            document.extend_from_slice(&chunk?);
         }
     }
 }

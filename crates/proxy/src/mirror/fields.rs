@@ -48,53 +48,55 @@ const SHORT_FRESHNESS: Duration = Duration::from_secs(30);
 pub(super) fn headers_to_store(
     route: &Route,
     preset: &dyn Preset,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
     followed: &FollowedResponse,
 ) -> HeaderMap {
     let status = followed.response.status();
-    let last = followed.response.headers();
-    let is_shared = matches!(mirrored.step, MirrorStep::Body(_)) && status.as_u16() < 400;
-    let mut fields =
-        select_headers(last, if is_shared { &SHARED_BODY_HEADERS } else { &CONTENT_HEADERS });
-    if is_multipart(status, last) {
-        fields.extend(select_headers(last, &["content-type"]));
+    let final_headers = followed.response.headers();
+    let is_shared = matches!(mirror_request.step, MirrorStep::Body(_)) && status.as_u16() < 400;
+    let mut headers = select_headers(
+        final_headers,
+        if is_shared { &SHARED_BODY_HEADERS } else { &CONTENT_HEADERS },
+    );
+    if is_multipart(status, final_headers) {
+        headers.extend(select_headers(final_headers, &["content-type"]));
     }
-    for message in followed.first_server_headers().chain(followed.other_server_headers()) {
-        fields.extend(advisory_headers(message));
+    for hop_headers in followed.first_server_headers().chain(followed.other_server_headers()) {
+        headers.extend(advisory_headers(hop_headers));
     }
     if is_shared {
-        fields.remove(WARNING);
+        headers.remove(WARNING);
         // Store the purge tags with the shared body too, so that a purge by tag removes the body as well as the entry that points to it.
-        for message in followed.first_server_headers() {
-            fields.extend(select_headers(message, &TAG_HEADERS));
+        for hop_headers in followed.first_server_headers() {
+            headers.extend(select_headers(hop_headers, &TAG_HEADERS));
         }
     } else {
-        let messages: Vec<_> = followed.first_server_headers().collect();
-        let of_preset = preset.about().kept_headers;
+        let origin_hops: Vec<_> = followed.first_server_headers().collect();
+        let preset_headers = preset.about().kept_headers;
         // Iterate in reverse, so that the first response in the redirect chain overrides the later ones.
-        for message in followed.other_server_headers().collect::<Vec<_>>().into_iter().rev() {
-            fields.extend(select_headers(message, of_preset));
+        for hop_headers in followed.other_server_headers().collect::<Vec<_>>().into_iter().rev() {
+            headers.extend(select_headers(hop_headers, preset_headers));
         }
-        for message in messages.into_iter().rev() {
-            fields.extend(select_headers(
-                message,
-                &[&ORIGIN_ONLY_HEADERS[..], &TAG_HEADERS, of_preset].concat(),
+        for hop_headers in origin_hops.into_iter().rev() {
+            headers.extend(select_headers(
+                hop_headers,
+                &[&ORIGIN_ONLY_HEADERS[..], &TAG_HEADERS, preset_headers].concat(),
             ));
         }
-        map_links(&mut fields, |link| {
+        map_links(&mut headers, |link| {
             route.path_for(&resolve_reference(&followed.url, link.as_bytes())?)
         });
     }
     let policy = &route.settings.policy;
-    let (lifetime, age) = lifetime(policy, mirrored, followed).unzip();
-    fields.extend(age.flatten().map(|age| (AGE, age.into())));
-    set_lifetime(&mut fields, policy, status, lifetime);
-    fields
+    let (lifetime, age) = lifetime(policy, mirror_request, followed).unzip();
+    headers.extend(age.flatten().map(|age| (AGE, age.into())));
+    set_lifetime(&mut headers, policy, status, lifetime);
+    headers
 }
 
 /// Keeps a response from being stored.
-pub(super) fn forbid_storing(fields: &mut HeaderMap) {
-    fields.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+pub(super) fn forbid_storing(headers: &mut HeaderMap) {
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }
 
 /// The policy's `stale-if-error` period in seconds, capped to fit a `Cache-Control` directive.
@@ -104,12 +106,12 @@ pub(super) fn stale_seconds(policy: &Policy) -> u64 {
 
 /// Writes a lifetime into `Cache-Control`. `None` forbids storing the response.
 pub(super) fn set_lifetime(
-    fields: &mut HeaderMap,
+    headers: &mut HeaderMap,
     policy: &Policy,
     status: StatusCode,
     lifetime: Option<Duration>,
 ) {
-    let age = Duration::from_secs(parse_header(fields, &AGE).unwrap_or_default());
+    let age = Duration::from_secs(parse_header(headers, &AGE).unwrap_or_default());
     let directives = match lifetime {
         Some(IMMUTABLE_LIFETIME) => format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
         Some(_) if status == StatusCode::FORBIDDEN => {
@@ -121,50 +123,50 @@ pub(super) fn set_lifetime(
             format!("max-age={}, stale-if-error={}", lifetime.as_secs(), stale_seconds(policy))
         }
         Some(lifetime) => format!("max-age={}", lifetime.as_secs()),
-        None => return forbid_storing(fields),
+        None => return forbid_storing(headers),
     };
-    set_header(fields, CACHE_CONTROL, directives);
+    set_header(headers, CACHE_CONTROL, directives);
 }
 
 /// Returns `(freshness lifetime, age)` for an upstream response, or `None` if it must not be stored. The age comes from the `Age` header,
 /// and is the number of seconds of the lifetime that have already passed.
 fn lifetime(
     policy: &Policy,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
     followed: &FollowedResponse,
 ) -> Option<(Duration, Option<u64>)> {
     let response = &followed.response;
-    let is_body = matches!(mirrored.step, MirrorStep::Body(_));
+    let is_body = matches!(mirror_request.step, MirrorStep::Body(_));
     let status = response.status();
-    let resource = &mirrored.located.resource;
+    let resource = &mirror_request.located.resource;
     // A 304 after a redirect may confirm a login page that an earlier release stored as the file. The 304 itself does not show which
     // content it confirms.
     let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
     let is_linked =
-        mirrored.located.listing.as_ref().is_some_and(|listing| listing.link_id.is_some());
-    let stated = || {
-        let first = followed.first_server_headers().next()?;
-        let directives = ResponseDirectives::of(first, &[]);
-        let stated =
+        mirror_request.located.listing.as_ref().is_some_and(|listing| listing.link_id.is_some());
+    let origin_lifetime = || {
+        let first_headers = followed.first_server_headers().next()?;
+        let directives = ResponseDirectives::of(first_headers, &[]);
+        let origin_lifetime =
             directives.s_maxage.or(directives.max_age).filter(|lifetime| !lifetime.is_zero())?;
-        Some((stated, parse_header(first, &AGE)))
+        Some((origin_lifetime, parse_header(first_headers, &AGE)))
     };
-    let chosen = match (status.as_u16(), resource.class) {
+    let ttl = match (status.as_u16(), resource.class) {
         (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
         // A response for a user's credentials must expire, so that the node notices when the user loses access.
-        (200 | 206 | 304, _) if mirrored.is_personal() => policy.default_lifetime,
+        (200 | 206 | 304, _) if mirror_request.is_personal() => policy.default_lifetime,
         // A response for a signed URL must expire, because the signature does. If the link came from an index, the node rechecks that index
         // instead.
-        (200 | 206 | 304, _) if is_signed(&mirrored.located) && !is_linked => {
+        (200 | 206 | 304, _) if is_signed(&mirror_request.located) && !is_linked => {
             policy.default_lifetime
         }
         (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,
         (200 | 206 | 304, Class::Immutable) => Some(IMMUTABLE_LIFETIME),
-        (200 | 206 | 304, Class::Revalidate) => match stated() {
+        (200 | 206 | 304, Class::Revalidate) => match origin_lifetime() {
             None => policy.default_lifetime,
-            stated => return stated,
+            origin_lifetime => return origin_lifetime,
         },
-        _ if is_body || mirrored.located.is_ambiguous => None,
+        _ if is_body || mirror_request.located.is_ambiguous => None,
         (404 | 410, _) => policy.not_found_lifetime,
         // A bucket returns 403 for a missing file. Store the 403 only for outages (zero lifetime), so that newly granted access takes
         // effect immediately.
@@ -173,7 +175,7 @@ fn lifetime(
         }
         _ => None,
     };
-    chosen.map(|chosen| (chosen, None))
+    ttl.map(|ttl| (ttl, None))
 }
 
 /// Whether the query looks like a signature that grants access to the resource.
@@ -184,10 +186,10 @@ pub(super) fn is_signed(located: &LocatedResource) -> bool {
 /// Returns the file's digest when the origin is a third-party mirror that redirects to the real hub. The digest comes from the first
 /// redirect target whose response has headers specific to the service.
 pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -> Option<Digest> {
-    let of_preset = preset.about().kept_headers;
-    let is_of_service =
-        |message: &&HeaderMap| of_preset.iter().any(|name| message.contains_key(*name));
-    preset.promised_digest(followed.other_server_headers().find(is_of_service)?)
+    let preset_headers = preset.about().kept_headers;
+    let is_from_service =
+        |headers: &&HeaderMap| preset_headers.iter().any(|name| headers.contains_key(*name));
+    preset.promised_digest(followed.other_server_headers().find(is_from_service)?)
 }
 
 /// Whether the response looks like a web page instead of the requested file. A login gateway in front of the service may send such a page
@@ -196,8 +198,8 @@ pub(super) fn is_unexpected_web_page(
     located: &LocatedResource,
     followed: &FollowedResponse,
 ) -> bool {
-    let fields = followed.response.headers();
-    let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let headers = followed.response.headers();
+    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default();
     match &*media_type.trim().to_ascii_lowercase() {
         "text/html" | "application/xhtml+xml" => return true,
@@ -212,12 +214,12 @@ pub(super) fn is_unexpected_web_page(
         _ => return false,
     }
     // Require at least two signs of a web page, because some servers give every unknown file a text `Content-Type`.
-    let wanted = file_extension(&located.place.path);
+    let extension = file_extension(&located.place.path);
     let is_archive = located.resource.form == Form::Blob
-        || wanted.is_some_and(|wanted| ARCHIVE_EXTENSIONS.contains(&wanted));
+        || extension.is_some_and(|extension| ARCHIVE_EXTENSIONS.contains(&extension));
     let is_diverted =
-        !followed.redirects.is_empty() && file_extension(followed.url.path()) != wanted;
-    let is_generated = !fields.contains_key(LAST_MODIFIED);
+        !followed.redirects.is_empty() && file_extension(followed.url.path()) != extension;
+    let is_generated = !headers.contains_key(LAST_MODIFIED);
     [is_archive, is_diverted, is_generated].into_iter().filter(|sign| *sign).count() >= 2
 }
 
@@ -227,17 +229,18 @@ fn file_extension(path: &str) -> Option<&str> {
 
 /// Returns a fingerprint of a response for the [`WITNESS_HEADER`](crate::request::mirrored::WITNESS_HEADER) header: its `ETag`, or else the
 /// full body length, or else `none`.
-pub(super) fn witness(message: &HeaderMap) -> HeaderValue {
-    let of_range = || message.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
-    (message.get(ETAG).cloned())
-        .or_else(of_range)
-        .or_else(|| message.get(CONTENT_LENGTH).cloned())
+pub(super) fn witness(headers: &HeaderMap) -> HeaderValue {
+    let len_from_range =
+        || headers.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
+    (headers.get(ETAG).cloned())
+        .or_else(len_from_range)
+        .or_else(|| headers.get(CONTENT_LENGTH).cloned())
         .unwrap_or(HeaderValue::from_static("none"))
 }
 
 /// Whether the body has several ranges, so that its `Content-Type` holds their boundary.
-pub(super) fn is_multipart(status: StatusCode, fields: &HeaderMap) -> bool {
-    status == StatusCode::PARTIAL_CONTENT && !fields.contains_key(CONTENT_RANGE)
+pub(super) fn is_multipart(status: StatusCode, headers: &HeaderMap) -> bool {
+    status == StatusCode::PARTIAL_CONTENT && !headers.contains_key(CONTENT_RANGE)
 }
 
 /// Whether a status says that the service fails or throttles.
@@ -246,8 +249,8 @@ pub(super) fn is_outage(status: StatusCode) -> bool {
 }
 
 /// Rewrites each URL in the `Link` headers with `map`. A URL stays unchanged if `map` returns `None`.
-pub(super) fn map_links(fields: &mut HeaderMap, map: impl Fn(&str) -> Option<String>) {
-    let http::header::Entry::Occupied(mut lines) = fields.entry(LINK) else { return };
+pub(super) fn map_links(headers: &mut HeaderMap, map: impl Fn(&str) -> Option<String>) {
+    let http::header::Entry::Occupied(mut lines) = headers.entry(LINK) else { return };
     for line in lines.iter_mut() {
         let Ok(text) = line.to_str() else { continue };
         let parts = text.split('<').enumerate().map(|(index, part)| {

@@ -22,46 +22,49 @@ use crate::request::mirrored::{
 const PER_RESPONSE_HEADERS: [HeaderName; 5] =
     [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER_VERSION_HEADER];
 
-/// Embeds the headers of a file's previous version in `new`, the headers of its new version. The previous version can then still be served
+/// Embeds the headers of a file's previous version in `new_headers`, the headers of its new version. The previous version can then still be served
 /// during an outage. Does nothing if the new version's body is already stored.
 pub(super) async fn embed_headers(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &MirrorRequest,
-    new: &mut HeaderMap,
+    mirror_request: &MirrorRequest,
+    new_headers: &mut HeaderMap,
 ) {
     let store = mirrors.store.uncounted();
     let Some(stored) = mirrors.cache.look_up_in(&store, request, false).await.response else {
         return;
     };
-    let old = stored.head.headers();
-    let has_moved = old.get(ETAG) != new.get(ETAG);
+    let old_headers = stored.head.headers();
+    let has_changed = old_headers.get(ETAG) != new_headers.get(ETAG);
     let has_body = |name: BodyName| async {
-        let body = MirrorRequest { step: MirrorStep::Body(name), ..mirrored.clone() };
-        let fields = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
-        let at = request.original.path_and_query.clone();
-        let fields = fields.into_iter().collect();
+        let body = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
+        let headers = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
+        let path = request.original.path_and_query.clone();
+        let headers = headers.into_iter().collect();
         let request =
-            Arc::new(keys::build_request(mirrors, request, at, body, Method::HEAD, fields));
-        let answer = mirrors.cache.get(&request, Extensions::new).await;
-        answer.is_ok_and(|body| body.head.status() == StatusCode::OK)
+            Arc::new(keys::build_request(mirrors, request, path, body, Method::HEAD, headers));
+        let response = mirrors.cache.get(&request, Extensions::new).await;
+        response.is_ok_and(|body| body.head.status() == StatusCode::OK)
     };
     // Headers that identify no body may come from a login page. The client has then lost access, so it gets no fallback to the previous
     // version.
-    let Some((name, old_name)) = BodyName::from_headers(new).zip(BodyName::from_headers(old))
+    let Some((name, old_name)) =
+        BodyName::from_headers(new_headers).zip(BodyName::from_headers(old_headers))
     else {
         return;
     };
-    if !has_moved && !old.contains_key(FORMER_VERSION_HEADER) || has_body(name).await {
+    if !has_changed && !old_headers.contains_key(FORMER_VERSION_HEADER) || has_body(name).await {
         return;
     }
-    if !has_moved || !has_body(old_name).await {
-        return new.extend(select_headers(old, &[FORMER_VERSION_HEADER.as_str()]));
+    if !has_changed || !has_body(old_name).await {
+        return new_headers.extend(select_headers(old_headers, &[FORMER_VERSION_HEADER.as_str()]));
     }
-    for (field, value) in old.iter().filter(|(field, _)| !PER_RESPONSE_HEADERS.contains(field)) {
-        let line = [field.as_str().as_bytes(), value.as_bytes()].join(&b':');
+    for (header_name, value) in
+        old_headers.iter().filter(|(header_name, _)| !PER_RESPONSE_HEADERS.contains(header_name))
+    {
+        let line = [header_name.as_str().as_bytes(), value.as_bytes()].join(&b':');
         if let Ok(line) = HeaderValue::from_bytes(&line) {
-            new.append(FORMER_VERSION_HEADER, line);
+            new_headers.append(FORMER_VERSION_HEADER, line);
         }
     }
 }
@@ -73,31 +76,35 @@ pub(super) async fn headers_matching_redirect(
     request: &ProxyRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderMap> {
-    let stated = request.preset().filter(|preset| preset.is_hub())?.promised_digest(redirect)?;
+    let redirect_digest =
+        request.preset().filter(|preset| preset.is_hub())?.promised_digest(redirect)?;
     let store = mirrors.store.uncounted();
     let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
-    let old = stored.head.headers();
-    parse_header::<Digest>(old, &DIGEST_HEADER).filter(|named| *named == stated)?;
-    let len = old.get(LENGTH_HEADER).filter(|len| redirect.get("x-linked-size") == Some(len))?;
-    let mut fields = redirect.clone();
+    let cached_headers = stored.head.headers();
+    parse_header::<Digest>(cached_headers, &DIGEST_HEADER)
+        .filter(|cached_digest| *cached_digest == redirect_digest)?;
+    let len = cached_headers
+        .get(LENGTH_HEADER)
+        .filter(|len| redirect.get("x-linked-size") == Some(len))?;
+    let mut headers = redirect.clone();
     for name in CONTENT_HEADERS.into_iter().chain(["location"]) {
-        fields.remove(name);
+        headers.remove(name);
     }
-    fields.extend(select_headers(old, &CONTENT_HEADERS));
-    fields.insert(CONTENT_LENGTH, len.clone());
-    Some(fields)
+    headers.extend(select_headers(cached_headers, &CONTENT_HEADERS));
+    headers.insert(CONTENT_LENGTH, len.clone());
+    Some(headers)
 }
 
-/// Extracts the previous file version's headers, which [`embed_headers`] has embedded in `fields`. Returns `None` if there are none.
-pub(super) fn extract_headers(fields: &HeaderMap) -> Option<HeaderMap> {
-    fields.get(FORMER_VERSION_HEADER)?;
-    let retained = fields.iter().filter(|(field, _)| PER_RESPONSE_HEADERS.contains(field));
-    let mut former: HeaderMap =
-        retained.map(|(field, value)| (field.clone(), value.clone())).collect();
-    for line in fields.get_all(FORMER_VERSION_HEADER) {
+/// Extracts the previous file version's headers, which [`embed_headers`] has embedded in `headers`. Returns `None` if there are none.
+pub(super) fn extract_headers(headers: &HeaderMap) -> Option<HeaderMap> {
+    headers.get(FORMER_VERSION_HEADER)?;
+    let retained = headers.iter().filter(|(name, _)| PER_RESPONSE_HEADERS.contains(name));
+    let mut former_headers: HeaderMap =
+        retained.map(|(name, value)| (name.clone(), value.clone())).collect();
+    for line in headers.get_all(FORMER_VERSION_HEADER) {
         let mut parts = line.as_bytes().splitn(2, |byte| *byte == b':');
-        let field = HeaderName::from_bytes(parts.next()?).ok()?;
-        former.append(field, HeaderValue::from_bytes(parts.next()?).ok()?);
+        let name = HeaderName::from_bytes(parts.next()?).ok()?;
+        former_headers.append(name, HeaderValue::from_bytes(parts.next()?).ok()?);
     }
-    Some(former)
+    Some(former_headers)
 }

@@ -47,51 +47,54 @@ impl From<ProxyError> for IndexReadError {
 pub(super) async fn find_entry<'a>(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &'a MirrorRequest,
+    mirror_request: &'a MirrorRequest,
     preset: &dyn Preset,
 ) -> Result<&'a Entry, IndexReadError> {
-    let lookups = |wanted: &str| {
+    let lookups = |file_path: &str| {
         // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
         // recognize that spelling.
-        let spelled = preset.lookups(mirrored.located.upstream_path(), wanted);
-        if spelled.is_empty() {
-            preset.lookups(&mirrored.located.place.path, wanted)
+        let spelled_lookups = preset.lookups(mirror_request.located.upstream_path(), file_path);
+        if spelled_lookups.is_empty() {
+            preset.lookups(&mirror_request.located.place.path, file_path)
         } else {
-            spelled
+            spelled_lookups
         }
     };
     let search = || async {
         // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
-        let is_doubted =
-            mirrors.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
-        let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted))
-            .await
-            .ok_or_log("an index cannot be read")
-            .flatten();
-        let mut entry = listed.unwrap_or_default();
-        let mut refusal = None;
+        let must_revalidate =
+            mirrors.bodies.hints.has(&mirror_request.located.target.key, UrlHint::WrongDigest);
+        let listed_entry =
+            Box::pin(mirrors.current_entry(request, mirror_request, must_revalidate))
+                .await
+                .ok_or_log("an index cannot be read")
+                .flatten();
+        let mut entry = listed_entry.unwrap_or_default();
+        let mut first_error = None;
         if entry.link.is_some() {
             return Ok(entry);
         }
-        let is_listed = entry.digest.is_some() && !mirrored.located.needs_link;
-        let requested = spelling::path(request.original.path_and_query.path()).into_owned();
-        let mut paths = vec![requested.clone()];
-        paths.extend(imported_path(&request.route, &mirrored.located));
-        for wanted in paths {
-            for number in 0..lookups(&wanted).len() {
-                let mut next = Some(if is_doubted { Source::Confirmed } else { Source::Stored });
+        let is_listed = entry.digest.is_some() && !mirror_request.located.needs_link;
+        let requested_path = spelling::path(request.original.path_and_query.path()).into_owned();
+        let mut paths = vec![requested_path.clone()];
+        paths.extend(imported_path(&request.route, &mirror_request.located));
+        for file_path in paths {
+            for lookup_index in 0..lookups(&file_path).len() {
+                let mut next_source =
+                    Some(if must_revalidate { Source::Confirmed } else { Source::Stored });
                 while let Some((source, lookup)) =
-                    next.zip(lookups(&wanted).into_iter().nth(number))
+                    next_source.zip(lookups(&file_path).into_iter().nth(lookup_index))
                 {
-                    next = search(mirrors, request, mirrored, lookup, &mut entry, source)
-                        .await
-                        .unwrap_or_else(|unread| {
-                            refusal.get_or_insert(unread);
-                            None
-                        });
+                    next_source =
+                        search(mirrors, request, mirror_request, lookup, &mut entry, source)
+                            .await
+                            .unwrap_or_else(|error| {
+                                first_error.get_or_insert(error);
+                                None
+                            });
                 }
-                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite `refusal`.
-                if entry.link.is_some() && (wanted == requested || entry.digest.is_some()) {
+                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite `first_error`.
+                if entry.link.is_some() && (file_path == requested_path || entry.digest.is_some()) {
                     return Ok(entry);
                 }
             }
@@ -99,16 +102,16 @@ pub(super) async fn find_entry<'a>(
                 break;
             }
         }
-        let is_enough = is_listed && !mirrored.located.resource.is_located_by_index;
-        refusal.filter(|_| !is_enough).map_or(Ok(entry), Err)
+        let digest_suffices = is_listed && !mirror_request.located.resource.is_located_by_index;
+        first_error.filter(|_| !digest_suffices).map_or(Ok(entry), Err)
     };
-    mirrored.listed.get_or_try_init(search).await
+    mirror_request.index_entry.get_or_try_init(search).await
 }
 
 /// Returns the path by which a centre's index links to a file of another host, if the centre has imported that file. The centre serves the
 /// same bytes at both paths, so the link's digest applies to both. The link names no host, so it cannot satisfy `needs_link`.
 fn imported_path(route: &Route, located: &LocatedResource) -> Option<String> {
-    (located.elsewhere.is_some() && !located.needs_link && route.has_centre())
+    (located.external_url.is_some() && !located.needs_link && route.has_centre())
         .then(|| format!("{}{}", route.settings.path, located.place.path))
 }
 
@@ -126,32 +129,33 @@ enum Source {
 /// returns the fresher source to try next.
 async fn search(
     mirrors: &Arc<MirrorService>,
-    client: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
     Lookup { path, resource, mut search }: Lookup,
     entry: &mut Entry,
     source: Source,
 ) -> Result<Option<Source>, IndexReadError> {
-    let route = &client.route;
-    let Ok(at) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
+    let route = &client_request.route;
+    let Ok(node_path) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
         return Ok(None);
     };
-    let MirrorRouting::Cached(located) = route.locate(&at.clone().into(), resource.accept) else {
+    let MirrorRouting::Cached(located) = route.locate(&node_path.clone().into(), resource.accept)
+    else {
         return Ok(None);
     };
-    let document = MirrorRequest {
+    let document_request = MirrorRequest {
         located: Arc::new(LocatedResource { resource, ..*located }),
         step: MirrorStep::Whole,
-        credentials: mirrored.credentials.clone(),
-        listed: Arc::default(),
+        credentials: mirror_request.credentials.clone(),
+        index_entry: Arc::default(),
     };
     let no_cache = (source == Source::Confirmed)
         .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
     let mut request = keys::build_request(
         mirrors,
-        client,
-        at,
-        document,
+        client_request,
+        node_path,
+        document_request,
         Method::GET,
         no_cache.into_iter().collect(),
     );
@@ -173,7 +177,7 @@ async fn search(
         _ => {}
     }
     // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
-    let may_be_older = !served.waits_for_origin()
+    let may_be_outdated = !served.waits_for_origin()
         || served == Served::Joined
         || response.head.headers().contains_key(AGE);
     if source == Source::Confirmed && served == Served::Hit {
@@ -192,7 +196,7 @@ async fn search(
     let is_found = status == StatusCode::OK && search.finish(entry);
     Ok(match source {
         _ if is_found => None,
-        Source::Stored if may_be_older => Some(Source::Confirmed),
+        Source::Stored if may_be_outdated => Some(Source::Confirmed),
         // Fetch a new copy. The cached index may be older than the file, so a missing entry does not prove that the file has no digest.
         Source::Confirmed if is_unconfirmed => Some(Source::Fetched),
         _ => None,

@@ -17,97 +17,112 @@ use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
 use crate::upstream::NODE_USER_AGENT;
 
-/// Builds a cache request on behalf of `client`. `at` is the resource's path on this node. `fields` holds the range, conditional and
+/// Builds a cache request on behalf of `client_request`. `path` is the resource's path on this node. `headers` holds the range, conditional and
 /// `Cache-Control` headers.
 pub(super) fn build_request(
     mirrors: &Arc<MirrorService>,
-    client: &ProxyRequest,
-    at: PathAndQuery,
-    mirrored: MirrorRequest,
+    client_request: &ProxyRequest,
+    path: PathAndQuery,
+    mirror_request: MirrorRequest,
     method: Method,
-    mut fields: HeaderMap,
+    mut headers: HeaderMap,
 ) -> ProxyRequest {
-    fields.extend(select_headers(&client.headers, &["via", WARMING]));
+    headers.extend(select_headers(&client_request.headers, &["via", WARMING]));
     // Send the node's user agent, not the client's. If the origin refused a client's agent, the refusal would remove responses that other
     // clients share.
-    fields.insert(USER_AGENT, NODE_USER_AGENT);
-    fields.insert(ACCEPT, HeaderValue::from_static(mirrored.located.resource.accept));
-    let target = Target { key: key(mirrors, client, &mirrored), ..mirrored.located.target.clone() };
-    client.for_mirror(at, target, (mirrored, mirrors.clone()), method, fields)
+    headers.insert(USER_AGENT, NODE_USER_AGENT);
+    headers.insert(ACCEPT, HeaderValue::from_static(mirror_request.located.resource.accept));
+    let target = Target {
+        key: key(mirrors, client_request, &mirror_request),
+        ..mirror_request.located.target.clone()
+    };
+    client_request.for_mirror(path, target, (mirror_request, mirrors.clone()), method, headers)
 }
 
-/// Returns a copy of `fields` with only the headers listed in `names`.
-pub(super) fn select_headers(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
-    let named = fields.iter().filter(|(name, _)| names.contains(&name.as_str()));
-    named.map(|(name, value)| (name.clone(), value.clone())).collect()
+/// Returns a copy of `headers` with only the headers listed in `names`.
+pub(super) fn select_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
+    let selected = headers.iter().filter(|(name, _)| names.contains(&name.as_str()));
+    selected.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Returns the cache key for `mirrored`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is stored
+/// Returns the cache key for `mirror_request`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is stored
 /// only under such an old key, returns the old key.
 pub(super) fn key(
     mirrors: &MirrorService,
-    client: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
 ) -> String {
-    let current = key_for_url(mirrors, client, mirrored, &mirrored.located.target.key, None);
+    let normalized_key = key_for_url(
+        mirrors,
+        client_request,
+        mirror_request,
+        &mirror_request.located.target.key,
+        None,
+    );
     let store = &mirrors.store;
-    match &mirrored.located.spelled {
-        Some(spelled) if !store.may_hold(&current) => {
-            let former = key_for_url(mirrors, client, mirrored, &spelled.key, None);
-            if store.may_hold(&former) { former } else { current }
+    match &mirror_request.located.client_spelling {
+        Some(raw_target) if !store.may_hold(&normalized_key) => {
+            let legacy_key =
+                key_for_url(mirrors, client_request, mirror_request, &raw_target.key, None);
+            if store.may_hold(&legacy_key) { legacy_key } else { normalized_key }
         }
-        _ => current,
+        _ => normalized_key,
     }
 }
 
-/// Returns the possible cache key suffixes for `mirrored`, such as `#name-HASH`. The hash is keyed with a secret and the node may know
+/// Returns the possible cache key suffixes for `mirror_request`, such as `#name-HASH`. The hash is keyed with a secret and the node may know
 /// several secrets, so there is one suffix per secret.
 pub(super) fn key_suffixes(
     mirrors: &MirrorService,
-    client: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
 ) -> Vec<String> {
     let secrets = mirrors.store.all_secrets().into_iter();
     secrets
-        .map(|secret| key_for_url(mirrors, client, mirrored, "", Some(secret)))
-        .filter(|end| !end.is_empty())
+        .map(|secret| key_for_url(mirrors, client_request, mirror_request, "", Some(secret)))
+        .filter(|suffix| !suffix.is_empty())
         .collect()
 }
 
 fn key_for_url(
     mirrors: &MirrorService,
-    client: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
     url: &str,
     secret: Option<[u8; 16]>,
 ) -> String {
-    let hashed = |make: &dyn Fn([u8; 16]) -> String| {
-        secret.map_or_else(|| mirrors.store.hashed_key(make), make)
+    let with_secret = |make_key: &dyn Fn([u8; 16]) -> String| {
+        secret.map_or_else(|| mirrors.store.hashed_key(make_key), make_key)
     };
-    let resource = &mirrored.located.resource;
-    match &mirrored.step {
+    let resource = &mirror_request.located.resource;
+    match &mirror_request.step {
         MirrorStep::Body(name) => match &name.digest {
             Some(digest)
                 if resource.form == Form::Blob && digest.algorithm() == Algorithm::Sha256 =>
             {
-                format!("{}#{digest}", mirrored.located.root)
+                format!("{}#{digest}", mirror_request.located.root)
             }
             _ => body_key(mirrors, url, name.etag.as_bytes()),
         },
-        MirrorStep::Name => match requester_identity(client, mirrored) {
-            Some(reader) => hashed(&|secret| format!("{url}#name-{}", hash(secret, &[&reader]))),
+        MirrorStep::Name => match requester_identity(client_request, mirror_request) {
+            Some(identity) => {
+                with_secret(&|secret| format!("{url}#name-{}", hash(secret, &[&identity])))
+            }
             None => format!("{url}#name"),
         },
-        MirrorStep::Whole => match requester_identity(client, mirrored) {
+        MirrorStep::Whole => match requester_identity(client_request, mirror_request) {
             None if has_one_form(resource) => url.to_owned(),
-            reader => {
-                let links = resource
+            identity => {
+                let link_settings = resource
                     .rewrite()
-                    .map(|rewrite| link_settings_key(client, rewrite))
+                    .map(|rewrite| link_settings_key(client_request, rewrite))
                     .unwrap_or_default();
-                let parts =
-                    [&reader.unwrap_or_default()[..], resource.accept.as_bytes(), links.as_bytes()];
-                hashed(&|secret| format!("{url}#{}", hash(secret, &parts)))
+                let parts = [
+                    &identity.unwrap_or_default()[..],
+                    resource.accept.as_bytes(),
+                    link_settings.as_bytes(),
+                ];
+                with_secret(&|secret| format!("{url}#{}", hash(secret, &parts)))
             }
         },
     }
@@ -123,27 +138,33 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 /// If the route has its own credentials, the identity contains the route's path instead of them, so a password change keeps the cache
 /// valid. If the request is for a host other than the origin, the identity also contains the route's path. A second route may cache that
 /// host's URLs for different clients.
-fn requester_identity(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
-    let settings = &client.route.settings;
-    let route_counts = mirrored.located.elsewhere.is_some() || settings.has_route_scoped_keys();
-    let route = route_counts.then(|| client.route.key_path().into_bytes());
-    match &mirrored.credentials {
-        Some(login) => Some([&route.unwrap_or_default(), login.as_bytes()].join(&b'\n')),
-        None => route,
+fn requester_identity(
+    client_request: &ProxyRequest,
+    mirror_request: &MirrorRequest,
+) -> Option<Vec<u8>> {
+    let settings = &client_request.route.settings;
+    let includes_route =
+        mirror_request.located.external_url.is_some() || settings.has_route_scoped_keys();
+    let route_path = includes_route.then(|| client_request.route.key_path().into_bytes());
+    match &mirror_request.credentials {
+        Some(credentials) => {
+            Some([&route_path.unwrap_or_default(), credentials.as_bytes()].join(&b'\n'))
+        }
+        None => route_path,
     }
 }
 
 /// Joins the node address and the settings that affect a document's rewritten links into one string, to be hashed into the cache key.
-fn link_settings_key(client: &ProxyRequest, rewrite: Rewrite) -> String {
-    let settings = &client.route.settings;
-    let node = if rewrite.names_node() { client.node_url() } else { String::new() };
+fn link_settings_key(client_request: &ProxyRequest, rewrite: Rewrite) -> String {
+    let settings = &client_request.route.settings;
+    let node_url = if rewrite.names_node() { client_request.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
     let xet_from = settings.mirror.as_ref().and_then(|mirror| Some(mirror.xet_from?.to_string()));
-    let former_path = client
+    let former_path = client_request
         .client
         .former_links
-        .and_then(|place| client.route.former_link_paths().nth(place.into()));
-    [node, former_path.unwrap_or(&settings.path).to_owned()]
+        .and_then(|index| client_request.route.former_link_paths().nth(index.into()));
+    [node_url, former_path.unwrap_or(&settings.path).to_owned()]
         .into_iter()
         .chain(hosts)
         .chain(xet_from)

@@ -41,10 +41,10 @@ struct Lesson {
     preset: &'static dyn Preset,
     /// The cache request that the service responded to.
     request: ProxyRequest,
-    mirrored: MirrorRequest,
-    hub: Option<HubRequest>,
+    mirror_request: MirrorRequest,
+    hub_request: Option<HubRequest>,
     status: StatusCode,
-    fields: HeaderMap,
+    headers: HeaderMap,
 }
 
 /// A stub origin that always returns these headers. After an image manifest is fetched by tag, the mirror requests it by digest from this
@@ -61,49 +61,63 @@ impl MirrorService {
         self: &Arc<Self>,
         request: &ProxyRequest,
         status: StatusCode,
-        fields: &HeaderMap,
+        headers: &HeaderMap,
     ) {
-        let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+        let Some((preset, mirror_request)) =
+            request.preset().zip(request.mirror_request.as_deref())
+        else {
             return;
         };
-        let has_login = mirrored.credentials.is_some();
-        if matches!(mirrored.step, MirrorStep::Body(_)) {
+        let has_credentials = mirror_request.credentials.is_some();
+        if matches!(mirror_request.step, MirrorStep::Body(_)) {
             return;
         }
-        let hub = HubRequest::of(preset, &mirrored.located.place);
-        if let Some(hub) =
-            hub.as_ref().filter(|_| HubRequest::is_withdrawn(status, fields, has_login))
+        let hub_request = HubRequest::of(preset, &mirror_request.located.place);
+        if let Some(hub_request) = hub_request
+            .as_ref()
+            .filter(|_| HubRequest::is_withdrawn(status, headers, has_credentials))
         {
-            let reader = reader(self, request, mirrored);
+            let reader = reader(self, request, mirror_request);
             let spares_kept = is_withdrawal(request, status);
-            return Box::pin(reader.remove_cached_metadata(&hub.repository, spares_kept)).await;
+            return Box::pin(reader.remove_cached_metadata(&hub_request.repository, spares_kept))
+                .await;
         }
-        let is_name = matches!(mirrored.step, MirrorStep::Name) && status == StatusCode::OK;
-        let may_teach = has_login && matches!(status.as_u16(), 200 | 304 | 404 | 410)
-            || is_name && (hub.is_some() || immutable_path(preset, mirrored, fields).is_some());
-        if !may_teach || ResponseDirectives::of(fields, &[]).no_store {
+        let is_name = matches!(mirror_request.step, MirrorStep::Name) && status == StatusCode::OK;
+        let should_prefetch = has_credentials && matches!(status.as_u16(), 200 | 304 | 404 | 410)
+            || is_name
+                && (hub_request.is_some()
+                    || immutable_path(preset, mirror_request, headers).is_some());
+        if !should_prefetch || ResponseDirectives::of(headers, &[]).no_store {
             return;
         }
-        let path = path_of(request, mirrored);
-        let step = mirrored.step.clone();
-        let request =
-            reader(self, request, mirrored).request(&path, step, Method::GET, HeaderMap::new());
+        let path = path_of(request, mirror_request);
+        let step = mirror_request.step.clone();
+        let request = reader(self, request, mirror_request).request(
+            &path,
+            step,
+            Method::GET,
+            HeaderMap::new(),
+        );
         let mirrors = self.clone();
-        let mirrored = mirrored.clone();
-        let fields = fields.clone();
-        let awaited =
-            request.is_warming().then(|| self.lessons.mark_running(&mirrored.located.target.key));
-        let lesson = Lesson { mirrors, preset, request, mirrored, hub, status, fields };
-        self.lessons.tasks.spawn(async move {
-            lesson.run().await;
-            drop(awaited);
+        let mirror_request = mirror_request.clone();
+        let headers = headers.clone();
+        let running_guard = request
+            .is_warming()
+            .then(|| self.prefetches.mark_running(&mirror_request.located.target.key));
+        let job = Lesson { mirrors, preset, request, mirror_request, hub_request, status, headers };
+        self.prefetches.tasks.spawn(async move {
+            job.run().await;
+            drop(running_guard);
         });
     }
 
     /// Whether a background prefetch that the `warm` command triggered for the request's URL is still running.
     pub(crate) fn is_prefetching_for_warm(&self, request: &ProxyRequest) -> bool {
-        let url = request.mirrored.as_ref().map(|mirrored| &mirrored.located.target.key);
-        url.is_some_and(|url| self.lessons.is_running(url))
+        let url = request
+            .mirror_request
+            .as_ref()
+            .map(|mirror_request| &mirror_request.located.target.key);
+        url.is_some_and(|url| self.prefetches.is_running(url))
     }
 
     /// Revokes a user's access to a cached repository after the upstream service has rejected the user's credentials. Without this, the
@@ -112,15 +126,15 @@ impl MirrorService {
     pub(super) async fn revoke_cached_access(
         self: &Arc<Self>,
         request: &ProxyRequest,
-        mirrored: &MirrorRequest,
+        mirror_request: &MirrorRequest,
     ) {
         let Some(preset) = request.preset() else { return };
-        let located = &mirrored.located;
+        let located = &mirror_request.located;
         let folders = match (
             HubRequest::of(preset, &located.place),
             preset.repository(&located.place.path),
         ) {
-            (Some(hub), _) => vec![hub.repository.files_path()],
+            (Some(hub_request), _) => vec![hub_request.repository.files_path()],
             // Revoke only the image's manifests and blobs. The folder of the image `app` may also contain `app/worker`, which has its own
             // access rights.
             (None, Some(image)) if preset.has_blobs() && !preset.is_hub() => {
@@ -130,22 +144,22 @@ impl MirrorService {
             (None, None) => return,
         };
         let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
-        let ends = reader(self, request, mirrored)
-            .key_suffixes(&path_of(request, mirrored), MirrorStep::Name);
-        self.cache.revoke(Revocation { prefixes, ends }).await;
+        let suffixes = reader(self, request, mirror_request)
+            .key_suffixes(&path_of(request, mirror_request), MirrorStep::Name);
+        self.cache.revoke(Revocation { prefixes, ends: suffixes }).await;
     }
 }
 
 impl Lesson {
     async fn run(self) {
         let reader = self.reader();
-        let has_login = self.mirrored.credentials.is_some();
+        let has_credentials = self.mirror_request.credentials.is_some();
         let is_name =
-            matches!(self.mirrored.step, MirrorStep::Name) && self.status == StatusCode::OK;
+            matches!(self.mirror_request.step, MirrorStep::Name) && self.status == StatusCode::OK;
         if is_name {
             self.cache_under_digest().await;
         }
-        let is_public = has_login && Box::pin(self.is_public()).await;
+        let is_public = has_credentials && Box::pin(self.is_public()).await;
         // For a public repository, fetch the file list anonymously, so that one copy serves all clients.
         if is_name && !(is_public && Box::pin(self.prefetch_file_list(reader.anonymous())).await) {
             Box::pin(self.prefetch_file_list(reader)).await;
@@ -153,7 +167,7 @@ impl Lesson {
     }
 
     fn reader(&self) -> OwnReader<'_> {
-        reader(&self.mirrors, &self.request, &self.mirrored)
+        reader(&self.mirrors, &self.request, &self.mirror_request)
     }
 
     /// How long the result of a background request is remembered.
@@ -165,87 +179,90 @@ impl Lesson {
     /// to the same credentials as the original.
     async fn cache_under_digest(&self) {
         let reader = self.reader();
-        let path = immutable_path(self.preset, &self.mirrored, &self.fields);
+        let path = immutable_path(self.preset, &self.mirror_request, &self.headers);
         let Some(path) = path.and_then(|path| reader.locate(&path)) else { return };
-        let mut fields = self.fields.clone();
+        let mut headers = self.headers.clone();
         // Drop the embedded headers of the tag's previous version, because they describe a different digest.
-        fields.remove(FORMER_VERSION_HEADER);
+        headers.remove(FORMER_VERSION_HEADER);
         if reader.credentials.is_none() {
             set_header(
-                &mut fields,
+                &mut headers,
                 CACHE_CONTROL,
                 format!("max-age={}, immutable", IMMUTABLE_LIFETIME.as_secs()),
             );
         }
-        let plain = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
-        let mirrored = MirrorRequest { located: path.located, ..self.mirrored.clone() };
-        let step = (mirrored, Arc::new(SameName(fields)) as _);
-        let target = plain.target.clone();
-        let fields = plain.headers.clone();
+        let base_request = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
+        let mirror_request = MirrorRequest { located: path.located, ..self.mirror_request.clone() };
+        let step = (mirror_request, Arc::new(SameName(headers)) as _);
+        let target = base_request.target.clone();
+        let headers = base_request.headers.clone();
         reader
-            .send(plain.for_mirror(path.at, target, step, Method::GET, fields))
+            .send(base_request.for_mirror(path.path_and_query, target, step, Method::GET, headers))
             .await
             .ok_or_log("a manifest cannot be stored under its digest");
     }
 
     /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.
     async fn prefetch_file_list(&self, reader: OwnReader<'_>) -> bool {
-        let Some((hub, commit)) = self.hub.as_ref().zip(HubRequest::commit_of(&self.fields)) else {
+        let Some((hub_request, commit)) =
+            self.hub_request.as_ref().zip(HubRequest::commit_of(&self.headers))
+        else {
             return false;
         };
-        let lessons = &self.mirrors.lessons;
+        let prefetches = &self.mirrors.prefetches;
         // Include the purge count in the key, so that the list is fetched again after a purge that may have removed it.
-        let purges = self.mirrors.bodies.in_flight.purge_count();
-        let key = (self.repository_key(), reader.credentials, commit, purges);
-        let pointer = lessons.run_once(("pointer", &key, &hub.revision), async {
-            prefetch_branch_info(reader, hub, commit).await;
-            (true, self.lifetime())
-        });
-        let list = lessons.run_once(("list", &key), async {
-            let _permit = lessons.fetches.acquire().await;
-            match reader.search(hub, commit, MissingPages::Fetch).await {
+        let purge_count = self.mirrors.bodies.in_flight.purge_count();
+        let key = (self.repository_key(), reader.credentials, commit, purge_count);
+        let branch_prefetch =
+            prefetches.run_once(("pointer", &key, &hub_request.revision), async {
+                prefetch_branch_info(reader, hub_request, commit).await;
+                (true, self.lifetime())
+            });
+        let list_prefetch = prefetches.run_once(("list", &key), async {
+            let _permit = prefetches.fetch_permits.acquire().await;
+            match reader.search(hub_request, commit, MissingPages::Fetch).await {
                 Err(ReadFailure::TooLong) => {
                     let url = self.request.logged_url();
                     tracing::info!(%url, "the repository has too many files to be listed in an outage");
                     (false, OVERSIZED_LIST_RETRY_DELAY)
                 }
-                found => (found.is_ok(), self.lifetime()),
+                result => (result.is_ok(), self.lifetime()),
             }
         });
-        join(Box::pin(pointer), Box::pin(list)).await.1
+        join(Box::pin(branch_prefetch), Box::pin(list_prefetch)).await.1
     }
 
     /// Returns a key that identifies the repository. If the preset finds no repository in the path, each URL counts as its own repository.
     fn repository_key(&self) -> (&str, &str, String) {
-        let located = &self.mirrored.located;
-        let of_preset =
+        let located = &self.mirror_request.located;
+        let preset_repository =
             || self.preset.repository(&located.place.path).unwrap_or(&located.place.path);
-        let name = self
-            .hub
-            .as_ref()
-            .map_or_else(|| of_preset().to_owned(), |hub| hub.repository.api_path());
+        let name = self.hub_request.as_ref().map_or_else(
+            || preset_repository().to_owned(),
+            |hub_request| hub_request.repository.api_path(),
+        );
         (self.request.route_path(), &located.root, name)
     }
 }
 
-/// Prefetches the hub document that says which commit a branch points to. `file` is a request for a file on that branch. `commit` is the
+/// Prefetches the hub document that says which commit a branch points to. `file_request` is a request for a file on that branch. `commit` is the
 /// commit that the hub reported in its response.
 ///
-/// If `file` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed, because the
+/// If `file_request` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed, because the
 /// new document could point to a newer commit whose files the node lacks.
-async fn prefetch_branch_info(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
-    let is_pinned = file.commit().is_some();
-    let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };
-    let branch = HubRequest { revision: revision.to_owned(), ..file.clone() };
+async fn prefetch_branch_info(reader: OwnReader<'_>, file_request: &HubRequest, commit: &str) {
+    let names_commit = file_request.commit().is_some();
+    let revision = if names_commit { HubRequest::MAIN } else { &file_request.revision };
+    let branch_request = HubRequest { revision: revision.to_owned(), ..file_request.clone() };
     if reader
-        .resolve_stored_revision(&branch)
+        .resolve_stored_revision(&branch_request)
         .await
-        .is_some_and(|(_, known)| is_pinned || known == commit)
+        .is_some_and(|(_, cached_commit)| names_commit || cached_commit == commit)
     {
         return;
     }
     if let Some(path) =
-        file.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
+        file_request.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
         && let Some(response) = reader.fetch(&path, MirrorStep::Whole).await
     {
         let _ = read_body(response, MAX_PREFETCH_BYTES, |_| ()).await;
@@ -256,30 +273,33 @@ async fn prefetch_branch_info(reader: OwnReader<'_>, file: &HubRequest, commit: 
 /// stated the digest.
 fn immutable_path(
     preset: &dyn Preset,
-    mirrored: &MirrorRequest,
-    fields: &HeaderMap,
+    mirror_request: &MirrorRequest,
+    headers: &HeaderMap,
 ) -> Option<String> {
-    let located = &mirrored.located;
+    let located = &mirror_request.located;
     // Exclude URLs with a query. The query may hold the secret that granted access, and the digest path would not require that secret.
-    let may_move = located.resource.class == Class::Revalidate
+    let is_eligible = located.resource.class == Class::Revalidate
         && located.place.query.is_none()
-        && !fields.contains_key(WITNESS_HEADER);
-    let digest: Digest = may_move.then(|| parse_header(fields, &DIGEST_HEADER))??;
+        && !headers.contains_key(WITNESS_HEADER);
+    let digest: Digest = is_eligible.then(|| parse_header(headers, &DIGEST_HEADER))??;
     preset.lasting_path(&located.place.path, &digest)
 }
 
 fn reader<'a>(
     mirrors: &'a Arc<MirrorService>,
-    client: &'a ProxyRequest,
-    mirrored: &'a MirrorRequest,
+    client_request: &'a ProxyRequest,
+    mirror_request: &'a MirrorRequest,
 ) -> OwnReader<'a> {
-    let host = mirrored.located.place.host.as_deref();
-    let credentials = mirrored.credentials.as_ref();
-    OwnReader { mirrors, client, host, credentials, source: &StepSource::Cache }
+    let host = mirror_request.located.place.host.as_deref();
+    let credentials = mirror_request.credentials.as_ref();
+    OwnReader { mirrors, client_request, host, credentials, source: &StepSource::Cache }
 }
 
-fn path_of(request: &ProxyRequest, mirrored: &MirrorRequest) -> NodePath {
-    NodePath { at: request.original.path_and_query.clone(), located: mirrored.located.clone() }
+fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
+    NodePath {
+        path_and_query: request.original.path_and_query.clone(),
+        located: mirror_request.located.clone(),
+    }
 }
 
 impl StepOrigin for SameName {

@@ -22,18 +22,24 @@ pub(super) struct LearningState {
     /// The prefetch tasks. They are separate from the cache's background tasks, so that prefetches waiting for an unresponsive service
     /// cannot block revalidations.
     pub(super) tasks: BackgroundTasks,
-    pub(super) fetches: Semaphore,
-    pub(super) searches: Semaphore,
+    pub(super) fetch_permits: Semaphore,
+    pub(super) search_permits: Semaphore,
     attempts: Mutex<BoundedTable<Attempt, MAX_RESULTS>>,
     /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
-    awaited: Mutex<Vec<Weak<str>>>,
+    awaited_urls: Mutex<Vec<Weak<str>>>,
 }
 
 impl Default for LearningState {
     fn default() -> Self {
-        let [fetches, searches] = [MAX_CONCURRENT_LISTS; 2].map(Semaphore::new);
-        let (attempts, awaited) = Default::default();
-        Self { tasks: BackgroundTasks::default(), fetches, searches, attempts, awaited }
+        let [fetch_permits, search_permits] = [MAX_CONCURRENT_LISTS; 2].map(Semaphore::new);
+        let (attempts, awaited_urls) = Default::default();
+        Self {
+            tasks: BackgroundTasks::default(),
+            fetch_permits,
+            search_permits,
+            attempts,
+            awaited_urls,
+        }
     }
 }
 
@@ -45,33 +51,37 @@ impl LearningState {
         key: impl Hash,
         attempt: impl Future<Output = (bool, Duration)>,
     ) -> bool {
-        let current = {
+        let shared_attempt = {
             let attempts = self.attempts.lock();
-            let holds = |(attempt, age): &(Attempt, Duration)| {
-                attempt.get().is_none_or(|(_, end)| age < end)
+            let is_valid = |(attempt, age): &(Attempt, Duration)| {
+                attempt.get().is_none_or(|(_, lifetime)| age < lifetime)
             };
-            let current = attempts.get(&key).filter(holds).map(|(attempt, _)| attempt);
-            current.unwrap_or_else(|| {
-                let new = Attempt::default();
-                attempts.insert(&key, new.clone());
-                new
+            let shared_attempt = attempts.get(&key).filter(is_valid).map(|(attempt, _)| attempt);
+            shared_attempt.unwrap_or_else(|| {
+                let new_attempt = Attempt::default();
+                attempts.insert(&key, new_attempt.clone());
+                new_attempt
             })
         };
-        current.get_or_init(|| attempt).await.0
+        shared_attempt.get_or_init(|| attempt).await.0
     }
 
     /// Marks a prefetch for `url` as running until the returned guard is dropped. The `warm` command waits for such prefetches when it
     /// checks that the URL is stored.
     pub(super) fn mark_running(&self, url: &str) -> Arc<str> {
         let url = Arc::from(url);
-        let mut awaited = self.awaited.lock();
-        awaited.retain(|awaited_url| awaited_url.strong_count() > 0);
-        awaited.push(Arc::downgrade(&url));
+        let mut awaited_urls = self.awaited_urls.lock();
+        awaited_urls.retain(|awaited_url| awaited_url.strong_count() > 0);
+        awaited_urls.push(Arc::downgrade(&url));
         url
     }
 
     pub(super) fn is_running(&self, url: &str) -> bool {
-        self.awaited.lock().iter().filter_map(Weak::upgrade).any(|awaited_url| *awaited_url == *url)
+        self.awaited_urls
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|awaited_url| *awaited_url == *url)
     }
 
     /// Records that the attempt with `key` has failed. The failure is remembered for `lifetime`.
@@ -80,9 +90,9 @@ impl LearningState {
     }
 
     pub(super) fn has_failed(&self, key: impl Hash) -> bool {
-        let found = self.attempts.lock().get(key);
-        found.is_some_and(|(attempt, age)| {
-            attempt.get().is_some_and(|(is_good, end)| !is_good && age < *end)
+        let entry = self.attempts.lock().get(key);
+        entry.is_some_and(|(attempt, age)| {
+            attempt.get().is_some_and(|(succeeded, lifetime)| !succeeded && age < *lifetime)
         })
     }
 }

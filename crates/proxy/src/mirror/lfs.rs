@@ -62,56 +62,65 @@ pub(crate) async fn answer_batch(
     body: RequestBody,
     may_write: bool,
 ) -> Result<ProxyResponse, RequestBody> {
-    let refusal =
-        |status, why: &str| respond(request, status, json!({ "message": why }).to_string());
-    let too_long = || refusal(StatusCode::PAYLOAD_TOO_LARGE, "ask for fewer objects at a time");
+    let error_response =
+        |status, message: &str| respond(request, status, json!({ "message": message }).to_string());
+    let too_long =
+        || error_response(StatusCode::PAYLOAD_TOO_LARGE, "ask for fewer objects at a time");
     let Ok(body) = read_all(body, MAX_BATCH_BYTES).await else {
         return Ok(too_long());
     };
     let Some(batch) = LfsBatch::of_download(&body) else {
-        let why = "the token allows only downloads; use one that may write";
+        let message = "the token allows only downloads; use one that may write";
         return if may_write {
             Err(to_request_body(body))
         } else {
-            Ok(refusal(StatusCode::FORBIDDEN, why))
+            Ok(error_response(StatusCode::FORBIDDEN, message))
         };
     };
     let route = &request.route;
     let authorization = request.headers.get(AUTHORIZATION);
-    let login =
-        authorization.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
+    let credentials = authorization
+        .or(request.client.token.as_ref())
+        .and_then(|credentials| credentials.to_str().ok());
     let url = format!("{}{}{repository}", request.public_url(), route.settings.path);
-    if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
+    if batch.count() * (url.len() + credentials.map_or(0, str::len)) > MAX_REPEATED_BYTES {
         return Ok(too_long());
     }
-    let scope = LinkScope { route, repository, login: authorization };
+    let scope = LinkScope { route, repository, client_credentials: authorization };
     // Fetch anonymous links too, because the node later requests each file without credentials to find out whether it is public.
-    let for_all = async {
+    let anonymous_fetch = async {
         if authorization.is_some() {
-            fetch_and_cache_links(mirrors, request, LinkScope { login: None, ..scope }, &batch)
-                .await
-                .ok_or_log("an anonymous LFS batch has failed at the origin");
+            fetch_and_cache_links(
+                mirrors,
+                request,
+                LinkScope { client_credentials: None, ..scope },
+                &batch,
+            )
+            .await
+            .ok_or_log("an anonymous LFS batch has failed at the origin");
         }
     };
-    let (answer, ()) = join(fetch_and_cache_links(mirrors, request, scope, &batch), for_all).await;
-    let answer = answer.ok_or_log("an LFS batch has failed at the origin");
-    let links = match answer.filter(|answer| !is_outage(answer.status())) {
-        Some(answer) if !answer.status().is_success() => {
+    let (response, ()) =
+        join(fetch_and_cache_links(mirrors, request, scope, &batch), anonymous_fetch).await;
+    let response = response.ok_or_log("an LFS batch has failed at the origin");
+    let links = match response.filter(|response| !is_outage(response.status())) {
+        Some(response) if !response.status().is_success() => {
             let mut head = Response::new(());
-            *head.status_mut() = answer.status();
-            *head.headers_mut() = select_headers(answer.headers(), &FORWARDED_ERROR_HEADERS);
+            *head.status_mut() = response.status();
+            *head.headers_mut() = select_headers(response.headers(), &FORWARDED_ERROR_HEADERS);
             return Ok(json_response(
                 request,
                 head,
                 json!({ "message": "the hub refuses" }).to_string(),
             ));
         }
-        Some(answer) => answer.into_body(),
+        Some(response) => response.into_body(),
         // The service is unavailable. Respond anyway, so that cached objects can still be downloaded. Access is checked when the client
         // follows each link.
         None => None,
     };
-    let text = batch.answer(links.as_ref(), scope.credentials() == authorization, (&url, login));
+    let text =
+        batch.answer(links.as_ref(), scope.credentials() == authorization, (&url, credentials));
     Ok(respond(request, StatusCode::OK, text))
 }
 
@@ -122,18 +131,18 @@ async fn fetch_and_cache_links(
     scope: LinkScope<'_>,
     batch: &LfsBatch,
 ) -> Result<Response<Option<LfsLinks>>, OriginError> {
-    let mut fields = select_headers(&request.headers, &["user-agent", "via"]);
-    fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
+    let mut headers = select_headers(&request.headers, &["user-agent", "via"]);
+    headers.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.origins.client_for(request);
-    let asking =
-        Box::pin(send_batch(mirrors, client, scope.route, scope.repository, batch, fields));
-    let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking)
+    let pending_response =
+        Box::pin(send_batch(mirrors, client, scope.route, scope.repository, batch, headers));
+    let response = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, pending_response)
         .await
         .map_err(|_| OriginError::TimedOut)??;
-    if !is_outage(answer.status()) {
-        mirrors.lfs_links.update(scope, batch, answer.body().as_ref());
+    if !is_outage(response.status()) {
+        mirrors.lfs_links.update(scope, batch, response.body().as_ref());
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Builds a redirect to the known download `link` of the Git LFS object `oid`, without contacting the service.
@@ -149,29 +158,29 @@ pub(super) fn redirect(
     attribute_to_origin(route, target, response)
 }
 
-fn set_redirect_headers(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
-    set_header(fields, LOCATION, link.to_owned());
-    set_header(fields, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
+fn set_redirect_headers(headers: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
+    set_header(headers, LOCATION, link.to_owned());
+    set_header(headers, HeaderName::from_static("x-linked-etag"), format!("\"{oid}\""));
     StatusCode::FOUND
 }
 
-/// Requests the download link of one Git LFS object, and returns it as a redirect that also states the digest. `sent` holds the headers of
+/// Requests the download link of one Git LFS object, and returns it as a redirect that also states the digest. `request_headers` holds the headers of
 /// the request for the object.
 pub(super) async fn locate(
     mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
     (repository, object): (&str, LfsObject),
-    sent: &HeaderMap,
+    request_headers: &HeaderMap,
 ) -> Result<Response<OriginBody>, OriginError> {
     let oid = object.oid.clone();
     let batch = LfsBatch::of_object(object);
-    let fields = select_headers(sent, &["authorization", "user-agent", "via"]);
+    let batch_headers = select_headers(request_headers, &["authorization", "user-agent", "via"]);
     let (mut head, links) =
-        send_batch(mirrors, client, route, repository, &batch, fields).await?.into_parts();
-    let mut kept = select_headers(&head.headers, &FORWARDED_ERROR_HEADERS);
-    kept.extend(advisory_headers(&head.headers));
-    head.headers = kept;
+        send_batch(mirrors, client, route, repository, &batch, batch_headers).await?.into_parts();
+    let mut forwarded_headers = select_headers(&head.headers, &FORWARDED_ERROR_HEADERS);
+    forwarded_headers.extend(advisory_headers(&head.headers));
+    head.headers = forwarded_headers;
     head.headers.remove(LOCATION);
     head.status = match links.as_ref().map(|links| links.link(&oid)) {
         Some(Ok(link)) => set_redirect_headers(&mut head.headers, &oid, link),
@@ -191,17 +200,17 @@ async fn send_batch(
     route: &Route,
     repository: &str,
     batch: &LfsBatch,
-    mut fields: HeaderMap,
+    mut headers: HeaderMap,
 ) -> Result<Response<Option<LfsLinks>>, OriginError> {
     let path = format!("{}{}", route.settings.path, LfsBatch::path(repository)).parse();
     let target = route.target("", &path.map_err(|error| OriginError::Refused(Box::new(error)))?);
-    let lfs_fields = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
-    fields.extend(lfs_fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let lfs_headers = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
+    headers.extend(lfs_headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let text = batch.to_json();
-    fields.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
+    headers.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
     let mut request = Request::new(to_request_body(text.into()));
     *request.method_mut() = Method::POST;
-    *request.headers_mut() = fields;
+    *request.headers_mut() = headers;
     *request.uri_mut() = target.path_and_query.into();
     let (head, body) = send_and_detect_centre(mirrors, client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
@@ -229,8 +238,8 @@ fn respond(request: &ProxyRequest, status: StatusCode, text: String) -> ProxyRes
 }
 
 fn json_response(request: &ProxyRequest, mut head: Response<()>, text: String) -> ProxyResponse {
-    let fields = [(CONTENT_TYPE, LFS_JSON), (CACHE_CONTROL, "no-store")];
-    head.headers_mut().extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let headers = [(CONTENT_TYPE, LFS_JSON), (CACHE_CONTROL, "no-store")];
+    head.headers_mut().extend(headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
     ProxyResponse::new(request, head, ProxyBody::Bytes(text.into()), result)
 }

@@ -25,7 +25,7 @@ pub(super) struct LinkScope<'a> {
     pub(super) route: &'a Route,
     pub(super) repository: &'a str,
     /// The client's own credentials.
-    pub(super) login: Option<&'a HeaderValue>,
+    pub(super) client_credentials: Option<&'a HeaderValue>,
 }
 
 impl RecentLinks {
@@ -75,7 +75,7 @@ impl std::fmt::Debug for RecentLinks {
 impl<'a> LinkScope<'a> {
     /// The credentials to send to the service: the client's, or else the route's.
     pub(super) fn credentials(self) -> Option<&'a HeaderValue> {
-        self.login.or(self.route.settings.credentials.as_ref())
+        self.client_credentials.or(self.route.settings.credentials.as_ref())
     }
 
     fn key(self, object: &LfsObject) -> impl std::hash::Hash {

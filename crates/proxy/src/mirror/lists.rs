@@ -36,13 +36,13 @@ impl OwnReader<'_> {
             };
             search.describe(description.as_ref());
         }
-        let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
-        if let Ok(listed) = self.read_list(search, request, &commit, MissingPages::Fail).await {
-            return Some(listed);
+        let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
+        if let Ok(response) = self.read_list(search, request, &commit, MissingPages::Fail).await {
+            return Some(response);
         }
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &Box::pin(records.version(&commit)).await?.artifact;
-        Some(hub_answer(model, request, self.client.route.xet_from()))
+        Some(hub_answer(model, request, self.client_request.route.xet_from()))
     }
 
     /// Resolves the request's revision to a commit ID from local data, without contacting the hub.
@@ -50,18 +50,19 @@ impl OwnReader<'_> {
         if let Some(commit) = request.commit() {
             return Some(commit.to_owned());
         }
-        let last = self.resolve_stored_revision(request).await.map(|(_, commit)| commit);
-        let pinned = Box::pin(self.recorded_commit(request, last.as_deref())).await;
-        pinned.map(|pinned| pinned.revision).or(last)
+        let last_commit = self.resolve_stored_revision(request).await.map(|(_, commit)| commit);
+        let resolved_request =
+            Box::pin(self.recorded_commit(request, last_commit.as_deref())).await;
+        resolved_request.map(|resolved_request| resolved_request.revision).or(last_commit)
     }
 
     /// Resolves the requested revision to a commit during an outage, using the node's artifact records. Returns a copy of `request` with
-    /// that commit ID, and with the repository name spelled as in the record. `last` is the commit that the hub last reported for the
+    /// that commit ID, and with the repository name spelled as in the record. `last_commit` is the commit that the hub last reported for the
     /// branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,
-        last: Option<&str>,
+        last_commit: Option<&str>,
     ) -> Option<HubRequest> {
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
@@ -73,11 +74,13 @@ impl OwnReader<'_> {
         }
         let mut revision = match request.commit() {
             Some(commit) => commit.to_owned(),
-            None => records.resolve_tag(&branch, last).await?,
+            None => records.resolve_tag(&branch, last_commit).await?,
         };
         // The branch may resolve to a commit that clients have pulled but that has no artifact record. Use that commit only if its file
         // list is cached for this client.
-        if request.commit().is_none() && last != Some(&revision) && !records.has_version(&revision)
+        if request.commit().is_none()
+            && last_commit != Some(&revision)
+            && !records.has_version(&revision)
         {
             if self
                 .page(&request.repository.list_path(&revision), MissingPages::Fail)
@@ -98,28 +101,28 @@ impl OwnReader<'_> {
         self,
         request: &HubRequest,
     ) -> Option<(u64, String)> {
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         for path in request.repository.pointer_paths(&request.revision) {
             let Some(path) = self.locate(&path) else { continue };
             for reader in self.with_anonymous_fallback() {
                 let Some(response) = reader.get_stored(&path, MirrorStep::Whole).await else {
                     continue;
                 };
-                let age: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
-                let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
+                let age_secs: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
+                let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
                 let document =
                     read_to_vec(response, MAX_BRANCH_INFO_BYTES).await.unwrap_or_default();
                 let commit = HubRepository::commit_in(&document, &request.revision);
-                found.extend(commit.map(|(commit, _)| (age, commit)));
+                candidates.extend(commit.map(|(commit, _)| (age_secs, commit)));
             }
         }
-        found.into_iter().min_by_key(|(age, _)| *age)
+        candidates.into_iter().min_by_key(|(age_secs, _)| *age_secs)
     }
 
     /// Finds the hub's stored description of `commit`, whether it was fetched by branch or by commit ID. Unlike the file list, it includes
     /// tags and the model card.
     async fn description(self, request: &HubRequest, commit: &str) -> Option<Response<String>> {
-        let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
+        let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
         for revision in [&request.revision, commit, HubRequest::MAIN] {
             for path in request.repository.pointer_paths(revision) {
                 let Some(path) = self.locate(&path) else { continue };
@@ -155,9 +158,9 @@ impl OwnReader<'_> {
         self,
         request: &HubRequest,
         commit: &str,
-        missing: MissingPages,
+        on_missing: MissingPages,
     ) -> Result<Response<String>, ReadFailure> {
-        self.read_list(ListSearch::new(request, commit), request, commit, missing).await
+        self.read_list(ListSearch::new(request, commit), request, commit, on_missing).await
     }
 
     async fn read_list(
@@ -165,15 +168,15 @@ impl OwnReader<'_> {
         mut search: ListSearch<'_>,
         request: &HubRequest,
         commit: &str,
-        missing: MissingPages,
+        on_missing: MissingPages,
     ) -> Result<Response<String>, ReadFailure> {
-        let mut next = Some(request.repository.list_path(commit));
-        while let Some(path) = next {
+        let mut next_path = Some(request.repository.list_path(commit));
+        while let Some(path) = next_path {
             if search.room() == 0 {
                 return Err(ReadFailure::TooLong);
             }
-            let page = self.page(&path, missing).await.ok_or(ReadFailure::Unavailable)?;
-            next = request.repository.next_page(commit, page.head.headers());
+            let page = self.page(&path, on_missing).await.ok_or(ReadFailure::Unavailable)?;
+            next_path = request.repository.next_page(commit, page.head.headers());
             search.feed(&read_to_vec(page, search.room()).await?).map_err(|error| match error {
                 ListError::TooLong => ReadFailure::TooLong,
                 ListError::Malformed => ReadFailure::Unavailable,
@@ -184,22 +187,25 @@ impl OwnReader<'_> {
     }
 
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
-    async fn page(self, path: &str, missing: MissingPages) -> Option<ProxyResponse> {
+    async fn page(self, path: &str, on_missing: MissingPages) -> Option<ProxyResponse> {
         let path = self.locate(path)?;
         match self.get_stored_or_public(&path, MirrorStep::Whole).await {
-            None if missing == MissingPages::Fetch => self
+            None if on_missing == MissingPages::Fetch => self
                 .send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
                 .await
                 .ok_or_log("a page of a list cannot be fetched"),
-            known => known,
+            stored_page => stored_page,
         }
     }
 
     /// Whether the file list of the requested commit is kept (protected from eviction).
     pub(super) async fn is_kept_commit(self, request: &HubRequest) -> bool {
         let commit = self.commit_of(request).await;
-        let list = commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
-        list.is_some_and(|list| self.mirrors.store.is_kept_anywhere(&list.located.target.key))
+        let list_path =
+            commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
+        list_path.is_some_and(|list_path| {
+            self.mirrors.store.is_kept_anywhere(&list_path.located.target.key)
+        })
     }
 
     /// Removes the repository descriptions and file lists cached for this reader's credentials, so that they are not served after the hub
@@ -210,21 +216,21 @@ impl OwnReader<'_> {
         spares_kept: bool,
     ) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
-        let ends = self.key_suffixes(&path, MirrorStep::Whole);
+        let suffixes = self.key_suffixes(&path, MirrorStep::Whole);
         let prefix = &path.located.target.key;
         let store = &self.mirrors.store;
         for key in self.keys(prefix).await {
             let rest = key.strip_prefix(prefix).unwrap_or_default();
             if rest.starts_with(['/', '?', '#'])
-                && ends.iter().any(|end| rest.ends_with(end))
+                && suffixes.iter().any(|suffix| rest.ends_with(suffix))
                 && !store.is_kept_anywhere(&key)
             {
                 store.remove(&key).await;
             }
         }
         if !spares_kept {
-            let prefixes = ['/', '?', '#'].map(|next| format!("{prefix}{next}")).into();
-            self.mirrors.cache.revoke(Revocation { prefixes, ends }).await;
+            let prefixes = ['/', '?', '#'].map(|separator| format!("{prefix}{separator}")).into();
+            self.mirrors.cache.revoke(Revocation { prefixes, ends: suffixes }).await;
         }
     }
 }
@@ -237,6 +243,6 @@ pub(super) async fn read_to_vec(
         return Err(ReadFailure::Status(response.head.status()));
     }
     let mut bytes = Vec::new();
-    read_body(response, limit, |piece| bytes.extend_from_slice(piece)).await?;
+    read_body(response, limit, |chunk| bytes.extend_from_slice(chunk)).await?;
     Ok(bytes)
 }

@@ -39,24 +39,26 @@ impl MirrorService {
             return self.query(request, body).await;
         }
         let body = timeout(request.route.settings.response_timeout, body.collect()).await;
-        let body = body.map_err(|late| OriginError::Request(late.into()))?;
+        let body = body.map_err(|elapsed| OriginError::Request(elapsed.into()))?;
         let body = body.map_err(OriginError::Request)?.to_bytes();
-        let answer = self.query_or_use_stored_list(request, &body).await?;
-        if StatusClass::from_status(answer.head.status()) != StatusClass::Denied
+        let response = self.query_or_use_stored_list(request, &body).await?;
+        if StatusClass::from_status(response.head.status()) != StatusClass::Denied
             || !request.headers.contains_key(AUTHORIZATION)
         {
-            return Ok(answer);
+            return Ok(response);
         }
-        let mut fields = request.headers.clone();
+        let mut headers = request.headers.clone();
         let uri = request.original.path_and_query.clone().into();
-        fields.remove(AUTHORIZATION);
+        headers.remove(AUTHORIZATION);
         let route = request.route.clone();
         let host = request.client_url().0;
         let client = request.client.clone();
-        let anonymous =
-            Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, fields, client));
-        let public = self.query_or_use_stored_list(&anonymous, &body).await.ok();
-        Ok(public.filter(|public| public.head.status().is_success()).unwrap_or(answer))
+        let anonymous_request =
+            Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, headers, client));
+        let public_response = self.query_or_use_stored_list(&anonymous_request, &body).await.ok();
+        Ok(public_response
+            .filter(|public_response| public_response.head.status().is_success())
+            .unwrap_or(response))
     }
 
     async fn query_or_use_stored_list(
@@ -64,48 +66,51 @@ impl MirrorService {
         request: &Arc<ProxyRequest>,
         body: &Bytes,
     ) -> Answer {
-        let sent = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
-        let late = async {
+        let request_body = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
+        let delayed_fallback = async {
             tokio::time::sleep(SUBSTITUTE_DELAY).await;
             self.stored_paths_info(request, body, false).await
         };
-        let answer = tokio::select! {
+        let result = tokio::select! {
             biased;
-            answer = self.query(request, sent) => answer,
-            Some(known) = late => return Ok(known),
+            result = self.query(request, request_body) => result,
+            Some(stored_response) = delayed_fallback => return Ok(stored_response),
         };
-        let only_kept = match answer.as_ref().map(|response| response.head.status()) {
+        let only_kept = match result.as_ref().map(|response| response.head.status()) {
             Ok(status) if is_withdrawal(request, status) && self.store.has_keeps() => true,
-            Ok(status) if !is_outage(status) => return answer,
+            Ok(status) if !is_outage(status) => return result,
             _ => false,
         };
-        self.stored_paths_info(request, body, only_kept).await.map_or(answer, Ok)
+        self.stored_paths_info(request, body, only_kept).await.map_or(result, Ok)
     }
 
     async fn stored_paths_info(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         body: &[u8],
         only_kept: bool,
     ) -> Option<ProxyResponse> {
-        let path =
-            client.original.path_and_query.path().strip_prefix(&client.route.settings.path)?;
-        let place = Place { host: None, path: path.to_owned(), query: None };
-        let asked = HubRequest::of(client.preset()?, &place)?.with_body(body)?;
-        let credentials = client.headers.get(AUTHORIZATION);
+        let path = client_request
+            .original
+            .path_and_query
+            .path()
+            .strip_prefix(&client_request.route.settings.path)?;
+        let location = Place { host: None, path: path.to_owned(), query: None };
+        let hub_request = HubRequest::of(client_request.preset()?, &location)?.with_body(body)?;
+        let credentials = client_request.headers.get(AUTHORIZATION);
         let reader = OwnReader {
             mirrors: self,
-            client,
+            client_request,
             host: None,
             credentials,
             source: &StepSource::Cache,
         };
-        if only_kept && !reader.is_kept_commit(&asked).await {
+        if only_kept && !reader.is_kept_commit(&hub_request).await {
             return None;
         }
-        match reader.answer_from_list(&asked).await {
-            Some(listed) => Some(to_stale_response(client, listed)),
-            None => Box::pin(reader.redirect_of_alias(&asked)).await,
+        match reader.answer_from_list(&hub_request).await {
+            Some(response) => Some(to_stale_response(client_request, response)),
+            None => Box::pin(reader.redirect_of_alias(&hub_request)).await,
         }
     }
 }

@@ -58,42 +58,43 @@ pub(super) async fn use_public_links_now(
 /// Rewrites the links in `response` to the public address through which the client reached the node. Does nothing if there is no such
 /// address, or if the links were already rewritten.
 pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
-    let Some(public) = &request.client.public_url else { return };
+    let Some(public_url) = &request.client.public_url else { return };
     if response.head.extensions_mut().insert(HasPublicLinks).is_some() {
         return;
     }
     let settings = &request.route.settings;
     let links = PublicLinks {
-        node: request.node_url(),
-        path: settings.path.clone(),
-        public: public.clone(),
+        node_url: request.node_url(),
+        route_path: settings.path.clone(),
+        public_url: public_url.clone(),
     };
     let status = response.head.status();
-    let fields = response.head.headers_mut();
-    if !public.prefix().is_empty() {
+    let headers = response.head.headers_mut();
+    if !public_url.prefix().is_empty() {
         // A caching proxy may forward a prefix that its client made up. `Vary` stops that proxy from serving the result to other clients.
-        fields.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
+        headers.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
     }
     if settings.mirror.is_some() {
-        links.map_fields(fields);
+        links.map_fields(headers);
     } else if settings.rewrite_location {
-        map_field(fields, &LOCATION, |location| {
+        map_field(headers, &LOCATION, |location| {
             // Leave a `Location` unchanged if it is an absolute URL or already has the prefix. The application then knows its public
             // address.
-            let lacks_prefix = location.starts_with('/') && public.strip_prefix(location).is_none();
+            let lacks_prefix =
+                location.starts_with('/') && public_url.strip_prefix(location).is_none();
             links.map(location).filter(|_| lacks_prefix)
         });
     }
     let is_text = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
-        && !fields.contains_key(CONTENT_ENCODING);
+        && !headers.contains_key(CONTENT_ENCODING);
     let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
-    map_field(fields, &ETAG, |stored| public.public_etag(stored));
-    fields.remove(CONTENT_LENGTH);
-    fields.remove(ACCEPT_RANGES);
+    map_field(headers, &ETAG, |stored_etag| public_url.public_etag(stored_etag));
+    headers.remove(CONTENT_LENGTH);
+    headers.remove(ACCEPT_RANGES);
     if status == StatusCode::NOT_MODIFIED {
         return;
     }
-    let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let map = Box::new(move |link: &str| links.map(link));
     let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
     if let Some(body) = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery() {
@@ -104,37 +105,37 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
 /// Rewrites the links of one route to the public address through which the client reached the node.
 struct PublicLinks {
     /// The scheme and host in the node's absolute links.
-    node: String,
+    node_url: String,
     /// The route's path.
-    path: String,
-    public: Arc<PublicUrl>,
+    route_path: String,
+    public_url: Arc<PublicUrl>,
 }
 
 impl PublicLinks {
     /// Rewrites `link` to use the node's public address. Returns `None` if the link points outside the route. A relative link stays
     /// relative, because Hugging Face's client follows only relative redirects.
     fn map(&self, link: &str) -> Option<String> {
-        let is_inside = |path: &str| {
-            path.starts_with('/') && !path.starts_with("//") && path.starts_with(&self.path)
+        let is_in_route = |path: &str| {
+            path.starts_with('/') && !path.starts_with("//") && path.starts_with(&self.route_path)
         };
-        match link.strip_prefix(&self.node) {
-            Some(path) => is_inside(path).then(|| format!("{}{path}", self.public)),
-            None => is_inside(link).then(|| format!("{}{link}", self.public.prefix())),
+        match link.strip_prefix(&self.node_url) {
+            Some(path) => is_in_route(path).then(|| format!("{}{path}", self.public_url)),
+            None => is_in_route(link).then(|| format!("{}{link}", self.public_url.prefix())),
         }
     }
 
-    fn map_fields(&self, fields: &mut HeaderMap) {
-        map_links(fields, |link| self.map(link));
-        map_field(fields, &LOCATION, |location| self.map(location));
-        map_field(fields, &WWW_AUTHENTICATE, |challenge| {
+    fn map_fields(&self, headers: &mut HeaderMap) {
+        map_links(headers, |link| self.map(link));
+        map_field(headers, &LOCATION, |location| self.map(location));
+        map_field(headers, &WWW_AUTHENTICATE, |challenge| {
             let realm = challenge.strip_prefix("Bearer realm=\"")?;
             Some(format!("Bearer realm=\"{}", self.map(realm)?))
         });
     }
 }
 
-fn map_field(fields: &mut HeaderMap, name: &HeaderName, map: impl FnOnce(&str) -> Option<String>) {
-    if let Some(value) = fields.get_mut(name)
+fn map_field(headers: &mut HeaderMap, name: &HeaderName, map: impl FnOnce(&str) -> Option<String>) {
+    if let Some(value) = headers.get_mut(name)
         && let Some(text) = value.to_str().ok().and_then(map)
         && let Ok(mapped) = HeaderValue::try_from(text)
     {
@@ -151,7 +152,11 @@ mod tests {
     #[test]
     fn only_links_into_the_route_get_the_public_address() {
         let public = Arc::new("https://a/p".parse().unwrap());
-        let links = PublicLinks { node: "http://n".to_owned(), path: "/v2/".to_owned(), public };
+        let links = PublicLinks {
+            node_url: "http://n".to_owned(),
+            route_path: "/v2/".to_owned(),
+            public_url: public,
+        };
         for (name, made, expected) in [
             (LOCATION, "/v2/x?y", "/p/v2/x?y"),
             (LOCATION, "http://n/v2/x", "https://a/p/v2/x"),

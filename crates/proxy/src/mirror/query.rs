@@ -41,24 +41,24 @@ impl MirrorService {
         request: &Arc<ProxyRequest>,
         body: RequestBody,
     ) -> Result<ProxyResponse, ProxyError> {
-        let mut fields = select_headers(&request.forwarded_headers(), &FORWARDED_HEADERS);
-        fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        let mut headers = select_headers(&request.forwarded_headers(), &FORWARDED_HEADERS);
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         if let Some(credentials) = &request.route.settings.credentials {
-            fields.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
+            headers.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
         }
         let bodies = &self.bodies;
-        let outgoing = request.to_origin(Method::POST, fields, body);
+        let outgoing = request.to_origin(Method::POST, headers, body);
         let mut response = bodies.origins.send(request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
-        let fields = &mut response.head.headers;
+        let headers = &mut response.head.headers;
         // Show Xet hashes to a client with its own credentials. Only such a client can commit, and a commit that copies a file needs the
         // file's Xet hash.
         let may_commit = request.headers.contains_key(AUTHORIZATION);
         if !may_commit
             && response.head.status.is_success()
-            && !fields.contains_key(CONTENT_ENCODING)
+            && !headers.contains_key(CONTENT_ENCODING)
         {
-            fields.remove(CONTENT_LENGTH);
+            headers.remove(CONTENT_LENGTH);
             let rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None));
             let rewriter = rewriter.sparing_above(request.route.xet_from());
             response.body = response.body.filtered(DocumentFilter::new(false, Some(rewriter)));

@@ -26,7 +26,7 @@ const MAX_KEYS: usize = 4096;
 #[derive(Clone, Copy)]
 pub(super) struct OwnReader<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
-    pub(super) client: &'a ProxyRequest,
+    pub(super) client_request: &'a ProxyRequest,
     /// The upstream host that the client's request specifies, or `None` for the route's origin.
     pub(super) host: Option<&'a str>,
     pub(super) credentials: Option<&'a HeaderValue>,
@@ -36,7 +36,7 @@ pub(super) struct OwnReader<'a> {
 /// A mirrored resource, together with the path and query under which this node serves it.
 #[derive(Clone)]
 pub(super) struct NodePath {
-    pub(super) at: PathAndQuery,
+    pub(super) path_and_query: PathAndQuery,
     pub(super) located: Arc<LocatedResource>,
 }
 
@@ -70,20 +70,22 @@ impl OwnReader<'_> {
     /// Resolves `path`, relative to the mirror's route, to a cacheable resource on this reader's upstream host. Does not check whether the
     /// resource is stored.
     pub(super) fn locate(self, path: &str) -> Option<NodePath> {
-        let preset = self.client.preset()?;
+        let preset = self.client_request.preset()?;
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
-        self.locate_anywhere(&path).filter(|found| found.located.place.host.as_deref() == self.host)
+        self.locate_anywhere(&path)
+            .filter(|node_path| node_path.located.place.host.as_deref() == self.host)
     }
 
     /// Resolves `path`, relative to the mirror's route, to a resource on any upstream host. Returns `None` if the mirror does not cache
     /// such paths.
     pub(super) fn locate_anywhere(self, path: &str) -> Option<NodePath> {
-        let route = &self.client.route;
-        let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
-        let MirrorRouting::Cached(located) = route.locate(&at.clone().into(), "") else {
+        let route = &self.client_request.route;
+        let path_and_query: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
+        let MirrorRouting::Cached(located) = route.locate(&path_and_query.clone().into(), "")
+        else {
             return None;
         };
-        Some(NodePath { at, located: located.into() })
+        Some(NodePath { path_and_query, located: located.into() })
     }
 
     /// Builds a cache request for `path` with this reader's credentials. The response body will not be memory-mapped, so a network thread
@@ -93,18 +95,19 @@ impl OwnReader<'_> {
         path: &NodePath,
         step: MirrorStep,
         method: Method,
-        fields: HeaderMap,
+        headers: HeaderMap,
     ) -> ProxyRequest {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
-        let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
+        let mirror_request =
+            MirrorRequest { located, step, credentials, index_entry: Arc::default() };
         let mut request = keys::build_request(
             self.mirrors,
-            self.client,
-            path.at.clone(),
-            mirrored,
+            self.client_request,
+            path.path_and_query.clone(),
+            mirror_request,
             method,
-            fields,
+            headers,
         );
         // Remove `Via`, because this is a new request from this member. It may go to the member that forwarded the client's request, and
         // must not look like a loop there.
@@ -116,16 +119,17 @@ impl OwnReader<'_> {
 
     /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
-        let getting = self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
-        let response = Box::pin(getting).await?;
+        let pending_response =
+            self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
+        let response = Box::pin(pending_response).await?;
         let status = response.head.status();
         if is_outage(status) { Err(ReadFailure::Status(status)) } else { Ok(response) }
     }
 
     /// Requests `path` with `no-cache`, so that the service is contacted even if a fresh response is cached.
     pub(super) async fn fetch(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
-        let fields = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
-        self.send(self.request(path, step, Method::GET, fields))
+        let headers = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
+        self.send(self.request(path, step, Method::GET, headers))
             .await
             .ok_or_log("a path of a mirror cannot be fetched")
     }
@@ -146,7 +150,7 @@ impl OwnReader<'_> {
         match self.send(request).await {
             // This is how `only-if-cached` reports an ordinary miss.
             Err(ReadFailure::Proxy(ProxyError::NotStored)) => None,
-            sent => sent.ok_or_log("a stored response cannot be read"),
+            result => result.ok_or_log("a stored response cannot be read"),
         }
     }
 
@@ -171,8 +175,8 @@ impl OwnReader<'_> {
         let credentials = self.credentials.cloned();
         keys::key_suffixes(
             self.mirrors,
-            self.client,
-            &MirrorRequest { located, step, credentials, listed: Arc::default() },
+            self.client_request,
+            &MirrorRequest { located, step, credentials, index_entry: Arc::default() },
         )
     }
 
@@ -182,20 +186,22 @@ impl OwnReader<'_> {
     }
 }
 
-/// Passes each chunk of the response body to `take`. Fails if the body exceeds `limit` bytes.
+/// Passes each chunk of the response body to `on_chunk`. Fails if the body exceeds `limit` bytes.
 pub(super) async fn read_body(
     response: ProxyResponse,
     limit: usize,
-    mut take: impl FnMut(&[u8]),
+    mut on_chunk: impl FnMut(&[u8]),
 ) -> Result<(), ReadFailure> {
     if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
         return Err(ReadFailure::TooLong);
     }
-    let (Some(mut body), mut left) = (response.body.into_delivery(), limit) else { return Ok(()) };
+    let (Some(mut body), mut remaining) = (response.body.into_delivery(), limit) else {
+        return Ok(());
+    };
     while let Some(bytes) = body.next().await {
         let bytes = bytes?;
-        left = left.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
-        take(&bytes);
+        remaining = remaining.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;
+        on_chunk(&bytes);
         // Yield regularly, so that a long body does not delay the thread's other clients.
         tokio::task::coop::consume_budget().await;
     }

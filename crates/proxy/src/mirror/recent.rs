@@ -45,7 +45,7 @@ pub(super) struct RecentAnswers {
     /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
-    pub(super) whole_pages: BoundedTable<bool, 8192>,
+    pub(super) unmodified_pages: BoundedTable<bool, 8192>,
 }
 
 /// A computed value that can be cached in [`RecentResults`].
@@ -59,7 +59,7 @@ pub(super) trait CacheableResult: Clone {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoredRevision {
     pub(super) cache: CacheRevision,
-    pub(super) purges: u64,
+    pub(super) purge_count: u64,
 }
 
 /// Decides how long a computed result may be reused. The default policy allows no reuse.
@@ -96,16 +96,16 @@ impl ReusePolicy {
 pub(super) struct RecentResults<V> {
     hasher: RandomState,
     results: Mutex<Cache<u64, RecentResult<V>, ByBytes>>,
-    turns: Semaphore,
+    compute_permits: Semaphore,
 }
 
 #[derive(Debug)]
 struct RecentResult<V> {
     value: V,
     revision: StoredRevision,
-    made: Instant,
+    computed_at: Instant,
     max_age: Duration,
-    lag: Duration,
+    max_lag: Duration,
 }
 
 #[derive(Debug, Clone)]
@@ -116,49 +116,50 @@ impl<V: CacheableResult> Default for RecentResults<V> {
         Self {
             hasher: RandomState::new(),
             results: Cache::with_weighter(1024, MAX_BYTES, ByBytes).into(),
-            turns: Semaphore::new(MAX_CONCURRENT_COMPUTES),
+            compute_permits: Semaphore::new(MAX_CONCURRENT_COMPUTES),
         }
     }
 }
 
 impl<V: CacheableResult> RecentResults<V> {
-    /// Returns the cached result for `key`, or computes it with `make`. A `None` result is not cached. The caller must use a key that
+    /// Returns the cached result for `key`, or computes it with `compute`. A `None` result is not cached. The caller must use a key that
     /// changes with each import, purge and reload.
     pub(super) async fn get_or_compute(
         &self,
         key: impl Hash,
         ReusePolicy { revision, max_age, may_lag }: ReusePolicy,
-        make: impl Future<Output = Option<V>>,
+        compute: impl Future<Output = Option<V>>,
     ) -> Option<V> {
         let key = self.hasher.hash_one(key);
-        let known = || {
+        let cached = || {
             let results = self.results.lock();
             results
                 .get(&key)
-                .filter(|known| known.is_reusable(revision))
-                .map(|known| known.value.clone())
+                .filter(|cached| cached.is_reusable(revision))
+                .map(|cached| cached.value.clone())
         };
-        if let Some(value) = known() {
+        if let Some(value) = cached() {
             return Some(value);
         }
-        let _turn = self.turns.acquire().await;
-        if let Some(value) = known() {
+        let _permit = self.compute_permits.acquire().await;
+        if let Some(value) = cached() {
             return Some(value);
         }
-        let began = Instant::now();
-        let value = make.await?;
-        let spent = began.elapsed();
-        let lag = if may_lag && spent >= SLOW_COMPUTE_TIME {
-            MAX_LAG.min(spent * LAG_FACTOR)
+        let started_at = Instant::now();
+        let value = compute.await?;
+        let compute_time = started_at.elapsed();
+        let max_lag = if may_lag && compute_time >= SLOW_COMPUTE_TIME {
+            MAX_LAG.min(compute_time * LAG_FACTOR)
         } else {
             Duration::ZERO
         };
         // If the computation took `DISK_TIMEOUT` or longer, a cache lookup may have timed out. The result may then be incomplete, so reuse
         // it only briefly.
-        let max_age = if spent < DISK_TIMEOUT { max_age.max(lag) } else { lag };
+        let max_age = if compute_time < DISK_TIMEOUT { max_age.max(max_lag) } else { max_lag };
         if let Some(revision) = revision.filter(|_| !max_age.is_zero()) {
-            let made = Instant::now();
-            let result = RecentResult { value: value.clone(), revision, made, max_age, lag };
+            let computed_at = Instant::now();
+            let result =
+                RecentResult { value: value.clone(), revision, computed_at, max_age, max_lag };
             self.results.lock().insert(key, result);
         }
         Some(value)
@@ -167,7 +168,8 @@ impl<V: CacheableResult> RecentResults<V> {
 
 impl<V> RecentResult<V> {
     fn is_reusable(&self, revision: Option<StoredRevision>) -> bool {
-        self.made.elapsed() < if revision == Some(self.revision) { self.max_age } else { self.lag }
+        self.computed_at.elapsed()
+            < if revision == Some(self.revision) { self.max_age } else { self.max_lag }
     }
 }
 
@@ -198,7 +200,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let opening = straightway_cache::RawDiskCache::builder(folder.path().join("cache"));
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
-        let revision = StoredRevision { cache: disks.revision(), purges: 0 };
+        let revision = StoredRevision { cache: disks.revision(), purge_count: 0 };
         let reuse = ReusePolicy::new(Some(revision), false, false);
         let pages = RecentAnswers::default().pages;
         let is_made = async |spent, has_failed: bool| {

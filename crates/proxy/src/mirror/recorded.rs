@@ -32,12 +32,12 @@ pub(super) struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    /// Loads the artifact records of the repository that `place` belongs to. The set of records may be empty.
-    pub(super) async fn load(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
-        let preset = reader.client.preset()?;
+    /// Loads the artifact records of the repository that `location` belongs to. The set of records may be empty.
+    pub(super) async fn load(reader: OwnReader<'a>, location: &Place) -> Option<Self> {
+        let preset = reader.client_request.preset()?;
         let source = reader.mirrors.cache.record_source()?;
         let kind = RecordKind::of(preset.about().name)?;
-        let subject = preset.subject(place)?;
+        let subject = preset.subject(location)?;
         let repository = subject.repository;
         let version = subject.version;
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
@@ -51,19 +51,26 @@ impl<'a> RecordReader<'a> {
             return None;
         }
         let records = source.records(&name).await.unwrap_or_default();
-        Some(Self { reader, kind, name, source, root: reader.client.route.root()?, records })
+        Some(Self {
+            reader,
+            kind,
+            name,
+            source,
+            root: reader.client_request.route.root()?,
+            records,
+        })
     }
 
     pub(super) async fn load_for_model(
         reader: OwnReader<'a>,
         model: &HubRepository,
     ) -> Option<Self> {
-        let place = Place { host: None, path: model.files_path() + "main/file", query: None };
-        let records = Self::load(reader, &place).await.filter(|_| reader.host.is_none())?;
+        let location = Place { host: None, path: model.files_path() + "main/file", query: None };
+        let records = Self::load(reader, &location).await.filter(|_| reader.host.is_none())?;
         // Require the names to match. A request for `NAME.git` loads the records of `NAME`, but the client's access was not checked for
         // `NAME`.
-        let asked: Vec<_> = percent_decode_str(&model.full_name()).collect();
-        asked.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
+        let requested_name: Vec<_> = percent_decode_str(&model.full_name()).collect();
+        requested_name.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
     }
 
     /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
@@ -74,9 +81,9 @@ impl<'a> RecordReader<'a> {
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded.
     pub(super) fn result_cache_key(&self) -> (&str, [u64; 3]) {
-        let OwnReader { mirrors, client, .. } = self.reader;
-        let purges = mirrors.bodies.in_flight.purge_count();
-        (&self.root, [self.records.generation, purges, client.route.routes])
+        let OwnReader { mirrors, client_request, .. } = self.reader;
+        let purge_count = mirrors.bodies.in_flight.purge_count();
+        (&self.root, [self.records.generation, purge_count, client_request.route.table_id])
     }
 
     /// The record of a version, if the client may see it.
@@ -123,47 +130,58 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Serves an imported file under its old path, the one that it had on the site that exported it. Lock files created on that site still
-    /// use the old path. `selection` holds the client's range and conditional headers.
+    /// use the old path. `request_headers` holds the client's range and conditional headers.
     pub(super) async fn serve_moved_file(
         &self,
-        place: &Place,
-        selection: HeaderMap,
+        location: &Place,
+        request_headers: HeaderMap,
     ) -> Option<ProxyResponse> {
-        let on_host = place.host.as_ref().map(|host| self.name.kind.path_on(host, &place.path));
-        let asked = spelling::path(on_host.as_ref().unwrap_or(&place.path));
+        let path_with_host =
+            location.host.as_ref().map(|host| self.name.kind.path_on(host, &location.path));
+        let requested_path = spelling::path(path_with_host.as_ref().unwrap_or(&location.path));
         let path = self.all().into_iter().find_map(|StoredRecord { artifact, .. }| {
             let mut files = artifact.files.iter();
-            let file = files
-                .find(|file| file.path.as_deref().map(spelling::path).as_ref() == Some(&asked))?;
+            let file = files.find(|file| {
+                file.path.as_deref().map(spelling::path).as_ref() == Some(&requested_path)
+            })?;
             self.locate(&artifact.path_of(file))
         })?;
-        self.public_file(&path, self.reader.client.method.clone(), selection).await
+        self.public_file(&path, self.reader.client_request.method.clone(), request_headers).await
     }
 
     async fn public_file(
         &self,
         path: &NodePath,
         method: Method,
-        selection: HeaderMap,
+        request_headers: HeaderMap,
     ) -> Option<ProxyResponse> {
         let mut request =
-            self.reader.anonymous().request(path, MirrorStep::Whole, method, selection);
-        request.client.takes_mapped = self.reader.client.client.takes_mapped;
+            self.reader.anonymous().request(path, MirrorStep::Whole, method, request_headers);
+        request.client.takes_mapped = self.reader.client_request.client.takes_mapped;
         let response = self.reader.get_stored_for(request).await?;
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }
 
-    /// Resolves a branch or tag to a version without contacting the service. `last` is the version that the service last reported. Returns
+    /// Resolves a branch or tag to a version without contacting the service. `last_reported` is the version that the service last reported. Returns
     /// `None` if no artifact record has the tag.
-    pub(super) async fn resolve_tag(&self, tag: &str, last: Option<&str>) -> Option<String> {
-        let newest = self.last_assigned_version(tag)?;
-        if self.targets(tag).all(|target| target.version == newest)
-            && last.is_none_or(|last| last == newest)
+    pub(super) async fn resolve_tag(
+        &self,
+        tag: &str,
+        last_reported: Option<&str>,
+    ) -> Option<String> {
+        let assigned_version = self.last_assigned_version(tag)?;
+        if self.targets(tag).all(|target| target.version == assigned_version)
+            && last_reported.is_none_or(|last_reported| last_reported == assigned_version)
         {
-            return Some(newest.to_owned());
+            return Some(assigned_version.to_owned());
         }
         let tags = self.tags().await;
-        Some(tags.as_ref().and_then(|all| all.get(tag)).map_or(newest, String::as_str).to_owned())
+        Some(
+            tags.as_ref()
+                .and_then(|all| all.get(tag))
+                .map_or(assigned_version, String::as_str)
+                .to_owned(),
+        )
     }
 
     /// The version that an operator command, such as `import` or `warm`, most recently assigned to the branch or tag.
@@ -187,10 +205,12 @@ impl<'a> RecordReader<'a> {
     /// Maps each branch and tag of the repository to its newest completely stored version, or to its newest version if none is complete.
     /// Returns `None` if a cache is unreadable. The result is cached briefly.
     pub(super) async fn tags(&self) -> Option<Arc<BTreeMap<String, String>>> {
-        let spelled: Vec<_> =
+        let recorded_names: Vec<_> =
             self.all().into_iter().map(|record| &record.artifact.repository).collect();
         let mut prefixes = BTreeSet::new();
-        for name in spelled.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>() {
+        for name in
+            recorded_names.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>()
+        {
             let model = HubRepository::named(name);
             let root = &self.root;
             if self.name.kind.is_hub() {
@@ -198,12 +218,12 @@ impl<'a> RecordReader<'a> {
                     [model.api_path(), model.files_path()].map(|path| format!("{root}{path}")),
                 );
             } else {
-                let list = self.locate(&format!("{name}/tags/list"))?;
-                prefixes.insert(list.located.target.key.strip_suffix("tags/list")?.to_owned());
+                let list_path = self.locate(&format!("{name}/tags/list"))?;
+                prefixes.insert(list_path.located.target.key.strip_suffix("tags/list")?.to_owned());
             }
         }
         let name = ArtifactName { version: None, ..self.name.clone() };
-        let asking = async {
+        let load_tags = async {
             self.source
                 .clone()
                 .tags(name, self.root.clone(), Vec::from_iter(prefixes))
@@ -213,11 +233,16 @@ impl<'a> RecordReader<'a> {
         let mirrors = self.reader.mirrors;
         // Unless the mirror is offline, a cluster member reuses only results that were slow to compute. A client of another member may have
         // moved a tag between two outages.
-        let reuse = mirrors.reuse_policy(self.reader.client.is_offline()).allow_lag_if_slow();
+        let reuse_policy =
+            mirrors.reuse_policy(self.reader.client_request.is_offline()).allow_lag_if_slow();
         mirrors
-            .recent
+            .recent_results
             .tags
-            .get_or_compute((self.result_cache_key(), &self.name.repository), reuse, asking)
+            .get_or_compute(
+                (self.result_cache_key(), &self.name.repository),
+                reuse_policy,
+                load_tags,
+            )
             .await
     }
 }

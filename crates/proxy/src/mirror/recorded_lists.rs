@@ -25,8 +25,8 @@ pub(super) struct RecordedLists {
 #[derive(Debug)]
 struct RecordedList {
     files: SortedFiles,
-    bytes: u64,
-    made: Instant,
+    memory_bytes: u64,
+    created_at: Instant,
 }
 
 #[derive(Debug, Clone)]
@@ -48,7 +48,10 @@ impl RecordedLists {
 
     pub(super) fn find(&self, key: u64) -> Option<SortedFiles> {
         let lists = self.lists.lock();
-        lists.get(&key).filter(|list| list.made.elapsed() < LIST_TTL).map(|list| list.files.clone())
+        lists
+            .get(&key)
+            .filter(|list| list.created_at.elapsed() < LIST_TTL)
+            .map(|list| list.files.clone())
     }
 
     /// Parses the file list in `document`, caches it under `key` and returns it. Returns `None` if the document is too short to be worth
@@ -58,17 +61,20 @@ impl RecordedLists {
             return None;
         }
         let files = SortedFiles::new(ListedFile::all_in(document).ok()?);
-        let bytes = files.memory_bytes() as u64;
+        let memory_bytes = files.memory_bytes() as u64;
         let mut lists = self.lists.lock();
-        lists.retain(|_, list| list.made.elapsed() < LIST_TTL);
-        lists.insert(key, RecordedList { files: files.clone(), bytes, made: Instant::now() });
+        lists.retain(|_, list| list.created_at.elapsed() < LIST_TTL);
+        lists.insert(
+            key,
+            RecordedList { files: files.clone(), memory_bytes, created_at: Instant::now() },
+        );
         Some(files)
     }
 }
 
 impl Weighter<u64, RecordedList> for ByBytes {
     fn weight(&self, _key: &u64, list: &RecordedList) -> u64 {
-        list.bytes
+        list.memory_bytes
     }
 }
 

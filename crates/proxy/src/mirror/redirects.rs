@@ -21,20 +21,20 @@ impl BodyRedirects {
     pub(super) fn for_body(
         &self,
         request: &ProxyRequest,
-        mirrored: &MirrorRequest,
+        mirror_request: &MirrorRequest,
     ) -> Option<Arc<LastRedirect>> {
-        let MirrorStep::Body(_) = mirrored.step else { return None };
+        let MirrorStep::Body(_) = mirror_request.step else { return None };
         let key = (
             request.route.id(),
             request.key(),
-            &mirrored.located.target.key,
-            &mirrored.credentials,
+            &mirror_request.located.target.key,
+            &mirror_request.credentials,
         );
-        if let Some((known, _)) = self.0.get(key).filter(|(_, age)| *age < REDIRECT_TTL) {
-            return Some(known);
+        if let Some((cached_slot, _)) = self.0.get(key).filter(|(_, age)| *age < REDIRECT_TTL) {
+            return Some(cached_slot);
         }
-        let new = Arc::<LastRedirect>::default();
-        self.0.insert(key, new.clone());
-        Some(new)
+        let new_slot = Arc::<LastRedirect>::default();
+        self.0.insert(key, new_slot.clone());
+        Some(new_slot)
     }
 }

@@ -31,80 +31,88 @@ const MAX_KEYS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct DeniedLogins {
     /// The time of the first 404 or 410 since the last success, per URL or repository and per set of credentials.
-    denied: BoundedTable<Instant, MAX_ENTRIES>,
+    first_denials: BoundedTable<Instant, MAX_ENTRIES>,
     /// The time when the last successful request was sent, per URL or repository.
-    served: BoundedTable<Instant, MAX_ENTRIES>,
+    last_successes: BoundedTable<Instant, MAX_ENTRIES>,
     /// For each URL, the keys of cached responses that are still served despite a 404 or 410, each with the time of that error.
-    standing_in: BoundedTable<Vec<(String, Instant)>, MAX_ENTRIES>,
+    stale_served_keys: BoundedTable<Vec<(String, Instant)>, MAX_ENTRIES>,
 }
 
 impl DeniedLogins {
-    /// Records the service's response to a request that was sent at `sent`. Converts a 404 or 410 to a 403 if the request's credentials
+    /// Records the service's response to a request that was sent at `sent_at`. Converts a 404 or 410 to a 403 if the request's credentials
     /// turn out to be revoked.
     pub(super) async fn detect_revocation(
         &self,
         cache: &HttpCache,
         request: &ProxyRequest,
-        sent: Instant,
-        answer: &mut Response<OriginBody>,
+        sent_at: Instant,
+        response: &mut Response<OriginBody>,
     ) {
-        let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+        let Some((preset, mirror_request)) =
+            request.preset().zip(request.mirror_request.as_deref())
+        else {
             return;
         };
-        let status = answer.status();
-        let fields = answer.headers();
-        let located = &mirrored.located;
-        if answer.extensions().get::<FromBackup>().is_some()
-            || HubRequest::is_absent(status, fields)
+        let status = response.status();
+        let headers = response.headers();
+        let located = &mirror_request.located;
+        if response.extensions().get::<FromBackup>().is_some()
+            || HubRequest::is_absent(status, headers)
         {
             return;
         }
-        let route = &request.route.settings.path;
-        let login = &mirrored.credentials;
+        let route_path = &request.route.settings.path;
+        let credentials = &mirror_request.credentials;
         let key = request.key();
         let store = &cache.store;
-        let url = store.is_kept_anywhere(key).then_some((
-            route,
+        let url_scope = store.is_kept_anywhere(key).then_some((
+            route_path,
             &*located.target.key,
             located.resource.accept,
         ));
         let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.api_path());
-        let repository = hub.as_deref().map(|path| (route, &*located.root, path));
-        let form = (url, matches!(mirrored.step, MirrorStep::Name));
+        let repository_scope = hub.as_deref().map(|path| (route_path, &*located.root, path));
+        let form_key = (url_scope, matches!(mirror_request.step, MirrorStep::Name));
         if StatusClass::from_status(status) == StatusClass::Missing {
-            let repository = repository.filter(|_| HubRequest::is_withdrawn(status, fields, true));
+            let repository_scope =
+                repository_scope.filter(|_| HubRequest::is_withdrawn(status, headers, true));
             let now = Instant::now();
             let mut is_revoked = false;
-            for scope in url.into_iter().chain(repository) {
-                match self.denied.get((scope, login)) {
-                    Some((first, _)) => {
-                        is_revoked |= self.served.get(scope).is_some_and(|(last, _)| first < last);
+            for scope in url_scope.into_iter().chain(repository_scope) {
+                match self.first_denials.get((scope, credentials)) {
+                    Some((first_denial, _)) => {
+                        is_revoked |= self
+                            .last_successes
+                            .get(scope)
+                            .is_some_and(|(last_success, _)| first_denial < last_success);
                     }
-                    None => self.denied.insert((scope, login), now),
+                    None => self.first_denials.insert((scope, credentials), now),
                 }
             }
             if is_revoked {
-                answer.headers_mut().insert(SERVICE_STATUS, status.as_u16().into());
-                *answer.status_mut() = StatusCode::FORBIDDEN;
-            } else if url.is_some() && store.may_hold(key) {
-                let (mut keys, _) = self.standing_in.get(form).unwrap_or_default();
-                if keys.len() < MAX_KEYS && keys.iter().all(|(known, _)| known != key) {
+                response.headers_mut().insert(SERVICE_STATUS, status.as_u16().into());
+                *response.status_mut() = StatusCode::FORBIDDEN;
+            } else if url_scope.is_some() && store.may_hold(key) {
+                let (mut keys, _) = self.stale_served_keys.get(form_key).unwrap_or_default();
+                if keys.len() < MAX_KEYS && keys.iter().all(|(listed_key, _)| listed_key != key) {
                     keys.push((key.to_owned(), now));
-                    self.standing_in.insert(form, keys);
+                    self.stale_served_keys.insert(form_key, keys);
                 }
             }
         // A `no-store` response does not count as a success, because it may be a login page.
         } else if matches!(status.as_u16(), 200 | 304)
-            && !ResponseDirectives::of(fields, &[]).no_store
+            && !ResponseDirectives::of(headers, &[]).no_store
         {
-            for scope in url.into_iter().chain(repository) {
-                self.denied.remove((scope, login));
-                self.served.insert(scope, sent);
+            for scope in url_scope.into_iter().chain(repository_scope) {
+                self.first_denials.remove((scope, credentials));
+                self.last_successes.insert(scope, sent_at);
             }
-            for (other, denied) in self.standing_in.remove(form).unwrap_or_default() {
+            for (other_key, denied_at) in
+                self.stale_served_keys.remove(form_key).unwrap_or_default()
+            {
                 // Remove the denied user's response only after a `GET`, because a `HEAD` stores no response that could replace it.
-                if other != key && denied < sent && request.method == Method::GET {
-                    cache.invalidate_stale(&other, true).await;
+                if other_key != key && denied_at < sent_at && request.method == Method::GET {
+                    cache.invalidate_stale(&other_key, true).await;
                 }
             }
         }

@@ -17,23 +17,23 @@ use crate::upstream::OriginBody;
 pub(super) async fn skip_redirect_if_imported(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
     redirect: &mut Response<OriginBody>,
 ) {
-    let Some(len) = imported_len(mirrors, request, mirrored, redirect.headers()).await else {
+    let Some(len) = imported_len(mirrors, request, mirror_request, redirect.headers()).await else {
         return;
     };
     *redirect.status_mut() = StatusCode::OK;
-    let fields = redirect.headers_mut();
-    fields.remove(LOCATION);
-    fields.insert(CONTENT_LENGTH, len);
-    fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    let headers = redirect.headers_mut();
+    headers.remove(LOCATION);
+    headers.insert(CONTENT_LENGTH, len);
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
 }
 
 async fn imported_len(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderValue> {
     let len = redirect.get("x-linked-size")?;
@@ -43,11 +43,12 @@ async fn imported_len(
         .filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
     let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
     let name = BodyName { etag, digest: Some(digest), len: None, versioned_path: None };
-    let body = MirrorRequest { step: MirrorStep::Body(name), ..mirrored.clone() };
-    let fields =
+    let body_request = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
+    let headers =
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
-    let at = request.original.path_and_query.clone();
-    let request = Arc::new(keys::build_request(mirrors, request, at, body, Method::HEAD, fields));
+    let path = request.original.path_and_query.clone();
+    let request =
+        Arc::new(keys::build_request(mirrors, request, path, body_request, Method::HEAD, headers));
     let bodies = &mirrors.bodies;
     // Skip a body that is being fetched. It was not imported, and the lookup below must not wait for the download.
     if bodies.in_flight.contains(request.key())

@@ -26,7 +26,7 @@ pub(super) enum RequestDestination {
 
 impl RequestDestination {
     pub(super) fn for_resource(located: &LocatedResource) -> Self {
-        located.elsewhere.clone().map_or_else(|| Self::Origin(located.target.clone()), Self::Url)
+        located.external_url.clone().map_or_else(|| Self::Origin(located.target.clone()), Self::Url)
     }
 }
 
@@ -35,22 +35,23 @@ pub(super) struct ServiceCall<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
     request: &'a ProxyRequest,
-    mirrored: &'a MirrorRequest,
+    mirror_request: &'a MirrorRequest,
     login: TokenLogin<'a>,
     /// Whether this call revalidates a stored name entry (a bodiless response that points to a shared body).
-    pub(super) has_name: bool,
+    pub(super) revalidates_name: bool,
 }
 
 impl<'a> ServiceCall<'a> {
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         request: &'a ProxyRequest,
-        mirrored: &'a MirrorRequest,
+        mirror_request: &'a MirrorRequest,
     ) -> Self {
         let route = &*request.route;
-        let located = &*mirrored.located;
+        let located = &*mirror_request.located;
         let client = mirrors.origins.client_for(request);
-        let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
+        let credentials =
+            mirror_request.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
         let login = TokenLogin::new(
             &mirrors.tokens,
@@ -58,20 +59,22 @@ impl<'a> ServiceCall<'a> {
             scope,
             credentials,
         );
-        Self { mirrors, client, request, mirrored, login, has_name: false }
+        Self { mirrors, client, request, mirror_request, login, revalidates_name: false }
     }
 
     /// Sends a `GET` for the body. A range request goes directly to the last known redirect target.
     pub(super) async fn get(
         &self,
         destination: &RequestDestination,
-        sent: &HeaderMap,
+        request_headers: &HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let request = self.request;
-        let ask = self.send(destination, &Method::GET, sent.clone());
-        let shared = self.mirrors.redirects.for_body(request, self.mirrored);
-        let redirect = shared.as_deref().unwrap_or(&request.redirect);
-        redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
+        let send_to_service = self.send(destination, &Method::GET, request_headers.clone());
+        let shared_redirect = self.mirrors.redirects.for_body(request, self.mirror_request);
+        let redirect = shared_redirect.as_deref().unwrap_or(&request.last_redirect);
+        redirect
+            .send(self.client, &request.route, (&Method::GET, request_headers), send_to_service)
+            .await
     }
 
     /// Fetches a resource's response headers. Tries `HEAD` first, and falls back to `GET` if the server may not support `HEAD`. Without the
@@ -79,28 +82,28 @@ impl<'a> ServiceCall<'a> {
     pub(super) async fn probe(
         &self,
         destination: &RequestDestination,
-        sent: HeaderMap,
+        request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let hints = &self.mirrors.bodies.hints;
-        let url = self.mirrored.key();
+        let url = self.mirror_request.key();
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {
-            match self.send(destination, &Method::HEAD, sent.clone()).await {
+            match self.send(destination, &Method::HEAD, request_headers.clone()).await {
                 Ok(followed) if self.may_refuse_head(&followed) => {
                     is_head_refused = followed.response.status().is_client_error();
                 }
                 // Fall back to `GET`, because some servers close the connection when they receive a `HEAD`.
                 Err(OriginError::Broken(_) | OriginError::Unreachable(_)) => {}
-                answer => return answer,
+                result => return result,
             }
         }
-        let mut ranged = sent.clone();
-        ask_for_first_byte(&mut ranged);
-        let mut followed = self.send(destination, &Method::GET, ranged).await?;
+        let mut first_byte_headers = request_headers.clone();
+        ask_for_first_byte(&mut first_byte_headers);
+        let mut followed = self.send(destination, &Method::GET, first_byte_headers).await?;
         let is_final = followed.response.extensions().get::<NoToken>().is_some()
-            || !followed.has_left && followed.response.status() == StatusCode::FORBIDDEN;
+            || !followed.is_cross_server && followed.response.status() == StatusCode::FORBIDDEN;
         if !is_final && refuses_first_byte(&followed.response) {
-            followed = self.send(destination, &Method::GET, sent).await?;
+            followed = self.send(destination, &Method::GET, request_headers).await?;
         }
         followed.response = into_head_response(followed.response).await;
         if is_head_refused && followed.response.status().is_success() {
@@ -114,13 +117,14 @@ impl<'a> ServiceCall<'a> {
         let response = &followed.response;
         let status = followed.response.status();
         // A service-specific header, such as the hub's `X-Error-Code`, shows that the server accepted the `HEAD` and looked for the file.
-        let of_preset = self.request.preset().map_or(&[][..], |preset| preset.about().kept_headers);
+        let preset_headers =
+            self.request.preset().map_or(&[][..], |preset| preset.about().kept_headers);
         StatusClass::from_status(status) != StatusClass::Found
             && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
             // After a redirect to another server, the request was already sent as a `GET`.
-            && !followed.has_left
+            && !followed.is_cross_server
             && response.extensions().get::<NoToken>().is_none()
-            && !of_preset.iter().any(|name| response.headers().contains_key(*name))
+            && !preset_headers.iter().any(|name| response.headers().contains_key(*name))
     }
 
     /// Sends the request to the service. For a Git LFS object, first tries a download link that was recently issued for the same
@@ -129,25 +133,29 @@ impl<'a> ServiceCall<'a> {
         &self,
         destination: &RequestDestination,
         method: &Method,
-        sent: HeaderMap,
+        request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
         let links = &self.mirrors.lfs_links;
-        if let Some((repository, object)) = route.lfs_object(self.mirrored.path())
-            && let scope =
-                (LinkScope { route, repository, login: self.mirrored.credentials.as_ref() })
-            && let Some(link) = links.link(scope, &object, self.has_name)
+        if let Some((repository, object)) = route.lfs_object(self.mirror_request.path())
+            && let scope = (LinkScope {
+                route,
+                repository,
+                client_credentials: self.mirror_request.credentials.as_ref(),
+            })
+            && let Some(link) = links.link(scope, &object, self.revalidates_name)
         {
-            let answer =
-                Box::pin(self.follow(destination, Some(&link), method, sent.clone())).await;
+            let result =
+                Box::pin(self.follow(destination, Some(&link), method, request_headers.clone()))
+                    .await;
             // If the cached link is refused, request a new one. The link may have expired, be single-use, or belong to a backup origin.
-            let status = answer.as_ref().map(|followed| followed.response.status().as_u16());
+            let status = result.as_ref().map(|followed| followed.response.status().as_u16());
             if !matches!(status, Ok(400..=404 | 410) | Err(OriginError::Forbidden(_))) {
-                return answer;
+                return result;
             }
             links.forget(scope, &object);
         }
-        Box::pin(self.follow(destination, None, method, sent)).await
+        Box::pin(self.follow(destination, None, method, request_headers)).await
     }
 
     /// Sends the request, logs in if the service requires it, and follows redirects.
@@ -156,46 +164,51 @@ impl<'a> ServiceCall<'a> {
         destination: &RequestDestination,
         lfs_link: Option<&str>,
         method: &Method,
-        mut sent: HeaderMap,
+        mut request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
-        let at_centre = self.route_via_origin(destination).await;
-        let destination = at_centre.as_ref().unwrap_or(destination);
-        let elsewhere = match destination {
+        let via_origin = self.route_via_origin(destination).await;
+        let destination = via_origin.as_ref().unwrap_or(destination);
+        let external_url = match destination {
             RequestDestination::Url(url)
-                if !route.is_origin(url) && !self.mirrored.link_needs_credentials() =>
+                if !route.is_origin(url) && !self.mirror_request.link_needs_credentials() =>
             {
                 Some(url)
             }
             _ => None,
         };
-        let send = |fields| self.send_once(destination, lfs_link, method, fields);
-        let mut response =
-            self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
+        let send = |headers| self.send_once(destination, lfs_link, method, headers);
+        let mut response = self
+            .client
+            .send_with_login(route, (&self.login, external_url), &mut request_headers, send)
+            .await?;
         // Require that the response came from a Straightway node. A plain registry in place of the upstream mirror ignores the `ns`
         // (registry host) parameter, and would send its own image of the same name.
-        if matches!(at_centre, Some(RequestDestination::Origin(_)))
+        if matches!(via_origin, Some(RequestDestination::Origin(_)))
             && response.status().is_success()
             && !has_passed_node(response.headers())
         {
-            let why =
+            let message =
                 "it is for another host, but no node has sent it; let proxies pass on Cache-Status";
-            return Err(OriginError::Refused(why.into()));
+            return Err(OriginError::Refused(message.into()));
         }
-        if self.has_name && method == Method::HEAD {
+        if self.revalidates_name && method == Method::HEAD {
             response = Box::pin(self.skip_redirect_if_cached(response)).await;
         }
-        let is_name = method == Method::HEAD && matches!(self.mirrored.step, MirrorStep::Name);
+        let is_name =
+            method == Method::HEAD && matches!(self.mirror_request.step, MirrorStep::Name);
         if is_name && matches!(response.status().as_u16(), 302 | 307) {
             Box::pin(seeded::skip_redirect_if_imported(
                 self.mirrors,
                 self.request,
-                self.mirrored,
+                self.mirror_request,
                 &mut response,
             ))
             .await;
         }
-        self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
+        self.client
+            .follow(route, method, request_headers, response, RedirectRights::Login(&self.login))
+            .await
     }
 
     /// Rewrites a destination that is an absolute URL, so that the request goes to the route's origin. If the URL already belongs to the
@@ -211,7 +224,7 @@ impl<'a> ServiceCall<'a> {
             return Some(RequestDestination::Url(route.with_configured_address(url.clone())));
         }
         let credentials =
-            self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
+            self.mirror_request.credentials.as_ref().or(route.settings.credentials.as_ref());
         if !is_origin_centre(self.mirrors, self.request, credentials).await {
             return None;
         }
@@ -225,12 +238,12 @@ impl<'a> ServiceCall<'a> {
         mut response: Response<OriginBody>,
     ) -> Response<OriginBody> {
         if response.status() == StatusCode::FOUND
-            && let Some(fields) =
+            && let Some(headers) =
                 former::headers_matching_redirect(self.mirrors, self.request, response.headers())
                     .await
         {
             *response.status_mut() = StatusCode::OK;
-            *response.headers_mut() = fields;
+            *response.headers_mut() = headers;
         }
         response
     }
@@ -240,17 +253,17 @@ impl<'a> ServiceCall<'a> {
         destination: &RequestDestination,
         lfs_link: Option<&str>,
         method: &Method,
-        mut sent: HeaderMap,
+        mut request_headers: HeaderMap,
     ) -> Result<Response<OriginBody>, OriginError> {
         let route = &self.request.route;
         match destination {
             RequestDestination::Url(url) => {
-                self.client.send_to(route, url, method.clone(), sent, true).await
+                self.client.send_to(route, url, method.clone(), request_headers, true).await
             }
             RequestDestination::Origin(target) => {
-                let place = &self.mirrored.located.place;
-                if place.host.is_none()
-                    && let Some(object) = route.lfs_object(&place.path)
+                let location = &self.mirror_request.located.place;
+                if location.host.is_none()
+                    && let Some(object) = route.lfs_object(&location.path)
                 {
                     if let Some(link) = lfs_link {
                         return Ok(lfs::redirect(
@@ -260,13 +273,19 @@ impl<'a> ServiceCall<'a> {
                             link,
                         ));
                     }
-                    return Box::pin(lfs::locate(self.mirrors, self.client, route, object, &sent))
-                        .await;
+                    return Box::pin(lfs::locate(
+                        self.mirrors,
+                        self.client,
+                        route,
+                        object,
+                        &request_headers,
+                    ))
+                    .await;
                 }
-                sent.insert(HOST, target.host.clone());
+                request_headers.insert(HOST, target.host.clone());
                 let mut request = Request::new(no_body());
                 *request.method_mut() = method.clone();
-                *request.headers_mut() = sent;
+                *request.headers_mut() = request_headers;
                 *request.uri_mut() = target.path_and_query.clone().into();
                 send_and_detect_centre(self.mirrors, self.client, route, request).await
             }

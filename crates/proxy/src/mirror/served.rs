@@ -49,9 +49,9 @@ pub(crate) struct VersionTables {
     /// Caches whether an index lists a file, keyed by index version and file path.
     pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
     /// The signed links that were found in an index.
-    pub(super) links: BoundedTable<(), MAX_FAMILIES>,
+    pub(super) signed_links: BoundedTable<(), MAX_FAMILIES>,
     /// The files with signed links that a recheck has found to be still listed in the origin's index.
-    pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
+    pub(super) confirmed_files: BoundedTable<(), MAX_FAMILIES>,
     /// For each package index, the listed files whose content changes together with the index. Taken from the index's latest version. The
     /// field's name means members of an index, not of the cluster.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
@@ -59,11 +59,11 @@ pub(crate) struct VersionTables {
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
     family_changes: FamilyCounters,
     /// For each index, the hash of its `ETag` or `Last-Modified`, and when that version was first seen (Unix milliseconds).
-    tags: BoundedTable<(u64, u64), MAX_VERSIONS>,
+    validators: BoundedTable<(u64, u64), MAX_VERSIONS>,
     /// The index versions that this member has reported to the other members. An entry's age is the time since the last report.
-    reported: BoundedTable<(), MAX_VERSIONS>,
+    reported_versions: BoundedTable<(), MAX_VERSIONS>,
     hasher: RandomState,
-    changing: Mutex<()>,
+    update_lock: Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ pub(super) struct NotedIndex {
     /// index version is served in that family.
     pub(super) watches: Vec<ChangeWatch>,
     /// The time until the other members must be notified again that this index is in use. `None` outside a cluster.
-    pub(super) next_note: Option<Duration>,
+    pub(super) next_notify_in: Option<Duration>,
 }
 
 /// What a version of an index says about a file.
@@ -101,14 +101,14 @@ pub(super) struct ServedIndex {
     /// A hash that identifies the index, its version, and the route and credentials that it was served for.
     pub(super) id: u64,
     /// When the node first saw this version.
-    pub(super) since_ms: u64,
+    pub(super) first_seen_ms: u64,
     /// Whether the index was served stale, because the origin had failed.
     pub(super) is_stale: bool,
     /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
-    tag: Option<u64>,
-    served: Mutex<Instant>,
+    validator_hash: Option<u64>,
+    last_served: Mutex<Instant>,
     /// The hash of this index's key in `VersionTables::tags`, used to mark that entry as recently used.
-    tag_entry: u64,
+    validator_entry: u64,
     /// The hashes of this index's keys in `VersionTables::families`, used to mark those entries as recently used.
     family_entries: Box<[u64]>,
 }
@@ -129,24 +129,24 @@ pub(super) struct IndexNote {
 
 impl IndexNote {
     pub(super) fn new(
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         families: Vec<String>,
         page: IndexPage,
         response: &ProxyResponse,
     ) -> Self {
-        let fields = response.head.headers();
+        let headers = response.head.headers();
         let served = response.result.served;
-        let (route, login) = route_and_credentials(client);
-        let [login, validator, date] = [login, validator(fields), fields.get(DATE)]
+        let (route, credentials) = route_and_credentials(client_request);
+        let [credentials, validator, date] = [credentials, validator(headers), headers.get(DATE)]
             .map(|value| value.map(|value| value.as_bytes().to_vec()));
         Self {
             route: route.to_owned(),
-            login,
+            login: credentials,
             families,
             page,
             validator,
             date,
-            age_seconds: parse_header(fields, &AGE),
+            age_seconds: parse_header(headers, &AGE),
             is_from_origin: served.waits_for_origin(),
             is_stale: served == Served::Stale,
         }
@@ -161,11 +161,11 @@ impl ServedIndex {
 
     /// The time since a client last received the index.
     pub(super) fn age(&self) -> Duration {
-        self.served.lock().elapsed()
+        self.last_served.lock().elapsed()
     }
 
     fn note_served(&self) {
-        *self.served.lock() = Instant::now();
+        *self.last_served.lock() = Instant::now();
     }
 }
 
@@ -182,42 +182,46 @@ impl VersionTables {
         note: IndexNote,
         members: Option<&Peers>,
     ) -> Option<NotedIndex> {
-        let (id, mut noted) = self.apply(&note)?;
-        let Some(members) = members else { return Some(noted) };
-        let last_report = self.reported.get((id, note.is_stale));
-        let left = last_report.and_then(|((), age)| NOTIFY_INTERVAL.checked_sub(age));
-        noted.is_new = false;
-        noted.next_note = left.or(Some(NOTIFY_INTERVAL));
-        if left.is_none_or(|left| left.is_zero()) {
+        let (id, mut recorded_index) = self.apply(&note)?;
+        let Some(members) = members else { return Some(recorded_index) };
+        let last_report = self.reported_versions.get((id, note.is_stale));
+        let remaining = last_report.and_then(|((), age)| NOTIFY_INTERVAL.checked_sub(age));
+        recorded_index.is_new = false;
+        recorded_index.next_notify_in = remaining.or(Some(NOTIFY_INTERVAL));
+        if remaining.is_none_or(|remaining| remaining.is_zero()) {
             let call = ProxyCall::Index(json!(note));
-            let all =
+            let calls =
                 members.other_ids().into_iter().map(|id| members.call_member(id, call.clone()));
-            drop(timeout(NOTIFY_TIMEOUT, join_all(all)).await);
+            drop(timeout(NOTIFY_TIMEOUT, join_all(calls)).await);
             // Mark the index as reported only after the calls, so that no concurrent client gets the index before the other members know of
             // it.
-            noted.is_new = self.reported.get((id, note.is_stale)).is_none();
-            self.reported.insert((id, note.is_stale), ());
+            recorded_index.is_new = self.reported_versions.get((id, note.is_stale)).is_none();
+            self.reported_versions.insert((id, note.is_stale), ());
         }
-        Some(noted)
+        Some(recorded_index)
     }
 
     /// Records that `index` was served again, without moving it to the front of the most-recently-served list. The caller must therefore
     /// ensure that `index` is still the last index served for its files.
     pub(super) fn record_served_again(&self, index: &ServedIndex) {
         index.note_served();
-        self.tags.touch(index.tag_entry);
+        self.validators.touch(index.validator_entry);
         index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
     }
 
     /// Watches `family`, a group of package indexes that may list the same files. The watch fires when a different index or index version
-    /// from that group is served to `reader`, which is `(route name, client credentials)`.
-    pub(super) fn watch(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> ChangeWatch {
-        self.changes_of(reader, family).watch()
+    /// from that group is served to `requester`, which is `(route name, client credentials)`.
+    pub(super) fn watch(
+        &self,
+        requester: (&str, Option<&HeaderValue>),
+        family: &str,
+    ) -> ChangeWatch {
+        self.changes_of(requester, family).watch()
     }
 
-    fn changes_of(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> &ChangeCounter {
-        let place = self.hasher.hash_one((reader, family)) % FAMILY_COUNTERS as u64;
-        &self.family_changes.0[usize::try_from(place).unwrap_or_default()]
+    fn changes_of(&self, requester: (&str, Option<&HeaderValue>), family: &str) -> &ChangeCounter {
+        let slot = self.hasher.hash_one((requester, family)) % FAMILY_COUNTERS as u64;
+        &self.family_changes.0[usize::try_from(slot).unwrap_or_default()]
     }
 
     /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Fails if `note` cannot be parsed.
@@ -230,118 +234,126 @@ impl VersionTables {
     /// path is too long or the credentials are malformed.
     fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
-        let login = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
-        let reader = (&*note.route, login.as_ref());
+        let credentials = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
+        let requester = (&*note.route, credentials.as_ref());
         let validator = note.validator.as_deref();
-        let tag = self.hasher.hash_one(validator.or(note.date.as_deref()));
-        let key = (reader, &page.path, &page.accept);
-        let _changing = self.changing.lock();
-        let former = self.tags.get(key).map(|(former, _)| former);
-        let known = former
-            .filter(|(known, _)| *known == tag && (validator.is_some() || !note.is_from_origin))
-            .map(|(_, since_ms)| since_ms);
+        let validator_hash = self.hasher.hash_one(validator.or(note.date.as_deref()));
+        let key = (requester, &page.path, &page.accept);
+        let _update_guard = self.update_lock.lock();
+        let previous_version =
+            self.validators.get(key).map(|(previous_version, _)| previous_version);
+        let known = previous_version
+            .filter(|(known, _)| {
+                *known == validator_hash && (validator.is_some() || !note.is_from_origin)
+            })
+            .map(|(_, first_seen_ms)| first_seen_ms);
         // After a restart, only `Age` shows when a cached index was fetched, and so which files are older than the index. Subtract a
         // second, because `Age` may be rounded up.
-        let age = note.age_seconds.filter(|_| former.is_none() && !note.is_from_origin);
-        let age_ms = age.unwrap_or_default().saturating_sub(1).saturating_mul(1000);
-        let since_ms = known.unwrap_or_else(|| now_ms().saturating_sub(age_ms));
+        let age_secs =
+            note.age_seconds.filter(|_| previous_version.is_none() && !note.is_from_origin);
+        let age_ms = age_secs.unwrap_or_default().saturating_sub(1).saturating_mul(1000);
+        let first_seen_ms = known.unwrap_or_else(|| now_ms().saturating_sub(age_ms));
         if known.is_none() {
-            self.tags.insert(key, (tag, since_ms));
+            self.validators.insert(key, (validator_hash, first_seen_ms));
         }
-        let id = self.hasher.hash_one((key, tag, since_ms));
+        let id = self.hasher.hash_one((key, validator_hash, first_seen_ms));
         let is_stale = note.is_stale;
-        let first_of =
-            |family: &String| self.families.get((reader, family.as_str()))?.0.into_iter().next();
+        let latest_in =
+            |family: &String| self.families.get((requester, family.as_str()))?.0.into_iter().next();
         // Reuse the existing entry if the index is unchanged, so that the remembered responses for its files stay valid.
-        let same = note.families.first().and_then(first_of);
-        let same = same
-            .filter(|first| (first.id, first.is_stale) == (id, is_stale) && first.page == *page);
-        let index = same.inspect(|same| same.note_served()).unwrap_or_else(|| {
-            let tag = validator.map(|_| tag);
-            let served = Instant::now().into();
-            let in_families = |family: &String| self.families.hash_of((reader, family.as_str()));
-            Arc::new(ServedIndex {
-                page: page.clone(),
-                id,
-                since_ms,
-                is_stale,
-                tag,
-                served,
-                tag_entry: self.tags.hash_of(key),
-                family_entries: note.families.iter().map(in_families).collect(),
-            })
+        let unchanged_index = note.families.first().and_then(latest_in);
+        let unchanged_index = unchanged_index.filter(|latest| {
+            (latest.id, latest.is_stale) == (id, is_stale) && latest.page == *page
         });
+        let index = unchanged_index
+            .inspect(|unchanged_index| unchanged_index.note_served())
+            .unwrap_or_else(|| {
+                let validator_hash = validator.map(|_| validator_hash);
+                let last_served = Instant::now().into();
+                let family_hash =
+                    |family: &String| self.families.hash_of((requester, family.as_str()));
+                Arc::new(ServedIndex {
+                    page: page.clone(),
+                    id,
+                    first_seen_ms,
+                    is_stale,
+                    validator_hash,
+                    last_served,
+                    validator_entry: self.validators.hash_of(key),
+                    family_entries: note.families.iter().map(family_hash).collect(),
+                })
+            });
         for family in &note.families {
-            if first_of(family).is_none_or(|first| !Arc::ptr_eq(&first, &index)) {
-                let mut indexes = self.indexes_except(reader, family, page);
+            if latest_in(family).is_none_or(|latest| !Arc::ptr_eq(&latest, &index)) {
+                let mut indexes = self.indexes_except(requester, family, page);
                 indexes.truncate(MAX_INDEXES - 1);
                 indexes.insert(0, index.clone());
-                self.set_family(reader, family, indexes);
+                self.set_family(requester, family, indexes);
             }
         }
-        let watches = note.families.iter().map(|family| self.watch(reader, family)).collect();
+        let watches = note.families.iter().map(|family| self.watch(requester, family)).collect();
         let index = Arc::downgrade(&index);
-        Some((id, NotedIndex { is_new: known.is_none(), index, watches, next_note: None }))
+        Some((id, NotedIndex { is_new: known.is_none(), index, watches, next_notify_in: None }))
     }
 
     fn set_family(
         &self,
-        reader: (&str, Option<&HeaderValue>),
+        requester: (&str, Option<&HeaderValue>),
         family: &str,
         indexes: Vec<Arc<ServedIndex>>,
     ) {
-        self.families.insert((reader, family), indexes);
-        self.changes_of(reader, family).bump();
+        self.families.insert((requester, family), indexes);
+        self.changes_of(requester, family).bump();
     }
 
-    /// Whether the `ETag` or `Last-Modified` in `fields` belongs to a different version than `index`.
-    pub(super) fn is_other_version(&self, index: &ServedIndex, fields: &HeaderMap) -> bool {
-        index.tag.is_some_and(|tag| {
-            tag != self.hasher.hash_one(validator(fields).map(HeaderValue::as_bytes))
+    /// Whether the `ETag` or `Last-Modified` in `headers` belongs to a different version than `index`.
+    pub(super) fn is_other_version(&self, index: &ServedIndex, headers: &HeaderMap) -> bool {
+        index.validator_hash.is_some_and(|validator_hash| {
+            validator_hash != self.hasher.hash_one(validator(headers).map(HeaderValue::as_bytes))
         })
     }
 
-    /// Returns the indexes in the group `family` that were recently served on the same route with the same credentials as `client`.
+    /// Returns the indexes in the group `family` that were recently served on the same route with the same credentials as `client_request`.
     pub(super) fn served_indexes(
         &self,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         family: &str,
     ) -> Vec<Arc<ServedIndex>> {
         self.families
-            .get((route_and_credentials(client), family))
-            .map(|(all, _)| all)
+            .get((route_and_credentials(client_request), family))
+            .map(|(indexes, _)| indexes)
             .unwrap_or_default()
     }
 
     /// Forgets an index that cannot be read any more.
-    pub(super) fn forget(&self, client: &ProxyRequest, family: &str, page: &IndexPage) {
-        let _changing = self.changing.lock();
+    pub(super) fn forget(&self, client_request: &ProxyRequest, family: &str, page: &IndexPage) {
+        let _update_guard = self.update_lock.lock();
         self.set_family(
-            route_and_credentials(client),
+            route_and_credentials(client_request),
             family,
-            self.indexes_except(route_and_credentials(client), family, page),
+            self.indexes_except(route_and_credentials(client_request), family, page),
         );
     }
 
     fn indexes_except(
         &self,
-        reader: (&str, Option<&HeaderValue>),
+        requester: (&str, Option<&HeaderValue>),
         family: &str,
         page: &IndexPage,
     ) -> Vec<Arc<ServedIndex>> {
         let mut indexes =
-            self.families.get((reader, family)).map(|(all, _)| all).unwrap_or_default();
+            self.families.get((requester, family)).map(|(all, _)| all).unwrap_or_default();
         indexes
-            .retain(|known| (&known.page.path, &known.page.accept) != (&page.path, &page.accept));
+            .retain(|index| (&index.page.path, &index.page.accept) != (&page.path, &page.accept));
         indexes
     }
 }
 
-fn validator(fields: &HeaderMap) -> Option<&HeaderValue> {
-    fields.get(ETAG).or_else(|| fields.get(LAST_MODIFIED))
+fn validator(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.get(ETAG).or_else(|| headers.get(LAST_MODIFIED))
 }
 
 /// Returns the request's route name and `Authorization` header. Served indexes are tracked separately for each such pair.
-pub(super) fn route_and_credentials(client: &ProxyRequest) -> (&str, Option<&HeaderValue>) {
-    (client.route.name(), client.headers.get(AUTHORIZATION))
+pub(super) fn route_and_credentials(client_request: &ProxyRequest) -> (&str, Option<&HeaderValue>) {
+    (client_request.route.name(), client_request.headers.get(AUTHORIZATION))
 }

@@ -27,15 +27,15 @@ pub(crate) struct MirrorService {
     pub(crate) origins: Arc<OriginService>,
     pub(crate) page_spans: PageSpans,
     pub(crate) pulls: PullTable,
-    pub(super) recent: RecentAnswers,
+    pub(super) recent_results: RecentAnswers,
     pub(super) recorded_lists: RecordedLists,
     pub(super) tokens: TokenCache,
     pub(super) denials: DeniedLogins,
-    pub(super) documents: DocumentReader,
-    pub(super) lessons: LearningState,
+    pub(super) document_reader: DocumentReader,
+    pub(super) prefetches: LearningState,
     pub(super) lfs_links: RecentLinks,
     pub(super) redirects: BodyRedirects,
-    pub(crate) versions: VersionTables,
+    pub(crate) index_versions: VersionTables,
 }
 
 impl MirrorService {
@@ -47,15 +47,15 @@ impl MirrorService {
             cache,
             page_spans: PageSpans::default(),
             pulls: PullTable::default(),
-            recent: RecentAnswers::default(),
+            recent_results: RecentAnswers::default(),
             recorded_lists: RecordedLists::new(),
             tokens: TokenCache::default(),
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),
-            documents: DocumentReader::new(),
-            lessons: LearningState::default(),
+            document_reader: DocumentReader::new(),
+            prefetches: LearningState::default(),
             lfs_links: RecentLinks::default(),
-            versions: VersionTables::default(),
+            index_versions: VersionTables::default(),
         }
     }
 
@@ -63,7 +63,7 @@ impl MirrorService {
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
             cache: self.store.revision()?,
-            purges: self.bodies.in_flight.purge_count(),
+            purge_count: self.bodies.in_flight.purge_count(),
         })
     }
 
@@ -85,7 +85,7 @@ impl MirrorService {
     pub(crate) fn background_tasks(&self) -> usize {
         // Count twice. A task of one kind may start a task of the other kind and finish between the reads of the two counters, so a single
         // count could miss both.
-        let count = || self.bodies.background.running() + self.lessons.tasks.running();
+        let count = || self.bodies.background.running() + self.prefetches.tasks.running();
         count().max(count())
     }
 }

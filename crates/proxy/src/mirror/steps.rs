@@ -37,17 +37,17 @@ impl StepSource {
     pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
         let is_name = || {
             request
-                .mirrored
+                .mirror_request
                 .as_ref()
-                .is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Name))
+                .is_some_and(|mirror_request| matches!(mirror_request.step, MirrorStep::Name))
         };
         if !matches!(self, Self::DryRun(_))
-            && let Some(checked) = cache.get_checked(&request, matches!(self, Self::Cache))
+            && let Some(checked_response) = cache.get_checked(&request, matches!(self, Self::Cache))
         {
-            return checked.await;
+            return checked_response.await;
         }
         match &self {
-            Self::DryRun(run) => run.get(&request).await,
+            Self::DryRun(dry_run) => dry_run.get(&request).await,
             Self::Origin if !is_name() => {
                 cache.bypass(&request, Forward::Miss, Extensions::new()).await
             }
@@ -62,7 +62,7 @@ impl StepSource {
         request: &Arc<ProxyRequest>,
     ) -> Answer {
         match self {
-            Self::DryRun(run) => run.pass(request),
+            Self::DryRun(dry_run) => dry_run.pass(request),
             _ => cache.bypass(request, Forward::Bypass, Extensions::new()).await,
         }
     }

@@ -50,7 +50,7 @@ impl MirrorService {
     /// they get the files that match that version.
     pub(super) fn visit_with_index<'a>(
         self: &'a Arc<Self>,
-        client: &'a Arc<ProxyRequest>,
+        client_request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         mut located: LocatedResource,
         ties: PathTies,
@@ -58,26 +58,28 @@ impl MirrorService {
         Box::pin(async move {
             if let Some(duty) = ties.duty
                 && let Some(response) =
-                    self.generate_response(client, preset, &located, &ties, duty).await
+                    self.generate_response(client_request, preset, &located, &ties, duty).await
             {
                 return Ok(response);
             }
-            let is_noted = !ties.describes.is_empty()
-                && client.method == Method::GET
-                && located.elsewhere.is_none()
+            let is_tracked_index = !ties.describes.is_empty()
+                && client_request.method == Method::GET
+                && located.external_url.is_none()
                 && located.place.query.is_none();
-            let page = is_noted.then(|| page_of(client, &located));
-            let watch =
-                |family: &String| self.versions.watch(route_and_credentials(client), family);
+            let page = is_tracked_index.then(|| page_of(client_request, &located));
+            let watch = |family: &String| {
+                self.index_versions.watch(route_and_credentials(client_request), family)
+            };
             let watches: Vec<_> = ties.belongs_to.iter().map(watch).collect();
             if let Some(listing) =
-                self.find_listing(client, preset, &located, &ties.belongs_to).await
+                self.find_listing(client_request, preset, &located, &ties.belongs_to).await
             {
                 located.set_listing(listing);
             }
-            let mut response = self.visit(client, preset, located, StepSource::Cache).await?;
+            let mut response =
+                self.visit(client_request, preset, located, StepSource::Cache).await?;
             // Do not reuse the response for a link that may be signed, because access through a signed link expires.
-            let may_be_signed = !watches.is_empty() && client.uri.query().is_some();
+            let may_be_signed = !watches.is_empty() && client_request.uri.query().is_some();
             if ties.duty.is_some() || may_be_signed {
                 AnswerBasis::prevent_reuse(&mut response);
             } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
@@ -89,23 +91,25 @@ impl MirrorService {
                 if let Some(OtherForm(accept)) = response.head.extensions().get() {
                     (*accept).clone_into(&mut page.accept);
                 }
-                let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
-                let note = IndexNote::new(client, ties.describes, page, &response);
+                let page_to_refresh =
+                    (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
+                let note = IndexNote::new(client_request, ties.describes, page, &response);
                 let members = self.origins.members.as_ref();
-                if let Some(noted) = self.versions.record_served(note, members).await {
+                if let Some(recorded_index) = self.index_versions.record_served(note, members).await
+                {
                     // Do not reuse an index that belongs to several families (index groups), because the tables could evict one of those
                     // families unnoticed.
-                    if noted.watches.len() > 1 {
+                    if recorded_index.watches.len() > 1 {
                         AnswerBasis::prevent_reuse(&mut response);
                     } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
-                        basis.watch(noted.watches);
-                        basis.set_served_index(noted.index, noted.next_note);
+                        basis.watch(recorded_index.watches);
+                        basis.set_served_index(recorded_index.index, recorded_index.next_notify_in);
                     }
-                    if noted.is_new
+                    if recorded_index.is_new
                         && response.result.served != Served::Stale
-                        && let Some(page) = renewed
+                        && let Some(page) = page_to_refresh
                     {
-                        self.refresh_listed_files(client, preset, page).await;
+                        self.refresh_listed_files(client_request, preset, page).await;
                     }
                 }
             }
@@ -116,33 +120,33 @@ impl MirrorService {
     /// Looks up the current index entry (link and digest) of the file being fetched.
     ///
     /// If the file is mutable, the index is revalidated first, so that the cache does not store a newer file with an older index.
-    /// `is_doubted` also forces this revalidation. Set it if the file recently failed its digest check.
+    /// `must_revalidate` also forces this revalidation. Set it if the file recently failed its digest check.
     pub(super) async fn current_entry(
         self: &Arc<Self>,
         request: &ProxyRequest,
-        mirrored: &MirrorRequest,
-        is_doubted: bool,
+        mirror_request: &MirrorRequest,
+        must_revalidate: bool,
     ) -> Result<Option<Entry>, ReadFailure> {
-        let located = &mirrored.located;
-        let wanted = request.original.path_and_query.path();
+        let located = &mirror_request.located;
+        let file_path = request.original.path_and_query.path();
         let Some(listing) = &located.listing else { return Ok(None) };
         let digest = listing.digest.as_ref().and_then(|digest| digest.parse().ok());
-        let link = listing.link_id.as_ref().map(|_| wanted.to_owned());
-        let listed = Entry { link, digest, ..Entry::default() };
-        let Some(page) = listing.index.as_ref().filter(|_| listed.link.is_none()) else {
-            return Ok(Some(listed));
+        let link = listing.link_id.as_ref().map(|_| file_path.to_owned());
+        let listed_entry = Entry { link, digest, ..Entry::default() };
+        let Some(page) = listing.index.as_ref().filter(|_| listed_entry.link.is_none()) else {
+            return Ok(Some(listed_entry));
         };
-        let wanted = &*spelling::path(wanted);
-        let search = || request.preset()?.search_in(&page.path, &located.place.path, wanted);
-        let credentials = mirrored.credentials.as_ref();
+        let file_path = &*spelling::path(file_path);
+        let search = || request.preset()?.search_in(&page.path, &located.place.path, file_path);
+        let credentials = mirror_request.credentials.as_ref();
         let mut rule = LifetimeRule::Fresh;
-        if is_doubted || located.resource.class == Class::Revalidate {
-            let began_ms = now_ms();
-            let confirmed = self
-                .fetch_index(request, credentials, page, LifetimeRule::Since(began_ms + 1))
+        if must_revalidate || located.resource.class == Class::Revalidate {
+            let started_ms = now_ms();
+            let revalidated_index = self
+                .fetch_index(request, credentials, page, LifetimeRule::Since(started_ms + 1))
                 .await
                 .ok_or_log("an index cannot be revalidated");
-            if let Some((index, search)) = confirmed.zip(search()) {
+            if let Some((index, search)) = revalidated_index.zip(search()) {
                 let is_new = index.result.served == Served::Miss;
                 let entry = find_entry(index, search).await?;
                 if !is_new {
@@ -150,7 +154,7 @@ impl MirrorService {
                 }
             }
             // Look the index up again to wait until its new version is stored. Until then, clients would still get the previous version.
-            rule = LifetimeRule::Since(began_ms);
+            rule = LifetimeRule::Since(started_ms);
         }
         let Some(search) = search() else { return Ok(None) };
         let index = self
@@ -160,26 +164,33 @@ impl MirrorService {
         match index {
             Some(index) => find_entry(index, search).await,
             // Use the known entry. A request for a file on another host lacks the client's credentials, which the index may require.
-            None => Ok(Some(listed)),
+            None => Ok(Some(listed_entry)),
         }
     }
 
     /// Attaches the file's index entry to `located`, if an earlier index search has found it. Sends no requests.
     pub(super) fn add_known_listing(
         &self,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         located: &mut LocatedResource,
         ties: &PathTies,
     ) {
-        let wanted = &*spelling::path(client.original.path_and_query.path());
-        for index in
-            ties.belongs_to.iter().flat_map(|family| self.versions.served_indexes(client, family))
+        let file_path = &*spelling::path(client_request.original.path_and_query.path());
+        for index in ties
+            .belongs_to
+            .iter()
+            .flat_map(|family| self.index_versions.served_indexes(client_request, family))
         {
-            if let Some((IndexFinding::Listed { digest, query }, _)) =
-                self.versions.findings.get((index.id, wanted))
+            if let Some((IndexFinding::Listed { digest, query: query_hash }, _)) =
+                self.index_versions.findings.get((index.id, file_path))
             {
-                return located
-                    .set_listing(self.build_listing(client, located, &index, digest, query));
+                return located.set_listing(self.build_listing(
+                    client_request,
+                    located,
+                    &index,
+                    digest,
+                    query_hash,
+                ));
             }
         }
     }
@@ -190,85 +201,91 @@ impl MirrorService {
     /// as the index lists the file for this client. It rechecks the index once per `ttl`. During an outage, the link stays valid.
     async fn is_link_valid(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         located: &LocatedResource,
         index: &ServedIndex,
     ) -> bool {
         let page = &index.page;
-        let wanted = &*spelling::path(client.original.path_and_query.path());
-        let lifetime = client.policy().default_lifetime.unwrap_or_default();
-        let key = (route_and_credentials(client), &page.path, wanted);
+        let file_path = &*spelling::path(client_request.original.path_and_query.path());
+        let lifetime = client_request.policy().default_lifetime.unwrap_or_default();
+        let key = (route_and_credentials(client_request), &page.path, file_path);
         if index.age() < lifetime
-            || self.versions.confirmed.get(key).is_some_and(|((), age)| age < lifetime)
+            || self.index_versions.confirmed_files.get(key).is_some_and(|((), age)| age < lifetime)
         {
             return true;
         }
-        let asking = async {
-            let preset = client.preset()?;
+        let recheck = async {
+            let preset = client_request.preset()?;
             let source = StepSource::Origin;
-            let (request, at) = page_request(client, route_and_credentials(client).1, page)?;
-            let (visit, _) = MirrorVisit::new(self, &request, preset, *at, source.clone());
+            let (request, page_resource) =
+                page_request(client_request, route_and_credentials(client_request).1, page)?;
+            let (visit, _) =
+                MirrorVisit::new(self, &request, preset, *page_resource, source.clone());
             // Bypass the cache, so that the stored page is not replaced while other clients still use its links.
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
-                Ok(answer) if answer.head.status() == StatusCode::OK => {
-                    let search = preset.search_in(&page.path, &located.place.path, wanted)?;
+                Ok(response) if response.head.status() == StatusCode::OK => {
+                    let search = preset.search_in(&page.path, &located.place.path, file_path)?;
                     Some(
-                        find_entry(answer, search)
+                        find_entry(response, search)
                             .await
                             .ok_or_log("an index cannot be read")?
                             .is_some(),
                     )
                 }
-                Ok(answer) => Some(is_outage(answer.head.status())),
+                Ok(response) => Some(is_outage(response.head.status())),
                 Err(ProxyError::Origin(error)) => {
                     Some(!matches!(*error, OriginError::Forbidden(_)))
                 }
                 Err(_) => None,
             }
         };
-        let holds = timeout(INDEX_TIMEOUT, asking).await.ok().flatten().unwrap_or(true);
-        if holds {
-            self.versions.confirmed.insert(key, ());
+        let is_valid = timeout(INDEX_TIMEOUT, recheck).await.ok().flatten().unwrap_or(true);
+        if is_valid {
+            self.index_versions.confirmed_files.insert(key, ());
         }
-        holds
+        is_valid
     }
 
     /// Looks up the requested file in the package indexes that were recently served with this client's credentials. The result tells the
     /// cache which version of the file the client expects.
     async fn find_listing(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
         families: &[String],
     ) -> Option<FileListing> {
-        let may_change = located.resource.class == Class::Revalidate;
-        let mut newest: Option<Arc<ServedIndex>> = None;
+        let is_mutable = located.resource.class == Class::Revalidate;
+        let mut newest_index: Option<Arc<ServedIndex>> = None;
         for family in families {
-            for index in self.versions.served_indexes(client, family) {
-                let finding = self.search_index(client, preset, located, &index).await;
+            for index in self.index_versions.served_indexes(client_request, family) {
+                let finding = self.search_index(client_request, preset, located, &index).await;
                 match finding.ok_or_log("a served index cannot be searched") {
-                    Some(IndexFinding::Listed { digest, query }) => {
-                        let listing = self.build_listing(client, located, &index, digest, query);
+                    Some(IndexFinding::Listed { digest, query: query_hash }) => {
+                        let listing =
+                            self.build_listing(client_request, located, &index, digest, query_hash);
                         if listing.link_id.is_none()
-                            || Box::pin(self.is_link_valid(client, located, &index)).await
+                            || Box::pin(self.is_link_valid(client_request, located, &index)).await
                         {
                             return Some(listing);
                         }
-                        self.versions.forget(client, family, &index.page);
+                        self.index_versions.forget(client_request, family, &index.page);
                     }
-                    Some(IndexFinding::Unsearchable) if should_revalidate(client, &index) => {
-                        newest =
-                            newest.filter(|known| known.since_ms >= index.since_ms).or(Some(index));
+                    Some(IndexFinding::Unsearchable)
+                        if should_revalidate(client_request, &index) =>
+                    {
+                        newest_index = newest_index
+                            .filter(|current| current.first_seen_ms >= index.first_seen_ms)
+                            .or(Some(index));
                     }
                     Some(_) => {}
-                    None => self.versions.forget(client, family, &index.page),
+                    None => self.index_versions.forget(client_request, family, &index.page),
                 }
             }
         }
-        newest.map(|index| FileListing {
-            since_ms: index.since_ms,
-            index: may_change.then(|| index.page.clone()),
+        newest_index.map(|index| FileListing {
+            since_ms: index.first_seen_ms,
+            index: is_mutable.then(|| index.page.clone()),
             ..FileListing::default()
         })
     }
@@ -277,35 +294,40 @@ impl MirrorService {
     /// contains a link to the file, and `query` is the hash of that link's query string.
     fn build_listing(
         &self,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         located: &LocatedResource,
         index: &ServedIndex,
         digest: Option<String>,
         query: Option<[u8; 16]>,
     ) -> FileListing {
-        let target = &client.original.path_and_query;
+        let target = &client_request.original.path_and_query;
         let signature = target.query().filter(|query| digest.is_some() || looks_signed(query));
         let link_id = signature.and_then(|signature| {
             // Remember each link that the index has listed, because the index may have new signatures since this client received it.
-            let key = (route_and_credentials(client), target.as_str(), &index.page.path, &digest);
+            let key =
+                (route_and_credentials(client_request), target.as_str(), &index.page.path, &digest);
             if query == Some(fingerprint(signature)) {
-                self.versions.links.insert(key, ());
+                self.index_versions.signed_links.insert(key, ());
             }
-            self.versions.links.get(key)?;
+            self.index_versions.signed_links.get(key)?;
             // Hash the credentials too. A link shown to one user proves nothing for another, whose credentials the index may not check.
-            let digits = digest.as_deref().unwrap_or_default();
-            let login = route_and_credentials(client).1;
-            let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
+            let digest_text = digest.as_deref().unwrap_or_default();
+            let credentials = route_and_credentials(client_request).1;
+            let credentials = credentials.map(HeaderValue::as_bytes).unwrap_or_default();
             let secret = self.store.original_secret();
-            Some(keys::hash(secret, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
+            Some(keys::hash(
+                secret,
+                &[index.page.path.as_bytes(), digest_text.as_bytes(), credentials],
+            ))
         });
-        let is_judged = located.resource.digest.is_none()
-            && (digest.is_some() || should_revalidate(client, index));
-        let binds = located.resource.class == Class::Revalidate && index.is_recently_served();
+        let checks_version = located.resource.digest.is_none()
+            && (digest.is_some() || should_revalidate(client_request, index));
+        let is_bound_to_index =
+            located.resource.class == Class::Revalidate && index.is_recently_served();
         FileListing {
-            since_ms: if is_judged { index.since_ms } else { 0 },
+            since_ms: if checks_version { index.first_seen_ms } else { 0 },
             digest,
-            rule: if binds { LifetimeRule::Listed } else { LifetimeRule::Fresh },
+            rule: if is_bound_to_index { LifetimeRule::Listed } else { LifetimeRule::Fresh },
             index: Some(index.page.clone()),
             link_id,
         }
@@ -314,44 +336,52 @@ impl MirrorService {
     /// Searches one version of an index for the requested file, and caches the result.
     async fn search_index(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
         index: &ServedIndex,
     ) -> Result<IndexFinding, ReadFailure> {
-        let wanted = &*spelling::path(client.original.path_and_query.path());
-        if let Some((known, _)) = self.versions.findings.get((index.id, wanted)) {
-            return Ok(known);
+        let file_path = &*spelling::path(client_request.original.path_and_query.path());
+        if let Some((cached_finding, _)) = self.index_versions.findings.get((index.id, file_path)) {
+            return Ok(cached_finding);
         }
-        let Some(search) = preset.search_in(&index.page.path, &located.place.path, wanted) else {
+        let Some(search) = preset.search_in(&index.page.path, &located.place.path, file_path)
+        else {
             return Ok(IndexFinding::Unsearchable);
         };
-        let searching = async {
-            let read =
-                |rule| self.fetch_index(client, route_and_credentials(client).1, &index.page, rule);
-            let mut stored = read(LifetimeRule::Stored).await?;
+        let search_future = async {
+            let read = |rule| {
+                self.fetch_index(
+                    client_request,
+                    route_and_credentials(client_request).1,
+                    &index.page,
+                    rule,
+                )
+            };
+            let mut index_response = read(LifetimeRule::Stored).await?;
             // Revalidate if the stored index is not the client's version, because the search result is cached for the client's version.
-            if self.versions.is_other_version(index, stored.head.headers()) {
-                stored = read(LifetimeRule::Since(index.since_ms)).await?;
-                if stored.result.served == Served::Stale {
+            if self.index_versions.is_other_version(index, index_response.head.headers()) {
+                index_response = read(LifetimeRule::Since(index.first_seen_ms)).await?;
+                if index_response.result.served == Served::Stale {
                     return Err(ReadFailure::Unavailable);
                 }
             }
-            find_entry(stored, search).await
+            find_entry(index_response, search).await
         };
         let entry =
-            timeout(INDEX_TIMEOUT, searching).await.map_err(|_| ReadFailure::TimedOut)??;
+            timeout(INDEX_TIMEOUT, search_future).await.map_err(|_| ReadFailure::TimedOut)??;
         let finding = match entry {
             Some(Entry { link, digest, .. }) => IndexFinding::Listed {
                 digest: digest.map(|digest| digest.to_string()),
                 query: link.and_then(|link| {
-                    let (_, query) = link.split_once('?').filter(|_| client.is_target_of(&link))?;
+                    let (_, query) =
+                        link.split_once('?').filter(|_| client_request.is_target_of(&link))?;
                     Some(fingerprint(query))
                 }),
             },
             None => IndexFinding::Unlisted,
         };
-        self.versions.findings.insert((index.id, wanted), finding.clone());
+        self.index_versions.findings.insert((index.id, file_path), finding.clone());
         Ok(finding)
     }
 
@@ -359,17 +389,18 @@ impl MirrorService {
     /// edited to say whether clients must log in. Returns `None` if the origin's response should be used instead.
     async fn generate_response(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
         ties: &PathTies,
         duty: NodeDuty,
     ) -> Option<ProxyResponse> {
-        let credentials = route_and_credentials(client).1;
-        let needs_token = client.client.token.is_some();
+        let credentials = route_and_credentials(client_request).1;
+        let needs_token = client_request.client.token.is_some();
         let (page, rule) = match duty {
             NodeDuty::ComputeChecksum => {
-                let indexes = self.versions.served_indexes(client, ties.belongs_to.first()?);
+                let indexes =
+                    self.index_versions.served_indexes(client_request, ties.belongs_to.first()?);
                 (
                     indexes.first().filter(|index| index.is_recently_served())?.page.clone(),
                     LifetimeRule::Stored,
@@ -377,31 +408,32 @@ impl MirrorService {
             }
             NodeDuty::StateLogin
                 if needs_token
-                    || credentials.is_none() && client.route.settings.credentials.is_some() =>
+                    || credentials.is_none()
+                        && client_request.route.settings.credentials.is_some() =>
             {
-                (page_of(client, located), LifetimeRule::Fresh)
+                (page_of(client_request, located), LifetimeRule::Fresh)
             }
             NodeDuty::StateLogin | NodeDuty::RenewMembers => return None,
         };
-        let fetched = self.fetch_index(client, credentials, &page, rule).await;
+        let fetched = self.fetch_index(client_request, credentials, &page, rule).await;
         let mut response = fetched.ok_or_log("a document cannot be fetched")?;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
         let document = collect(body).await.ok_or_log("a document cannot be read")?;
-        let fields = response.head.headers_mut();
+        let headers = response.head.headers_mut();
         let text = if duty == NodeDuty::ComputeChecksum {
-            fields.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
             preset.checksum(&located.place.path, &document)?
         } else {
             preset.with_login(&document, needs_token)?
         };
         for name in [ETAG, LAST_MODIFIED] {
-            fields.remove(name);
+            headers.remove(name);
         }
         for name in preset.about().kept_headers {
-            fields.remove(*name);
+            headers.remove(*name);
         }
-        fields.insert(CONTENT_LENGTH, text.len().into());
-        if client.method == Method::GET {
+        headers.insert(CONTENT_LENGTH, text.len().into());
+        if client_request.method == Method::GET {
             response.body = ProxyBody::Stream(Delivery::from_bytes(text.into()));
         }
         Some(response)
@@ -411,50 +443,61 @@ impl MirrorService {
     /// during an outage.
     async fn refresh_listed_files(
         self: &Arc<Self>,
-        client: &Arc<ProxyRequest>,
+        client_request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         page: IndexPage,
     ) {
         let mirrors = self.clone();
-        let client = client.clone();
-        let (running, ended) = tokio::sync::oneshot::channel::<()>();
+        let client_request = client_request.clone();
+        let (done_sender, done_receiver) = tokio::sync::oneshot::channel::<()>();
         self.bodies.background.spawn(async move {
-            let paths = mirrors.outdated_listed_files(&client, preset, &page).await;
-            let fetch = |path: String| mirrors.fetch_listed_file(&client, preset, path);
+            let paths = mirrors.outdated_listed_files(&client_request, preset, &page).await;
+            let fetch = |path: String| mirrors.fetch_listed_file(&client_request, preset, path);
             stream::iter(paths.unwrap_or_default())
                 .for_each_concurrent(MAX_CONCURRENT_REFRESHES, fetch)
                 .await;
-            drop(running);
+            drop(done_sender);
         });
-        drop(timeout(INDEX_TIMEOUT, ended).await);
+        drop(timeout(INDEX_TIMEOUT, done_receiver).await);
     }
 
     async fn outdated_listed_files(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         preset: &dyn Preset,
         page: &IndexPage,
     ) -> Option<Vec<String>> {
         let index = self
-            .fetch_index(client, route_and_credentials(client).1, page, LifetimeRule::Stored)
+            .fetch_index(
+                client_request,
+                route_and_credentials(client_request).1,
+                page,
+                LifetimeRule::Stored,
+            )
             .await
             .ok_or_log("a new index cannot be opened")?;
         let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
-        let members: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
+        let listed_files: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
         drop(document);
-        let key = (route_and_credentials(client), &page.path);
-        let former = self.versions.members.get(key).map(|(former, _)| former).unwrap_or_default();
-        self.versions.members.insert(key, members.clone());
+        let key = (route_and_credentials(client_request), &page.path);
+        let previous_files = self
+            .index_versions
+            .members
+            .get(key)
+            .map(|(previous_files, _)| previous_files)
+            .unwrap_or_default();
+        self.index_versions.members.insert(key, listed_files.clone());
         let mut paths = Vec::new();
-        for member in members.iter() {
-            if self.may_hold(client, &member.path) {
-                paths.push(member.path.clone());
+        for file in listed_files.iter() {
+            if self.may_hold(client_request, &file.path) {
+                paths.push(file.path.clone());
             }
-            if let Some(old) = former.iter().find(|old| old.path == member.path)
-                && old != member
-                && self.may_hold(client, &old.by_hash)
+            if let Some(old_file) =
+                previous_files.iter().find(|old_file| old_file.path == file.path)
+                && old_file != file
+                && self.may_hold(client_request, &old_file.by_hash)
             {
-                paths.push(member.by_hash.clone());
+                paths.push(file.by_hash.clone());
             }
             tokio::task::coop::consume_budget().await;
         }
@@ -463,13 +506,13 @@ impl MirrorService {
 
     async fn fetch_listed_file(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         preset: &'static dyn Preset,
         path: String,
     ) {
-        let target = format!("{}{path}", client.route.settings.path);
+        let target = format!("{}{path}", client_request.route.settings.path);
         if let Some(request) =
-            internal_request(client, route_and_credentials(client).1, &target, "")
+            internal_request(client_request, route_and_credentials(client_request).1, &target, "")
             && let Ok(response) = self.get(&request, preset, StepSource::Cache).await
             && !response.result.served.is_from_cache()
             && let Some(mut body) = response.body.into_delivery()
@@ -479,31 +522,36 @@ impl MirrorService {
     }
 
     /// Whether this node may have `path` cached, either publicly or for the client's credentials.
-    fn may_hold(&self, client: &ProxyRequest, path: &str) -> bool {
-        let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
-        let MirrorRouting::Cached(located) = client.route.locate(&uri, "") else { return false };
+    fn may_hold(&self, client_request: &ProxyRequest, path: &str) -> bool {
+        let uri =
+            format!("{}{path}", client_request.route.settings.path).parse().unwrap_or_default();
+        let MirrorRouting::Cached(located) = client_request.route.locate(&uri, "") else {
+            return false;
+        };
         let located = Arc::from(located);
-        let personal =
-            route_and_credentials(client).1.map(|login| (MirrorStep::Name, Some(login.clone())));
-        [(MirrorStep::Whole, None)].into_iter().chain(personal).any(|(step, credentials)| {
+        let personal_step = route_and_credentials(client_request)
+            .1
+            .map(|authorization| (MirrorStep::Name, Some(authorization.clone())));
+        [(MirrorStep::Whole, None)].into_iter().chain(personal_step).any(|(step, credentials)| {
             let located = Arc::clone(&located);
-            let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
-            self.store.may_hold(&keys::key(self, client, &mirrored))
+            let mirror_request =
+                MirrorRequest { located, step, credentials, index_entry: Arc::default() };
+            self.store.may_hold(&keys::key(self, client_request, &mirror_request))
         })
     }
 
     /// Fetches an index through the mirror with `credentials`. Fails unless the status is 200.
     async fn fetch_index(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         credentials: Option<&HeaderValue>,
         page: &IndexPage,
         rule: LifetimeRule,
     ) -> Result<ProxyResponse, ReadFailure> {
         let (request, mut located) =
-            page_request(client, credentials, page).ok_or(ReadFailure::Unavailable)?;
+            page_request(client_request, credentials, page).ok_or(ReadFailure::Unavailable)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
-        let preset = client.preset().ok_or(ReadFailure::Unavailable)?;
+        let preset = client_request.preset().ok_or(ReadFailure::Unavailable)?;
         let visit = self.visit(&request, preset, *located, StepSource::Cache);
         let mut index = Box::pin(visit).await?;
         // Do not reuse a response generated from this index, because it depends on which index version the client has received.
@@ -519,13 +567,13 @@ impl MirrorService {
 ///
 /// If the index was served stale, each revalidation would wait for a failing origin, so anonymous clients skip it. Clients with credentials
 /// always revalidate, because they must get their own copy rather than an older anonymous one.
-fn should_revalidate(client: &ProxyRequest, index: &ServedIndex) -> bool {
-    !index.is_stale || route_and_credentials(client).1.is_some()
+fn should_revalidate(client_request: &ProxyRequest, index: &ServedIndex) -> bool {
+    !index.is_stale || route_and_credentials(client_request).1.is_some()
 }
 
-fn page_of(client: &ProxyRequest, located: &LocatedResource) -> IndexPage {
+fn page_of(client_request: &ProxyRequest, located: &LocatedResource) -> IndexPage {
     IndexPage {
-        target: client.original.path_and_query.path().to_owned(),
+        target: client_request.original.path_and_query.path().to_owned(),
         path: located.place.path.clone(),
         accept: located.resource.accept.to_owned(),
     }
@@ -533,11 +581,11 @@ fn page_of(client: &ProxyRequest, located: &LocatedResource) -> IndexPage {
 
 /// Builds the request for an index page, and resolves it to a mirror resource.
 fn page_request(
-    client: &ProxyRequest,
+    client_request: &ProxyRequest,
     credentials: Option<&HeaderValue>,
     page: &IndexPage,
 ) -> Option<(Arc<ProxyRequest>, Box<LocatedResource>)> {
-    let request = internal_request(client, credentials, &page.target, &page.accept)?;
+    let request = internal_request(client_request, credentials, &page.target, &page.accept)?;
     let MirrorRouting::Cached(located) = request.route.locate(&request.uri, &page.accept) else {
         return None;
     };
@@ -546,19 +594,20 @@ fn page_request(
 
 /// Builds an internal `GET` for `target` on the client's mirror route.
 fn internal_request(
-    client: &ProxyRequest,
+    client_request: &ProxyRequest,
     credentials: Option<&HeaderValue>,
     target: &str,
     accept: &str,
 ) -> Option<Arc<ProxyRequest>> {
-    let mut fields = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
-    fields.extend(credentials.map(|login| (AUTHORIZATION, login.clone())));
+    let mut headers = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
+    headers.extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
     // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
-    let info = ClientInfo { takes_mapped: false, is_member: false, ..client.client.clone() };
-    let route = client.route.clone();
-    let host = client.client_url().0;
+    let client_info =
+        ClientInfo { takes_mapped: false, is_member: false, ..client_request.client.clone() };
+    let route = client_request.route.clone();
+    let host = client_request.client_url().0;
     let uri = target.parse().ok()?;
-    Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, fields, info)))
+    Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, headers, client_info)))
 }
 
 /// Streams the body of `index` through `search`, and returns the file's entry if the index lists it.
@@ -578,19 +627,19 @@ async fn find_entry(
 
 async fn collect(body: ProxyBody) -> Result<Vec<u8>, ReadFailure> {
     let mut body = body.into_delivery().ok_or(ReadFailure::Unavailable)?;
-    let mut all = Vec::new();
+    let mut buffer = Vec::new();
     while let Some(bytes) = body.next().await {
         let bytes = bytes?;
-        if all.len() + bytes.len() > MAX_INDEX_BYTES {
+        if buffer.len() + bytes.len() > MAX_INDEX_BYTES {
             return Err(ReadFailure::TooLong);
         }
-        all.extend_from_slice(&bytes);
+        buffer.extend_from_slice(&bytes);
     }
-    Ok(all)
+    Ok(buffer)
 }
 
 /// Returns the first 16 bytes of the SHA-256 of the percent-decoded `text`.
 fn fingerprint(text: &str) -> [u8; 16] {
     let digest = Sha256::digest(percent_decode_str(text).collect::<Vec<_>>());
-    std::array::from_fn(|at| digest[at])
+    std::array::from_fn(|index| digest[index])
 }

@@ -60,9 +60,9 @@ type Answer = Result<ProxyResponse, ProxyError>;
 /// One client's request for a resource that the mirror caches. It is answered in *steps*, each a request to the cache.
 pub(super) struct MirrorVisit<'a> {
     mirrors: &'a Arc<MirrorService>,
-    client: &'a ProxyRequest,
+    client_request: &'a ProxyRequest,
     /// The resource and the client's credentials, used as a template for each cache request.
-    mirrored: MirrorRequest,
+    mirror_request: MirrorRequest,
     source: StepSource,
 }
 
@@ -74,15 +74,15 @@ impl MirrorService {
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
     ) -> Answer {
-        let before = self.node_counters();
+        let counters = self.node_counters();
         let mut response = self.get(request, preset, StepSource::Cache).await?;
-        if let Some(before) = before {
+        if let Some(counters) = counters {
             if request.client.public_url.is_some() && AnswerBasis::get_mut(&mut response).is_some()
             {
                 Box::pin(use_public_links_now(&mut response, request, MAX_GENERATED_PAGE_BYTES))
                     .await?;
             }
-            self.insert_hot(request, before, &mut response);
+            self.insert_hot(request, counters, &mut response);
         }
         Ok(response)
     }
@@ -90,19 +90,21 @@ impl MirrorService {
     /// Rebuilds the cache request that produced `hit`, so that the rest of its body can be fetched from the origin.
     pub(crate) fn step_of_hit(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         hit: &MirrorHit,
     ) -> Option<Arc<ProxyRequest>> {
-        let (preset, MirrorRouting::Cached(mut located)) = (client.preset()?, locate(client))
+        let (preset, MirrorRouting::Cached(mut located)) =
+            (client_request.preset()?, locate(client_request))
         else {
             return None;
         };
         if let Some(ties) = preset.ties(&located.place.path) {
-            self.add_known_listing(client, &mut located, &ties);
+            self.add_known_listing(client_request, &mut located, &ties);
         }
-        let (step, has_login) = hit.step.clone()?;
-        let (mut visit, _) = MirrorVisit::new(self, client, preset, *located, StepSource::Cache);
-        visit.mirrored.credentials.take_if(|_| !has_login);
+        let (step, has_credentials) = hit.refetch_step.clone()?;
+        let (mut visit, _) =
+            MirrorVisit::new(self, client_request, preset, *located, StepSource::Cache);
+        visit.mirror_request.credentials.take_if(|_| !has_credentials);
         Some(visit.request(step, None))
     }
 
@@ -132,8 +134,9 @@ impl MirrorService {
                     if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {
                         return Ok(finish(request, preset, file));
                     }
-                    let answer = preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
-                    return Ok(local_response(request, preset, answer, Reason::OwnAnswer));
+                    let error_response =
+                        preset.unknown_host(&host).ok_or(OriginError::NotLinked(host))?;
+                    return Ok(local_response(request, preset, error_response, Reason::OwnAnswer));
                 }
             };
             if !request.client.is_member
@@ -152,34 +155,38 @@ impl MirrorService {
     /// exported the file, which did allow that host.
     async fn file_of_other_site(
         self: &Arc<Self>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         source: &StepSource,
     ) -> Option<ProxyResponse> {
-        let reader = OwnReader { mirrors: self, client, host: None, credentials: None, source };
-        let place = client.preset()?.locate(
-            as_client(client, "").path,
+        let reader =
+            OwnReader { mirrors: self, client_request, host: None, credentials: None, source };
+        let location = client_request.preset()?.locate(
+            as_client(client_request, "").path,
             None,
             Origin { host: "", path: "" },
         );
-        let selection = select_headers(
-            &client.headers,
+        let request_headers = select_headers(
+            &client_request.headers,
             [RANGE_AND_ETAG_HEADERS, OTHER_CONDITIONAL_HEADERS].as_flattened(),
         );
-        let file =
-            RecordReader::load(reader, &place).await?.serve_moved_file(&place, selection).await?;
-        let pull = Pull::from_response(client, client.preset()?, &place, &file.head);
-        self.count_unless_dry_run(pull.as_ref(), client, source);
+        let file = RecordReader::load(reader, &location)
+            .await?
+            .serve_moved_file(&location, request_headers)
+            .await?;
+        let pull =
+            Pull::from_response(client_request, client_request.preset()?, &location, &file.head);
+        self.count_unless_dry_run(pull.as_ref(), client_request, source);
         Some(file)
     }
 
     fn count_unless_dry_run(
         &self,
         pull: Option<&Pull>,
-        client: &ProxyRequest,
+        client_request: &ProxyRequest,
         source: &StepSource,
     ) {
         if let Some(pull) = pull.filter(|_| !matches!(source, StepSource::DryRun(_))) {
-            self.pulls.count(pull, client.client.address);
+            self.pulls.count(pull, client_request.client.address);
         }
     }
 
@@ -191,16 +198,20 @@ impl MirrorService {
         located: LocatedResource,
         source: StepSource,
     ) -> Answer {
-        let (visit, of_member) = MirrorVisit::new(self, request, preset, located, source);
-        if let Some(step) = of_member {
+        let (visit, member_step) = MirrorVisit::new(self, request, preset, located, source);
+        if let Some(step) = member_step {
             return visit.answer_member(step).await;
         }
         if visit.warms_for_any_host() {
             return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
         }
         let mut response = finish(request, preset, visit.answer().await?);
-        let pull =
-            Pull::from_response(request, preset, &visit.mirrored.located.place, &response.head);
+        let pull = Pull::from_response(
+            request,
+            preset,
+            &visit.mirror_request.located.place,
+            &response.head,
+        );
         visit.count_pull(pull.as_ref());
         if request.route.settings.offline {
             AnswerBasis::mark_derived(&mut response);
@@ -217,20 +228,21 @@ pub(crate) fn answer_without_origin(
     is_forwarded: bool,
 ) -> Option<ProxyResponse> {
     let preset = request.preset()?;
-    let node = request.node_url();
-    let client = as_client(request, &node);
+    let node_url = request.node_url();
+    let client = as_client(request, &node_url);
     if client.path == CENTRE_PROBE_PATH {
-        let mut answer = Response::new(String::new());
+        let mut response = Response::new(String::new());
         let url = format!("{}{}", request.public_url(), request.route.settings.path);
-        set_header(answer.headers_mut(), MIRROR_URL_HEADER, url);
-        forbid_storing(answer.headers_mut());
-        return Some(local_response(request, preset, answer, Reason::OwnAnswer));
+        set_header(response.headers_mut(), MIRROR_URL_HEADER, url);
+        forbid_storing(response.headers_mut());
+        return Some(local_response(request, preset, response, Reason::OwnAnswer));
     }
-    if let Some(answer) = preset.answer(&Client { path: &spelling::path(client.path), ..client }) {
-        return Some(local_response(request, preset, answer, Reason::OwnAnswer));
+    if let Some(response) = preset.answer(&Client { path: &spelling::path(client.path), ..client })
+    {
+        return Some(local_response(request, preset, response, Reason::OwnAnswer));
     }
-    let why = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
-    Some(local_response(request, preset, preset.refusal(client.path, &why), Reason::Denied))
+    let message = request.route.refusal(&request.original.path_and_query, is_forwarded)?;
+    Some(local_response(request, preset, preset.refusal(client.path, &message), Reason::Denied))
 }
 
 impl<'a> MirrorVisit<'a> {
@@ -238,70 +250,71 @@ impl<'a> MirrorVisit<'a> {
     /// wants: the headers, the body or the whole response.
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
-        client: &'a ProxyRequest,
+        client_request: &'a ProxyRequest,
         preset: &dyn Preset,
         mut located: LocatedResource,
         source: StepSource,
     ) -> (Self, Option<MirrorStep>) {
-        let of_member = client
+        let member_step = client_request
             .client
             .is_member
-            .then(|| MirrorStep::from_member_headers(&client.headers, &mut located));
-        let is_at_origin = located.elsewhere.as_ref().is_none_or(|url| client.route.is_origin(url));
+            .then(|| MirrorStep::from_member_headers(&client_request.headers, &mut located));
+        let is_at_origin =
+            located.external_url.as_ref().is_none_or(|url| client_request.route.is_origin(url));
         // Keep the credentials for a file on another host if the origin's index must link to that file, because reading the index may
         // require them.
         let mut credentials = preset
-            .credentials(&as_client(client, ""))
+            .credentials(&as_client(client_request, ""))
             .filter(|_| is_at_origin || located.needs_link);
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
         }
-        let mirrored = MirrorRequest {
+        let mirror_request = MirrorRequest {
             located: Arc::new(located),
             step: MirrorStep::Whole,
             credentials,
-            listed: Arc::default(),
+            index_entry: Arc::default(),
         };
-        (Self { mirrors, client, mirrored, source }, of_member.flatten())
+        (Self { mirrors, client_request, mirror_request, source }, member_step.flatten())
     }
 
     fn count_pull(&self, pull: Option<&Pull>) {
-        self.mirrors.count_unless_dry_run(pull, self.client, &self.source);
+        self.mirrors.count_unless_dry_run(pull, self.client_request, &self.source);
     }
 
     /// Runs a single cache request for another cluster member. That member assembles the client's response.
     async fn answer_member(&self, step: MirrorStep) -> Answer {
-        let mut fields = self.range_and_conditions(&step);
-        fields.extend(select_headers(&self.client.headers, &["cache-control"]));
-        let mirrored = MirrorRequest { step, ..self.mirrored.clone() };
-        let mut request = self.step_request(mirrored, fields);
-        request.stripe = self.client.stripe;
-        request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED_HEADER);
+        let mut headers = self.range_and_conditions(&step);
+        headers.extend(select_headers(&self.client_request.headers, &["cache-control"]));
+        let mirror_request = MirrorRequest { step, ..self.mirror_request.clone() };
+        let mut request = self.step_request(mirror_request, headers);
+        request.stripe_role = self.client_request.stripe_role;
+        request.needs_verified = self.client_request.headers.contains_key(ONLY_VERIFIED_HEADER);
         self.get(&Arc::new(request)).await
     }
 
     async fn run(&self) -> Answer {
-        let (step, first) = self.run_first_step().await?;
+        let (step, first_response) = self.run_first_step().await?;
         let mut response = match step {
-            MirrorStep::Name => self.fetch_named_body(first).await?,
-            _ => first,
+            MirrorStep::Name => self.fetch_named_body(first_response).await?,
+            _ => first_response,
         };
         // Do not reuse a mutable file that was found through its public name entry. A newer anonymous copy would supersede that entry
         // without changing it.
-        let resource = self.mirrored.resource();
+        let resource = self.mirror_request.resource();
         if matches!((step, resource.form), (MirrorStep::Name, Form::File))
             && resource.class == Class::Revalidate
-            && self.mirrored.credentials.is_none()
+            && self.mirror_request.credentials.is_none()
         {
             AnswerBasis::prevent_reuse(&mut response);
         }
-        let fields = response.head.headers_mut();
-        if matches!(self.mirrored.form(), Form::Document(_)) {
-            fields.append(VARY, HeaderValue::from_static("accept, authorization"));
+        let headers = response.head.headers_mut();
+        if matches!(self.mirror_request.form(), Form::Document(_)) {
+            headers.append(VARY, HeaderValue::from_static("accept, authorization"));
         }
         // Mark an authenticated response as `private`, so that caches between the node and the client do not share it.
-        if self.mirrored.credentials.is_some() {
-            fields.append(CACHE_CONTROL, HeaderValue::from_static("private"));
+        if self.mirror_request.credentials.is_some() {
+            headers.append(CACHE_CONTROL, HeaderValue::from_static("private"));
         }
         Ok(response)
     }
@@ -309,123 +322,142 @@ impl<'a> MirrorVisit<'a> {
     /// Chooses which cache entry to request first: the headers alone or the whole response. The second value is an optional request for the
     /// same resource without credentials. Its cached response can serve as a substitute.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
-        let is_personal = self.mirrored.credentials.is_some();
-        let (first_step, for_all) = match self.mirrored.form() {
+        let is_personal = self.mirror_request.credentials.is_some();
+        let (first_step, anonymous_step) = match self.mirror_request.form() {
             Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
-            Form::File if is_personal || self.client.method == Method::HEAD => {
+            Form::File if is_personal || self.client_request.method == Method::HEAD => {
                 (MirrorStep::Name, Some(MirrorStep::Whole))
             }
             _ => (MirrorStep::Whole, is_personal.then_some(MirrorStep::Whole)),
         };
         (
             first_step,
-            for_all.map(|step| MirrorRequest { step, credentials: None, ..self.mirrored.clone() }),
+            anonymous_step.map(|step| MirrorRequest {
+                step,
+                credentials: None,
+                ..self.mirror_request.clone()
+            }),
         )
     }
 
     /// Whether a fresh anonymous response may be served without first checking the client's own access. True if the client is anonymous or
     /// the resource is immutable.
     pub(super) fn prefers_anonymous(&self) -> bool {
-        self.mirrored.credentials.is_none() || self.mirrored.class() == Class::Immutable
+        self.mirror_request.credentials.is_none() || self.mirror_request.class() == Class::Immutable
     }
 
     /// Requests the first cache entry needed: either the headers alone or the whole response. Returns the kind of entry, and the response.
     /// If the resource is immutable or the origin fails, a response cached for anonymous clients can be returned instead.
     async fn run_first_step(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
-        let (first_step, anonymous) = self.first_steps();
-        if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
-            && let Some(response) = self.find_stored(anonymous.clone(), false).await
+        let (first_step, anonymous_request) = self.first_steps();
+        if let Some(anonymous_request) =
+            anonymous_request.as_ref().filter(|_| self.prefers_anonymous())
+            && let Some(response) = self.find_stored(anonymous_request.clone(), false).await
             && is_found(&response)
         {
-            return Ok((anonymous.step.clone(), response));
+            return Ok((anonymous_request.step.clone(), response));
         }
         if matches!(first_step, MirrorStep::Whole)
-            && matches!(self.mirrored.form(), Form::File)
-            && let Some(named) = Box::pin(self.public_name()).await
+            && matches!(self.mirror_request.form(), Form::File)
+            && let Some(name_response) = Box::pin(self.public_name()).await
         {
-            return Ok((MirrorStep::Name, named));
+            return Ok((MirrorStep::Name, name_response));
         }
-        self.get_or_stale(first_step, anonymous).await
+        self.get_or_stale(first_step, anonymous_request).await
     }
 
     /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
-    /// cached response first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
+    /// cached response first, then the response for `anonymous_request`. After a timeout, the origin request continues in the background.
     async fn get_or_stale(
         &self,
         step: MirrorStep,
-        anonymous: Option<MirrorRequest>,
+        anonymous_request: Option<MirrorRequest>,
     ) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let request = self.request(step.clone(), None);
-        let mut getting = Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
-        let answer = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, getting.as_mut()).await {
-            Ok(answer) => answer,
-            Err(_) => match Box::pin(self.find_last_good(Some(&step), anonymous.as_ref())).await {
-                None => getting.await,
-                Some(stored) => {
-                    self.mirrors.bodies.background.spawn(async move { drop(getting.await) });
-                    return Ok(stored);
+        let mut pending_response =
+            Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
+        let result = match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, pending_response.as_mut())
+            .await
+        {
+            Ok(result) => result,
+            Err(_) => {
+                match Box::pin(self.find_last_good(Some(&step), anonymous_request.as_ref())).await {
+                    None => pending_response.await,
+                    Some(stored) => {
+                        self.mirrors
+                            .bodies
+                            .background
+                            .spawn(async move { drop(pending_response.await) });
+                        return Ok(stored);
+                    }
                 }
-            },
+            }
         };
-        if anonymous.is_some()
-            && answer.as_ref().map_or(true, indicates_outage)
-            && let Some(stored) = Box::pin(self.find_last_good(None, anonymous.as_ref())).await
+        if anonymous_request.is_some()
+            && result.as_ref().map_or(true, indicates_outage)
+            && let Some(stored) =
+                Box::pin(self.find_last_good(None, anonymous_request.as_ref())).await
         {
             return Ok(stored);
         }
-        Ok((step, answer?))
+        Ok((step, result?))
     }
 
     /// Finds a cached, possibly stale response to serve during an outage. First looks up the entry of kind `client_step` that is cached for
-    /// the client's credentials. Then tries `anonymous`, a request without credentials. Returns the kind of entry found, and the response.
+    /// the client's credentials. Then tries `anonymous_request`, a request without credentials. Returns the kind of entry found, and the response.
     async fn find_last_good(
         &self,
         client_step: Option<&MirrorStep>,
-        anonymous: Option<&MirrorRequest>,
+        anonymous_request: Option<&MirrorRequest>,
     ) -> Option<(MirrorStep, ProxyResponse)> {
         if let Some(step) = client_step
             && let Some(response) = self
-                .find_stored(MirrorRequest { step: step.clone(), ..self.mirrored.clone() }, true)
+                .find_stored(
+                    MirrorRequest { step: step.clone(), ..self.mirror_request.clone() },
+                    true,
+                )
                 .await
         {
             return Some((step.clone(), response));
         }
-        let response = self.find_stored(anonymous?.clone(), true).await?;
-        let holds =
-            self.mirrored.credentials.is_none() || substitutes::is_valid_for_all_clients(&response);
-        holds.then_some((anonymous?.step.clone(), response))
+        let response = self.find_stored(anonymous_request?.clone(), true).await?;
+        let is_usable = self.mirror_request.credentials.is_none()
+            || substitutes::is_valid_for_all_clients(&response);
+        is_usable.then_some((anonymous_request?.step.clone(), response))
     }
 
-    /// Returns the cached shared body that the response headers `named` identify by `ETag` or digest. Returns `None` if the body is not
+    /// Returns the cached shared body that the response headers `name_headers` identify by `ETag` or digest. Returns `None` if the body is not
     /// cached, or if those headers do not grant access to it.
-    async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
-        let step = MirrorStep::Body(BodyName::from_headers(named)?);
-        let body = self.find_stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
-        name_grants_access(named, body.head.headers()).then_some(body)
+    async fn stored_body_of(&self, name_headers: &HeaderMap) -> Option<ProxyResponse> {
+        let step = MirrorStep::Body(BodyName::from_headers(name_headers)?);
+        let body =
+            self.find_stored(MirrorRequest { step, ..self.mirror_request.clone() }, false).await?;
+        name_grants_access(name_headers, body.head.headers()).then_some(body)
     }
 
-    /// Falls back to a file's previous version during an outage, for both `HEAD` and `GET`. `named` holds the current version's headers. If
-    /// the current body is missing but the previous body is cached, `named` is replaced with the previous version's headers.
-    async fn use_complete_version(&self, named: &mut HeaderMap) {
-        if let Some(former) = former::extract_headers(named)
-            && self.stored_body_of(named).await.is_none()
-            && self.stored_body_of(&former).await.is_some()
+    /// Falls back to a file's previous version during an outage, for both `HEAD` and `GET`. `name_headers` holds the current version's headers. If
+    /// the current body is missing but the previous body is cached, `name_headers` is replaced with the previous version's headers.
+    async fn use_complete_version(&self, name_headers: &mut HeaderMap) {
+        if let Some(former_headers) = former::extract_headers(name_headers)
+            && self.stored_body_of(name_headers).await.is_none()
+            && self.stored_body_of(&former_headers).await.is_some()
         {
-            *named = former;
+            *name_headers = former_headers;
         }
     }
 
-    /// Looks up `mirrored` in the cache without contacting the origin.
+    /// Looks up `mirror_request` in the cache without contacting the origin.
     async fn find_stored(
         &self,
-        mirrored: MirrorRequest,
+        mirror_request: MirrorRequest,
         may_be_stale: bool,
     ) -> Option<ProxyResponse> {
-        let seconds = stale_seconds(self.client.policy());
-        let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
-        let mut fields = self.range_and_conditions(&mirrored.step);
-        fields.insert(CACHE_CONTROL, format!("only-if-cached{stale}").try_into().ok()?);
-        let mut response = self.get(&self.request_with(mirrored, fields)).await.ok()?;
+        let max_stale_secs = stale_seconds(self.client_request.policy());
+        let stale_directive =
+            if may_be_stale { format!(", max-stale={max_stale_secs}") } else { String::new() };
+        let mut headers = self.range_and_conditions(&mirror_request.step);
+        headers.insert(CACHE_CONTROL, format!("only-if-cached{stale_directive}").try_into().ok()?);
+        let mut response = self.get(&self.request_with(mirror_request, headers)).await.ok()?;
         if may_be_stale && response.result.served == Served::Hit {
             response.override_result(Served::Stale, Reason::OriginError);
         }
@@ -442,58 +474,65 @@ impl<'a> MirrorVisit<'a> {
         step: MirrorStep,
         directive: Option<&'static str>,
     ) -> Arc<ProxyRequest> {
-        let mut fields = self.range_and_conditions(&step);
-        fields.extend(
+        let mut headers = self.range_and_conditions(&step);
+        headers.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
         );
-        self.request_with(MirrorRequest { step, ..self.mirrored.clone() }, fields)
+        self.request_with(MirrorRequest { step, ..self.mirror_request.clone() }, headers)
     }
 
     pub(super) fn request_with(
         &self,
-        mirrored: MirrorRequest,
-        fields: HeaderMap,
+        mirror_request: MirrorRequest,
+        headers: HeaderMap,
     ) -> Arc<ProxyRequest> {
-        Arc::new(self.step_request(mirrored, fields))
+        Arc::new(self.step_request(mirror_request, headers))
     }
 
-    fn step_request(&self, mirrored: MirrorRequest, fields: HeaderMap) -> ProxyRequest {
+    fn step_request(&self, mirror_request: MirrorRequest, headers: HeaderMap) -> ProxyRequest {
         // Always request a name entry with `GET`, even for a client's `HEAD`, because it is cached as a `GET` response.
-        let is_name = matches!(mirrored.step, MirrorStep::Name);
-        let method = if is_name { Method::GET } else { self.client.method.clone() };
-        let at = self.client.original.path_and_query.clone();
-        keys::build_request(self.mirrors, self.client, at, mirrored, method, fields)
+        let is_name = matches!(mirror_request.step, MirrorStep::Name);
+        let method = if is_name { Method::GET } else { self.client_request.method.clone() };
+        let path = self.client_request.original.path_and_query.clone();
+        keys::build_request(
+            self.mirrors,
+            self.client_request,
+            path,
+            mirror_request,
+            method,
+            headers,
+        )
     }
 
     /// Returns the client's range and conditional headers that apply to a cache request of the kind `step`.
     pub(super) fn range_and_conditions(&self, step: &MirrorStep) -> HeaderMap {
-        let located = &self.mirrored.located;
-        let sent = &self.client.headers;
-        let mut fields = match step {
+        let located = &self.mirror_request.located;
+        let client_headers = &self.client_request.headers;
+        let mut headers = match step {
             MirrorStep::Name => return HeaderMap::new(),
-            MirrorStep::Body(_) => select_headers(sent, &RANGE_AND_ETAG_HEADERS),
+            MirrorStep::Body(_) => select_headers(client_headers, &RANGE_AND_ETAG_HEADERS),
             MirrorStep::Whole => select_headers(
-                sent,
+                client_headers,
                 [RANGE_AND_ETAG_HEADERS, OTHER_CONDITIONAL_HEADERS].as_flattened(),
             ),
         };
-        self.client.map_public_conditions(&mut fields);
+        self.client_request.map_public_conditions(&mut headers);
         // After a digest mismatch has aborted a download, ignore `Range` and send the whole file. A resuming client would otherwise keep
         // its corrupt bytes.
-        let was_wrong = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
-        let is_checked = self.client.client.checks_no_digest
+        let had_wrong_digest = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
+        let is_checked = self.client_request.client.checks_no_digest
             && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));
-        let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
+        let resumes_wrong_bytes = headers.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
-                && !sent.contains_key(COMPARED_HEADER)
+                && !client_headers.contains_key(COMPARED_HEADER)
                 && !is_checked
-                && (was_wrong(&located.target.key)
-                    || step.digest().is_some_and(|digest| was_wrong(&digest.to_string())))
+                && (had_wrong_digest(&located.target.key)
+                    || step.digest().is_some_and(|digest| had_wrong_digest(&digest.to_string())))
         });
         if resumes_wrong_bytes || matches!(located.resource.form, Form::Document(_)) {
-            fields.remove(RANGE);
+            headers.remove(RANGE);
         }
-        fields
+        headers
     }
 }
 

@@ -11,27 +11,32 @@ const IDLE_OUTAGE_LIFETIME: Duration = Duration::from_mins(5);
 /// Updates the outages in `servers` for the current routes. Clears an outage if it no longer affects any route. Sets `is_mirrored` if a
 /// mirror uses the failing server. Sets `stops_route` if a non-mirror route uses that server and has no working origin left.
 pub(crate) fn classify_outages(routes: &Routes, servers: &mut [OriginStats]) {
-    let failing = servers.iter().filter(|server| server.outage.is_some());
-    let failing: Vec<String> = failing.map(|server| server.origin.clone()).collect();
-    if failing.is_empty() {
+    let failing_servers = servers.iter().filter(|server| server.outage.is_some());
+    let failing_servers: Vec<String> =
+        failing_servers.map(|server| server.origin.clone()).collect();
+    if failing_servers.is_empty() {
         return;
     }
-    let online = routes.iter().map(|route| &route.settings).filter(|route| !route.offline);
-    let origins: Vec<(Vec<String>, bool)> =
-        online.map(|route| (origin_names(route).collect(), route.mirror.is_some())).collect();
+    let online_routes = routes.iter().map(|route| &route.settings).filter(|route| !route.offline);
+    let origins: Vec<(Vec<String>, bool)> = online_routes
+        .map(|route| (origin_names(route).collect(), route.mirror.is_some()))
+        .collect();
     for server in servers {
         let Some(outage) = &mut server.outage else { continue };
-        let asking = || origins.iter().filter(|(of_route, _)| of_route.contains(&server.origin));
-        outage.is_mirrored = asking().any(|(_, is_mirror)| *is_mirror);
-        outage.stops_route = asking().any(|(of_route, is_mirror)| {
-            !is_mirror && of_route.iter().all(|origin| failing.contains(origin))
+        let affected_routes =
+            || origins.iter().filter(|(route_origins, _)| route_origins.contains(&server.origin));
+        outage.is_mirrored = affected_routes().any(|(_, is_mirror)| *is_mirror);
+        outage.stops_route = affected_routes().any(|(route_origins, is_mirror)| {
+            !is_mirror && route_origins.iter().all(|origin| failing_servers.contains(origin))
         });
-        let is_next = asking().any(|(of_route, _)| {
-            let mut earlier = of_route.iter().take_while(|origin| **origin != server.origin);
-            earlier.all(|origin| failing.contains(origin))
+        let is_tried_next = affected_routes().any(|(route_origins, _)| {
+            let mut earlier_origins =
+                route_origins.iter().take_while(|origin| **origin != server.origin);
+            earlier_origins.all(|origin| failing_servers.contains(origin))
         });
-        let is_aside = asking().next().is_some() || server.is_linked && !origins.is_empty();
-        if !(is_next || is_aside && outage.age < IDLE_OUTAGE_LIFETIME) {
+        let may_be_contacted =
+            affected_routes().next().is_some() || server.is_linked && !origins.is_empty();
+        if !(is_tried_next || may_be_contacted && outage.age < IDLE_OUTAGE_LIFETIME) {
             server.outage = None;
         }
     }

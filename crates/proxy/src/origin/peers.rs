@@ -86,28 +86,28 @@ pub(crate) struct StripeOffer {
 pub(crate) struct Peers {
     cluster: Arc<dyn Membership>,
     /// The log index of the last purge that was applied here.
-    purged: AtomicU64,
+    last_purge_index: AtomicU64,
     /// When the last purge was applied, in milliseconds since the Unix epoch.
     purged_at_ms: AtomicU64,
-    removals: Arc<Semaphore>,
+    removal_permits: Arc<Semaphore>,
     /// The number of consecutive cache misses for which no previous owner of the key supplied a response. Previous owners are queried less
     /// often once this number is high.
-    misses_in_vain: AtomicU64,
+    former_owner_misses: AtomicU64,
     /// The members whose first connection has been established or has timed out, so that requests no longer wait for it.
-    met: BoundedTable<(), 1024>,
+    contacted_members: BoundedTable<(), 1024>,
 }
 
 impl Peers {
     pub(crate) fn new(cluster: Arc<dyn Membership>) -> Self {
-        let purged = AtomicU64::new(cluster.applied());
-        let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
+        let last_purge_index = AtomicU64::new(cluster.applied());
+        let removal_permits = Arc::new(Semaphore::new(MAX_REMOVALS));
         Self {
             cluster,
-            purged,
+            last_purge_index,
             purged_at_ms: AtomicU64::default(),
-            removals,
-            misses_in_vain: AtomicU64::default(),
-            met: BoundedTable::default(),
+            removal_permits,
+            former_owner_misses: AtomicU64::default(),
+            contacted_members: BoundedTable::default(),
         }
     }
 
@@ -143,11 +143,11 @@ impl Peers {
     /// need a majority. If this member has lost the majority and is configured to serve anyway, the result is always `true`.
     pub(crate) fn is_quorum(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
         let members: Vec<_> = members.collect();
-        let has_most = |voters: &[Option<u64>]| {
+        let has_majority = |voters: &[Option<u64>]| {
             voters.iter().filter(|voter| members.contains(voter)).count() > voters.len() / 2
         };
         let [voters, outgoing] = self.cluster.voter_sets();
-        has_most(&voters) && (outgoing.is_empty() || has_most(&outgoing))
+        has_majority(&voters) && (outgoing.is_empty() || has_majority(&outgoing))
             || self.serves_without_majority()
     }
 
@@ -175,16 +175,16 @@ impl Peers {
     /// Returns the members to query on a cache miss because they may have owned `key` earlier, most recent owner first. After
     /// `MAX_FORMER_OWNER_MISSES` unsuccessful queries in a row, most calls return an empty list.
     pub(crate) fn former_owners(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
-        let misses = self.misses_in_vain.fetch_add(1, Ordering::Relaxed);
+        let misses = self.former_owner_misses.fetch_add(1, Ordering::Relaxed);
         if misses >= MAX_FORMER_OWNER_MISSES && !misses.is_multiple_of(MISSES_PER_OWNER_QUERY) {
             return Vec::new();
         }
         // Skip a member if a higher-ranked member joined before it, because it can then never have owned the key.
-        let mut earliest = u64::MAX;
+        let mut earliest_join = u64::MAX;
         let mut members = self.cluster.ranking(key);
         members.retain(|member| {
-            earliest = earliest.min(member.joined);
-            earliest == member.joined
+            earliest_join = earliest_join.min(member.joined);
+            earliest_join == member.joined
         });
         members
             .iter()
@@ -197,47 +197,48 @@ impl Peers {
     /// member comes first.
     pub(crate) fn holders(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
         let ranked = self.cluster.ranking(key).into_iter().enumerate();
-        let likely = ranked
-            .filter(|(at, member)| *at <= MAX_FORMER_OWNERS || self.cluster.is_lasting(member.id));
-        likely.filter_map(|(_, member)| route_to(&member, route)).collect()
+        let candidates = ranked.filter(|(rank, member)| {
+            *rank <= MAX_FORMER_OWNERS || self.cluster.is_lasting(member.id)
+        });
+        candidates.filter_map(|(_, member)| route_to(&member, route)).collect()
     }
 
     /// Sends `call` to the other members that may hold replicas, and waits up to `REMOVAL_TIMEOUT` for their replies.
     pub(crate) async fn notify_holders(&self, call: ProxyCall) {
-        let mut others = self.cluster.others();
-        others.retain(|member| self.cluster.is_lasting(member.id));
+        let mut holders = self.cluster.others();
+        holders.retain(|member| self.cluster.is_lasting(member.id));
         join_all(
-            others.iter().map(|member| self.cluster.ask(member.id, call.clone(), REMOVAL_TIMEOUT)),
+            holders.iter().map(|member| self.cluster.ask(member.id, call.clone(), REMOVAL_TIMEOUT)),
         )
         .await;
     }
 
     /// Records that a key's previous owner supplied a response, so that previous owners are queried on later misses too.
     pub(crate) fn record_former_owner_hit(&self) {
-        self.misses_in_vain.store(0, Ordering::Relaxed);
+        self.former_owner_misses.store(0, Ordering::Relaxed);
     }
 
     /// Returns the number of reachable members, and the smallest space in bytes that any other member offers for one body. Returns `None`
     /// if there are no other members, or if any does not accept slices of `slice_len` bytes.
     pub(crate) async fn stripe_capacity(&self, slice_len: u64) -> Option<(u64, u64)> {
         let offers = self.collect_offers().await;
-        let members = offers.len() as u64 + 1;
-        let room = |offer: Option<StripeOffer>| {
+        let member_count = offers.len() as u64 + 1;
+        let offered_bytes = |offer: Option<StripeOffer>| {
             offer.filter(|offer| offer.slice_len == slice_len).map(|offer| offer.room_bytes)
         };
         // `None` sorts before `Some`, so one missing offer makes the minimum `None`.
-        let least = offers.into_iter().map(room).min()??;
-        Some((members, least))
+        let min_capacity = offers.into_iter().map(offered_bytes).min()??;
+        Some((member_count, min_capacity))
     }
 
     /// Asks every other reachable member for its [`StripeOffer`]. An element is `None` if that member made no offer in time.
     pub(crate) async fn collect_offers(&self) -> Vec<Option<StripeOffer>> {
-        let others = self.cluster.others();
-        let asked = others
+        let members = self.cluster.others();
+        let calls = members
             .iter()
             .map(|member| self.cluster.ask(member.id, ProxyCall::Stripes, OFFER_TIMEOUT));
-        let answers = join_all(asked).await;
-        answers.into_iter().map(|answer| serde_json::from_value(answer?).ok()).collect()
+        let replies = join_all(calls).await;
+        replies.into_iter().map(|reply| serde_json::from_value(reply?).ok()).collect()
     }
 
     /// Returns the name of the member that owns `key`, or `None` if the local member owns it.
@@ -253,8 +254,8 @@ impl Peers {
     /// Returns the name of the member `id` and a route to it, or `None` if that member is unreachable.
     pub(crate) fn name_and_route(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
         let member = self.cluster.others().into_iter().find(|member| member.id == id)?;
-        let (_, way) = route_to(&member, route)?;
-        Some((member.name, way))
+        let (_, member_route) = route_to(&member, route)?;
+        Some((member.name, member_route))
     }
 
     /// Whether members have reserved space for the slices of the body with this cache key prefix. Space is reserved for bodies that are
@@ -278,7 +279,7 @@ impl Peers {
         loop {
             // Sleep before the first check, so that a previous owner can finish a transfer as long as it keeps sending.
             sleep(OWNER_CHECK_INTERVAL).await;
-            if self.cluster.keeper(key).is_none_or(|now| now.id != owner) {
+            if self.cluster.keeper(key).is_none_or(|current_owner| current_owner.id != owner) {
                 return;
             }
         }
@@ -287,14 +288,14 @@ impl Peers {
     /// Waits for the first cluster connection to `member`. Heartbeats can arrive before the connection exists, but
     /// [`Self::authenticate_to`] needs the connection to authenticate a request.
     pub(crate) async fn wait_for_connection(&self, member: u64) {
-        if self.met.get(member).is_none() {
+        if self.contacted_members.get(member).is_none() {
             let connected = async {
                 while self.cluster.proof_for(member).is_none() {
                     sleep(CONNECTION_POLL_INTERVAL).await;
                 }
             };
             drop(Box::pin(timeout(CONNECTION_TIMEOUT, connected)).await);
-            self.met.insert(member, ());
+            self.contacted_members.insert(member, ());
         }
     }
 
@@ -318,12 +319,12 @@ impl Peers {
     }
 
     pub(crate) fn last_purge(&self) -> u64 {
-        self.purged.load(Ordering::Acquire)
+        self.last_purge_index.load(Ordering::Acquire)
     }
 
     /// Records that this member is applying the purge at the Raft log position `index`.
     pub(crate) fn note_purge(&self, index: u64) {
-        if self.purged.fetch_max(index, Ordering::AcqRel) < index {
+        if self.last_purge_index.fetch_max(index, Ordering::AcqRel) < index {
             self.purged_at_ms.store(now_ms(), Ordering::Release);
         }
     }
@@ -346,7 +347,7 @@ impl Peers {
     /// Purges a key or prefix on all members. Waits up to `REMOVAL_TIMEOUT`, after which the purge continues in the background. If
     /// `MAX_REMOVALS` purges are already pending, only logs a warning.
     pub(crate) async fn remove(&self, scope: PurgeScope, key: &str) {
-        let Ok(place) = self.removals.clone().try_acquire_owned() else {
+        let Ok(permit) = self.removal_permits.clone().try_acquire_owned() else {
             tracing::warn!(
                 key = &*redacted(key),
                 "{MAX_REMOVALS} outdated responses wait for a leader; purge this one once there is one"
@@ -357,7 +358,7 @@ impl Peers {
         let key = key.to_owned();
         let removal = tokio::spawn(async move {
             purge_with_retries(&*cluster, scope, &key).await;
-            drop(place);
+            drop(permit);
         });
         if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
             tracing::warn!("an outdated response could not be removed from all members in time");
@@ -379,9 +380,12 @@ impl Peers {
     /// Removes the [`APPLIED_INDEX_HEADER`] header from another member's response. Returns true if that member may have missed a purge that
     /// was applied locally.
     pub(crate) fn may_be_purged(&self, headers: &mut HeaderMap) -> bool {
-        let applied = headers.remove(APPLIED_INDEX_HEADER);
-        let applied = applied.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        applied.is_none_or(|applied| applied < self.purged.load(Ordering::Acquire))
+        let applied_index = headers.remove(APPLIED_INDEX_HEADER);
+        let applied_index =
+            applied_index.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        applied_index.is_none_or(|applied_index| {
+            applied_index < self.last_purge_index.load(Ordering::Acquire)
+        })
     }
 }
 
@@ -398,8 +402,8 @@ impl MemberIdentity for PeerIdentity {
 
     fn certificate(&self) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async {
-            let answer = self.cluster.ask(self.id, ProxyCall::Certificate, CERTIFICATE_TIMEOUT);
-            serde_json::from_value::<Vec<u8>>(answer.await?).ok().map(Bytes::from)
+            let reply = self.cluster.ask(self.id, ProxyCall::Certificate, CERTIFICATE_TIMEOUT);
+            serde_json::from_value::<Vec<u8>>(reply.await?).ok().map(Bytes::from)
         })
     }
 }
@@ -408,13 +412,13 @@ impl MemberIdentity for PeerIdentity {
 pub(crate) async fn ask_stored(
     members: &Peers,
     client: &OriginClient,
-    (member, way): &(u64, Route),
+    (member, route): &(u64, Route),
     mut outgoing: Request<RequestBody>,
 ) -> Result<Option<Response<OriginBody>>, OriginError> {
     members.wait_for_connection(*member).await;
     let client = members.authenticate_to(client, *member, outgoing.headers_mut());
     outgoing.headers_mut().insert(OPTIONAL_HEADER, HeaderValue::from_static("1"));
-    let mut response = client.send(way, outgoing).await?;
+    let mut response = client.send(route, outgoing).await?;
     let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
     Ok((is_found && !members.may_be_purged(response.headers_mut())).then_some(response))
 }

@@ -33,7 +33,7 @@ pub(crate) struct OriginResponse {
     /// Set if another member sent only the headers, because the body is split into slices across the cluster.
     pub(crate) stripes: Option<StripeLayout>,
     /// Checksums of the body, if it comes from a member that has verified it.
-    pub(crate) sums: Option<Box<RightSums>>,
+    pub(crate) checksums: Option<Box<RightSums>>,
 }
 
 impl OriginResponse {
@@ -41,26 +41,27 @@ impl OriginResponse {
     pub(super) fn new(
         request: &ProxyRequest,
         response: http::Response<OriginBody>,
-        requested: Timestamp,
+        requested_at: Timestamp,
         owner: Option<u64>,
     ) -> Self {
         let (mut head, body) = response.into_parts();
         remove_hop_by_hop(&mut head.headers);
         // Remove the verification header, because it describes the sender's copy. Trust its checksums only if the sender is a cluster
         // member.
-        let verdict =
+        let verified_header =
             request.is_mirror_step().then(|| head.headers.remove(VERIFIED_HEADER)).flatten();
-        let sums = owner.and(verdict).as_ref().and_then(RightSums::parse).map(Box::new);
+        let checksums =
+            owner.and(verified_header).as_ref().and_then(RightSums::parse).map(Box::new);
         if request.is_mirror_step() {
-            request.own_fields.take_rate_limits(&mut head.headers);
+            request.collected_headers.take_rate_limits(&mut head.headers);
         }
-        request.own_fields.note_cookies(&head.headers);
+        request.collected_headers.note_cookies(&head.headers);
         let stripes = head.headers.remove(STRIPE_LAYOUT_HEADER).filter(|_| owner.is_some());
         let stripes = stripes.as_ref().and_then(StripeLayout::parse);
         if let Some(stripes) = stripes {
             head.headers.insert(CONTENT_LENGTH, stripes.len.into());
         }
-        Self { head, body, times: Times::new(requested, now()), owner, stripes, sums }
+        Self { head, body, times: Times::new(requested_at, now()), owner, stripes, checksums }
     }
 
     /// Whether the response came over a connection authenticated with NTLM or Negotiate. Such a response is private to one client,
@@ -85,8 +86,13 @@ impl OriginResponse {
 
     /// The range of a 206, and the length of the whole body if that is known.
     pub(crate) fn range_and_total_len(&self) -> (Option<ContentRange>, Option<u64>) {
-        let part = content_range_of(self.head.status, &self.head.headers);
-        (part, part.map_or(self.body.size_hint().exact(), |part| Some(part.complete_len())))
+        let content_range = content_range_of(self.head.status, &self.head.headers);
+        (
+            content_range,
+            content_range.map_or(self.body.size_hint().exact(), |content_range| {
+                Some(content_range.complete_len())
+            }),
+        )
     }
 
     /// Returns a cached response's headers, updated with the headers of this 304 or 206.

@@ -67,22 +67,23 @@ impl OriginService {
         }
     }
 
-    /// Sends `outgoing` to the origin of `request`. Unless `via` is `Origin`, first tries the cluster member that owns the cache key.
+    /// Sends `outgoing` to the origin of `request`. Unless `first_hop` is `Origin`, first tries the cluster member that owns the cache key.
     pub(crate) async fn send(
         &self,
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
-        via: FirstHop,
+        first_hop: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        if via != FirstHop::Origin
+        if first_hop != FirstHop::Origin
             && self.members.is_some()
             && let Some(response) =
-                Box::pin(self.send_to_owner(request, &outgoing, via == FirstHop::OwnerOfHead)).await
+                Box::pin(self.send_to_owner(request, &outgoing, first_hop == FirstHop::OwnerOfHead))
+                    .await
         {
             return Ok(response);
         }
 
-        let requested = now();
+        let requested_at = now();
         let response = match request.origin() {
             Some(origin) => origin.send(request, outgoing.into_parts().0).await?,
             None if request.route.settings.changes_caching() => {
@@ -90,7 +91,7 @@ impl OriginService {
             }
             None => self.client_for(request).send(&request.route, outgoing).await?,
         };
-        Ok(OriginResponse::new(request, response, requested, None))
+        Ok(OriginResponse::new(request, response, requested_at, None))
     }
 
     /// Sends a request to the origin, and applies the route's `follow_redirects`, `immutable` and `unkeyed_query` settings to the response.
@@ -109,7 +110,7 @@ impl OriginService {
         let mut response = if route.settings.follow_redirects {
             let had_credentials = request.head().has_credentials();
             client
-                .send_and_follow(route, outgoing, &request.redirect, had_credentials, now())
+                .send_and_follow(route, outgoing, &request.last_redirect, had_credentials, now())
                 .await?
         } else {
             client.send(route, outgoing).await?
@@ -126,56 +127,61 @@ impl OriginService {
     }
 
     /// Sends a copy of `outgoing` to the member that owns the cache key. Returns `None` if this node must ask the origin itself. If
-    /// `takes_head` is set and the body is split across members, only the headers are returned, and the caller fetches the body.
+    /// `accepts_head_only` is set and the body is split across members, only the headers are returned, and the caller fetches the body.
     pub(crate) fn send_to_owner<'a>(
         &'a self,
         request: &'a ProxyRequest,
         outgoing: &Request<RequestBody>,
-        takes_head: bool,
+        accepts_head_only: bool,
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a> {
         // Copy the request outside the future, because a future that borrows the request body would not be `Send`.
-        let asked = self
+        let prepared_request = self
             .members_for(request)
-            .map(|members| (members, build_member_request(request, outgoing, takes_head)));
+            .map(|members| (members, build_member_request(request, outgoing, accepts_head_only)));
         async move {
-            let (members, outgoing) = asked?;
-            let requested = now();
-            let answer = ask_owner(members, self.client_for(request), request, outgoing).await;
-            let (response, owner) = answer.unwrap_or_else(|error| {
+            let (members, outgoing) = prepared_request?;
+            let requested_at = now();
+            let result = ask_owner(members, self.client_for(request), request, outgoing).await;
+            let (response, owner) = result.unwrap_or_else(|error| {
                 let key = &*request.owner_key();
                 tracing::debug!(key, %error, "the member that owns a response failed; asking the origin");
                 None
             })?;
-            Some(OriginResponse::new(request, response, requested, Some(owner)))
+            Some(OriginResponse::new(request, response, requested_at, Some(owner)))
         }
     }
 
-    /// Asks the other members for a cached response, using the request headers `fields`. Normally a response of any age is accepted. If the
+    /// Asks the other members for a cached response, using the request headers `headers`. Normally a response of any age is accepted. If the
     /// client sent `only-if-cached`, its `Cache-Control` is forwarded instead, so that its age limit applies.
     pub(crate) async fn ask_holders(
         &self,
         request: &ProxyRequest,
         method: Method,
-        mut fields: HeaderMap,
+        mut headers: HeaderMap,
     ) -> Option<OriginResponse> {
         let holders = self.members.as_ref()?.holders(&request.owner_key(), &request.route.settings);
         let directive =
-            fields.get(CACHE_CONTROL).filter(|_| request.directives().only_if_cached).cloned();
+            headers.get(CACHE_CONTROL).filter(|_| request.directives().only_if_cached).cloned();
         // Remove `Via`. The request may go back to the member that forwarded it, which would find its own name there and report a loop.
-        fields.remove(VIA);
+        headers.remove(VIA);
         let outgoing =
-            || request.to_member(&request.to_origin(method.clone(), fields.clone(), no_body()));
-        let asked = holders.into_iter().map(|holder| (holder, outgoing())).collect();
-        self.find_stored_on_members(request, asked, directive.unwrap_or(ONLY_CACHED_ANY_AGE)).await
+            || request.to_member(&request.to_origin(method.clone(), headers.clone(), no_body()));
+        let member_requests = holders.into_iter().map(|holder| (holder, outgoing())).collect();
+        self.find_stored_on_members(
+            request,
+            member_requests,
+            directive.unwrap_or(ONLY_CACHED_ANY_AGE),
+        )
+        .await
     }
 
     /// Requests a fresh cached response from the members that owned the cache key before this member joined or returned. `outgoing` builds
-    /// the request as it would be sent to the origin. If `takes_head` is set and the body is split across members, only the headers are
+    /// the request as it would be sent to the origin. If `accepts_head_only` is set and the body is split across members, only the headers are
     /// returned.
     pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
         &'a self,
         request: &'a ProxyRequest,
-        takes_head: bool,
+        accepts_head_only: bool,
         outgoing: F,
     ) -> impl Future<Output = Option<OriginResponse>> + use<'a, F> {
         // Never fetch a user's private response from a previous owner. That copy would still exist after a refusal that only this member
@@ -185,34 +191,36 @@ impl OriginService {
                 && !request.signs_in()
                 && !members.has_other_owner(&request.owner_key())
         });
-        let former =
+        let former_owners =
             members.map(|peers| peers.former_owners(&request.owner_key(), &request.route.settings));
-        let asked = |member| (member, build_member_request(request, &outgoing(), takes_head));
-        let asked = former.into_iter().flatten().map(asked).collect();
+        let member_requests =
+            |member| (member, build_member_request(request, &outgoing(), accepts_head_only));
+        let member_requests = former_owners.into_iter().flatten().map(member_requests).collect();
         async move {
-            let response = self.find_stored_on_members(request, asked, ONLY_CACHED_FRESH).await?;
+            let response =
+                self.find_stored_on_members(request, member_requests, ONLY_CACHED_FRESH).await?;
             members?.record_former_owner_hit();
             Some(response)
         }
     }
 
-    /// Sends each request in `asked` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached response found.
+    /// Sends each request in `member_requests` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached response found.
     async fn find_stored_on_members(
         &self,
         request: &ProxyRequest,
-        asked: Vec<((u64, Route), Request<RequestBody>)>,
+        member_requests: Vec<((u64, Route), Request<RequestBody>)>,
         directive: HeaderValue,
     ) -> Option<OriginResponse> {
         let members = self.members.as_ref()?;
         let client = self.client_for(request);
-        for (member, mut outgoing) in asked {
+        for (member, mut outgoing) in member_requests {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
-            let requested = now();
-            let answer = ask_stored(members, client, &member, outgoing);
-            let answer =
-                timeout(MEMBER_LOOKUP_TIMEOUT, answer).await.unwrap_or(Err(OriginError::TimedOut));
-            if let Some(response) = answer.ok_or_log("a member's copy is unavailable").flatten() {
-                let response = OriginResponse::new(request, response, requested, Some(member.0));
+            let requested_at = now();
+            let lookup = ask_stored(members, client, &member, outgoing);
+            let lookup =
+                timeout(MEMBER_LOOKUP_TIMEOUT, lookup).await.unwrap_or(Err(OriginError::TimedOut));
+            if let Some(response) = lookup.ok_or_log("a member's copy is unavailable").flatten() {
+                let response = OriginResponse::new(request, response, requested_at, Some(member.0));
                 // Clear `owner`. The sender does not own the key, so the check for a change of owner would otherwise abort the transfer.
                 return Some(OriginResponse { owner: None, ..response });
             }
@@ -247,7 +255,7 @@ impl OriginService {
         owner: Option<u64>,
         read: impl Future<Output = Result<T, OriginError>>,
     ) -> Result<T, OriginError> {
-        let replaced = async {
+        let owner_changed = async {
             match self.members.as_ref().zip(owner) {
                 Some((members, owner)) => {
                     Box::pin(members.wait_for_owner_change(&request.owner_key(), owner)).await;
@@ -258,7 +266,7 @@ impl OriginService {
         tokio::select! {
             biased;
             read = read => read,
-            () = replaced => Err(OriginError::TimedOut),
+            () = owner_changed => Err(OriginError::TimedOut),
         }
     }
 }
@@ -266,14 +274,15 @@ impl OriginService {
 fn build_member_request(
     request: &ProxyRequest,
     outgoing: &Request<RequestBody>,
-    takes_head: bool,
+    accepts_head_only: bool,
 ) -> Request<RequestBody> {
-    let mut copy = request.to_member(outgoing);
-    if takes_head && !request.stripe.is_slice() {
-        copy.headers_mut()
+    let mut member_request = request.to_member(outgoing);
+    if accepts_head_only && !request.stripe_role.is_slice() {
+        member_request
+            .headers_mut()
             .extend(StripeRole::TakesHead.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
     }
-    copy
+    member_request
 }
 
 /// Forwards the request to the member that owns its cache key, and returns the response and that member's ID. Returns `None` if no other
@@ -285,18 +294,18 @@ async fn ask_owner(
     mut outgoing: Request<RequestBody>,
 ) -> Result<Option<(http::Response<OriginBody>, u64)>, OriginError> {
     let key = &*request.owner_key();
-    let Some((owner, way)) = members.owner(key, &request.route.settings) else { return Ok(None) };
+    let Some((owner, route)) = members.owner(key, &request.route.settings) else { return Ok(None) };
     members.wait_for_connection(owner).await;
     let client = members.authenticate_to(client, owner, outgoing.headers_mut());
-    let sent = tokio::select! {
-        sent = client.send(&way, outgoing) => sent,
+    let result = tokio::select! {
+        result = client.send(&route, outgoing) => result,
         () = members.wait_for_owner_change(key, owner) => Err(OriginError::TimedOut),
     };
-    let mut response = sent?;
+    let mut response = result?;
     if members.may_be_purged(response.headers_mut()) {
         // Save the cookies from the discarded response. The origin may have set them for this client, which may now get a response fetched
         // for another client.
-        request.own_fields.note_cookies(response.headers());
+        request.collected_headers.note_cookies(response.headers());
         return Ok(None);
     }
     Ok(Some((response, owner)))

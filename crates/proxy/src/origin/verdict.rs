@@ -20,13 +20,13 @@ pub(crate) enum AnswerVerdict {
 }
 
 impl AnswerVerdict {
-    /// Decides how the origin's reply affects the cached response for `request`. `answer` is the reply's status and extensions, or the
+    /// Decides how the origin's reply affects the cached response for `request`. `result` is the reply's status and extensions, or the
     /// error if the request failed.
     pub(crate) fn classify(
         request: &ProxyRequest,
-        answer: Result<(StatusCode, &Extensions), &OriginError>,
+        result: Result<(StatusCode, &Extensions), &OriginError>,
     ) -> Self {
-        let (status, extensions) = match answer {
+        let (status, extensions) = match result {
             Ok(head) => head,
             // A service may revoke a user's access by no longer listing the file, or by redirecting to its login page.
             Err(OriginError::NotLinked(_) | OriginError::Forbidden(_)) if request.is_personal() => {
@@ -35,7 +35,7 @@ impl AnswerVerdict {
             Err(_) => return Self::Outage(Failure::Unreachable),
         };
         let is_backup = || extensions.get::<FromBackup>().is_some();
-        let has_login = || request.head().has_credentials();
+        let has_credentials = || request.head().has_credentials();
         let is_head = request.method == Method::HEAD;
         match StatusClass::from_status(status) {
             StatusClass::Outage => Self::Outage(Failure::Status(status)),
@@ -44,7 +44,7 @@ impl AnswerVerdict {
                 if status == StatusCode::FORBIDDEN
                     && is_backup()
                     && !request.is_personal()
-                    && !has_login() =>
+                    && !has_credentials() =>
             {
                 Self::Outage(Failure::Unreachable)
             }
@@ -60,7 +60,7 @@ impl AnswerVerdict {
                 _ => Self::Unrelated,
             },
             _ if may_be_about_signature(request, status) => Self::Unrelated,
-            _ if !(is_head && status.is_success()) && has_login() => Self::Unrelated,
+            _ if !(is_head && status.is_success()) && has_credentials() => Self::Unrelated,
             _ => Self::Successor,
         }
     }

@@ -37,20 +37,21 @@ impl LocalCache {
     ///
     /// # Errors
     /// Fails on a disk error, if the query matches too many keys, or if it names an unknown kind of mirror.
-    pub fn answer(&self, question: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
-        Ok(match question {
+    pub fn answer(&self, query: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
+        Ok(match query {
             CacheQuestion::Keys {
                 kind,
                 repository,
-                is_beginning,
+                is_beginning: is_prefix,
                 prefixes,
                 is_for_unkept_names,
             } => {
-                let unknown = || InventoryError::Refused(format!("it has no mirror for {kind}"));
-                let kind = named(kind).ok_or_else(unknown)?;
+                let unknown_kind =
+                    || InventoryError::Refused(format!("it has no mirror for {kind}"));
+                let kind = named(kind).ok_or_else(unknown_kind)?;
                 let repository = repository.clone();
                 let name =
-                    ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
+                    ArtifactName { kind, repository, version: None, is_beginning: *is_prefix };
                 CacheAnswer::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     coverage: self.mirrors.pulls.coverage(),
@@ -82,13 +83,13 @@ impl LocalCache {
         is_for_unkept_names: bool,
     ) -> Result<Vec<HeldKeys>, InventoryError> {
         let mut owners = KeyOwners::new(&self.routes);
-        let mut count = 0;
-        let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
-        let word = key_substring_of(name);
-        let starts =
+        let mut key_count = 0;
+        let mut keys_by_repository: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
+        let substring = key_substring_of(name);
+        let scan_prefixes =
             if prefixes.is_empty() { &self.routes.key_prefixes_of(name.kind) } else { prefixes };
-        let is_whole = self.store().each_key(starts, |key| {
-            if count > MAX_KEYS || !may_contain_word(key, word) {
+        let is_scan_complete = self.store().each_key(scan_prefixes, |key| {
+            if key_count > MAX_KEYS || !may_contain_word(key, substring) {
                 return;
             }
             let parsed @ ResponseKey { url, form, sliced_body: None, .. } = ResponseKey::parse(key)
@@ -115,29 +116,29 @@ impl LocalCache {
                     base: owner.base,
                     is_elsewhere: owner.is_elsewhere,
                 };
-                found.entry((owner.place, subject.repository)).or_default().push(key);
-                count += 1;
+                keys_by_repository.entry((owner.place, subject.repository)).or_default().push(key);
+                key_count += 1;
             }
         });
-        if !is_whole {
+        if !is_scan_complete {
             return Err(InventoryError::Unreadable);
         }
-        if count > MAX_KEYS {
+        if key_count > MAX_KEYS {
             return Err(InventoryError::TooMany(MAX_KEYS));
         }
         let routes: Vec<_> = self.routes.iter().map(|route| address_of(route)).collect();
-        let held = |((place, repository), keys): ((usize, _), _)| HeldKeys {
+        let to_held_keys = |((place, repository), keys): ((usize, _), _)| HeldKeys {
             route: routes[place].clone(),
             repository,
             keys,
         };
-        Ok(found.into_iter().map(held).collect())
+        Ok(keys_by_repository.into_iter().map(to_held_keys).collect())
     }
 
     fn probe_all(&self, probes: &[Probe]) -> Vec<ProbeResult> {
         let store = self.store();
-        let mut bytes = 0;
-        let is_full = store.has_been_full();
+        let mut response_bytes = 0;
+        let has_been_full = store.has_been_full();
         let keys = probes.iter().map(|probe| match probe {
             Probe::Body { stem, etag: Some(etag), .. } => {
                 body_key(&self.mirrors, stem, etag.as_bytes()).into()
@@ -147,64 +148,65 @@ impl LocalCache {
             }
         });
         // Most body probes need only the cache's index. Prefetch the headers for the other probes, so that the disk reads them in parallel.
-        let known = probes.iter().zip(keys).map(|(probe, key)| {
+        let prepared_probes = probes.iter().zip(keys).map(|(probe, key)| {
             let len = if let Probe::Body { len, .. } = probe { *len } else { None };
-            let whole = len.filter(|len| store.has_whole_body(&key, *len));
-            if whole.is_none() {
+            let complete_len = len.filter(|len| store.has_whole_body(&key, *len));
+            if complete_len.is_none() {
                 store.prefetch_for_inspect(&key);
             }
-            (probe, key, whole)
+            (probe, key, complete_len)
         });
-        let known: Vec<_> = known.collect();
-        let findings = known.into_iter().map_while(|(probe, key, whole)| {
-            (bytes < MAX_ANSWER_BYTES).then(|| {
-                let probed = match whole {
+        let prepared_probes: Vec<_> = prepared_probes.collect();
+        let results = prepared_probes.into_iter().map_while(|(probe, key, complete_len)| {
+            (response_bytes < MAX_ANSWER_BYTES).then(|| {
+                let result = match complete_len {
                     Some(len) => ProbeResult {
                         is_found: true,
                         len: Some(len),
                         stored_bytes: len,
                         ..ProbeResult::default()
                     },
-                    None => self.probe(probe, &key, is_full),
+                    None => self.probe(probe, &key, has_been_full),
                 };
-                bytes += probed.text().map_or(0, str::len);
-                probed
+                response_bytes += result.text().map_or(0, str::len);
+                result
             })
         });
-        findings.collect()
+        results.collect()
     }
 
-    fn probe(&self, probe: &Probe, key: &str, is_full: bool) -> ProbeResult {
+    fn probe(&self, probe: &Probe, key: &str, has_been_full: bool) -> ProbeResult {
         let store = self.store();
         let max_len = if matches!(probe, Probe::Document(_)) { MAX_DOCUMENT_BYTES } else { 0 };
         // The cache remembers only recent evictions, and forgets them on restart. So also assume an eviction if the cache has been full and
         // a name entry points to a missing body.
-        let is_orphan = is_full && matches!(probe, Probe::Body { is_named: true, .. });
+        let is_orphan = has_been_full && matches!(probe, Probe::Body { is_named: true, .. });
         let found =
             store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
         let Some((entry, body)) = found else {
             let was_evicted = store.was_evicted(key) || is_orphan && !store.may_hold(key);
             return ProbeResult { was_evicted, ..ProbeResult::default() };
         };
-        let fields = entry.head.headers();
-        let (stored_bytes, lacks_evicted) = store.stored_bytes(&entry);
+        let headers = entry.head.headers();
+        let (stored_bytes, has_evicted_slices) = store.stored_bytes(&entry);
         let head = (!matches!(probe, Probe::Body { .. })).then(|| {
-            let age = entry.head.freshness().age(now()).as_millis().try_into().unwrap_or(u64::MAX);
+            let age_ms =
+                entry.head.freshness().age(now()).as_millis().try_into().unwrap_or(u64::MAX);
             Box::new(ProbedHead {
-                sent_ms: now().unix_ms().saturating_sub(age),
+                sent_ms: now().unix_ms().saturating_sub(age_ms),
                 stored_ms: entry.head.times().received.unix_ms(),
-                etag: parse_header(fields, &ETAG),
-                digest: parse_header(fields, &DIGEST_HEADER),
-                commit: HubRequest::commit_of(fields).map(str::to_owned),
-                link: parse_header(fields, &LINK),
+                etag: parse_header(headers, &ETAG),
+                digest: parse_header(headers, &DIGEST_HEADER),
+                commit: HubRequest::commit_of(headers).map(str::to_owned),
+                link: parse_header(headers, &LINK),
                 text: body.and_then(|body| String::from_utf8(body.into()).ok()),
             })
         });
         let is_name = ResponseKey::parse(key).form == KeyForm::Name;
-        let len = if is_name { parse_header(fields, &LENGTH_HEADER) } else { Some(entry.len()) };
-        let striped = entry.sliced_body().filter(|body| body.slices.is_striped);
-        let slices = striped.map(|body| Box::new(store.held_slices(&body)));
-        let was_evicted = lacks_evicted || is_orphan;
+        let len = if is_name { parse_header(headers, &LENGTH_HEADER) } else { Some(entry.len()) };
+        let striped_body = entry.sliced_body().filter(|body| body.slices.is_striped);
+        let slices = striped_body.map(|body| Box::new(store.held_slices(&body)));
+        let was_evicted = has_evicted_slices || is_orphan;
         ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
     }
 }

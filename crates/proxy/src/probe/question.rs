@@ -168,8 +168,8 @@ impl ProbeResult {
     /// Merges two caches' results for the same file. Returns the more complete or newer result, with the slices of both.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
-        let rank = |probed: &Self| {
-            (probed.is_whole(), probed.is_found, probed.stored_bytes, probed.stored_ms())
+        let rank = |result: &Self| {
+            (result.is_whole(), result.is_found, result.stored_bytes, result.stored_ms())
         };
         let was_evicted = self.was_evicted || other.was_evicted;
         // For a body spread across members, prefer the newer version even if it looks less complete, because each member may hold only a
@@ -182,10 +182,10 @@ impl ProbeResult {
         } else {
             rank(&other) > rank(&self)
         };
-        let (mut best, rest) = if is_better { (other, self) } else { (self, other) };
-        if let Some((held, further)) = best.slices.as_mut().zip(rest.slices) {
-            held.add(&further);
-            best.stored_bytes = held.bytes();
+        let (mut best, worse) = if is_better { (other, self) } else { (self, other) };
+        if let Some((slices, other_slices)) = best.slices.as_mut().zip(worse.slices) {
+            slices.add(&other_slices);
+            best.stored_bytes = slices.bytes();
         }
         Self { was_evicted, ..best }
     }

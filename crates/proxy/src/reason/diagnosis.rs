@@ -10,11 +10,15 @@ use crate::route::OriginAddress;
 use crate::upstream::StatusClass;
 
 impl Reason {
-    /// Returns the miss reason for a response that was fetched and then stored. `why` is the outcome of the cache lookup, and `head` holds
+    /// Returns the miss reason for a response that was fetched and then stored. `forward_reason` is the outcome of the cache lookup, and `head` holds
     /// the stored status and headers.
-    pub(crate) fn for_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
-        if !head.is_never_fresh() || why == Forward::Method {
-            return Self::from_forward(why);
+    pub(crate) fn for_fetched(
+        request: &ProxyRequest,
+        forward_reason: Forward,
+        head: &Stored,
+    ) -> Self {
+        if !head.is_never_fresh() || forward_reason == Forward::Method {
+            return Self::from_forward(forward_reason);
         }
         Self::for_never_fresh(
             request,
@@ -23,8 +27,8 @@ impl Reason {
     }
 
     /// Converts the outcome of a cache lookup into a miss reason, without considering the origin's response.
-    pub(crate) fn from_forward(why: Forward) -> Self {
-        match why {
+    pub(crate) fn from_forward(forward_reason: Forward) -> Self {
+        match forward_reason {
             Forward::UriMiss => Self::NotYetStored,
             Forward::VaryMiss => Self::NewVariant,
             Forward::Partial => Self::MissingSlice,
@@ -37,8 +41,8 @@ impl Reason {
     }
 
     /// Returns the reason for a request that bypasses the cache.
-    pub(crate) fn for_bypass(request: &ProxyRequest, why: Forward) -> Self {
-        match why {
+    pub(crate) fn for_bypass(request: &ProxyRequest, forward_reason: Forward) -> Self {
+        match forward_reason {
             Forward::Bypass if request.preset().is_some() => Self::PassedOn,
             Forward::Bypass => Self::CacheOff,
             _ => Self::Unusable,
@@ -55,18 +59,22 @@ impl Reason {
         let is_success = response.status.is_success();
         // Check whether the node added the directive itself. A mirror adds `no-store`, and `unkeyed_query` adds `private` to errors that
         // may be caused by a URL signature.
-        let is_own_word = match rule {
+        let is_added_by_node = match rule {
             NotStored::NoStore => {
-                let set = &settings.response_headers.set;
+                let route_headers = &settings.response_headers.set;
                 settings.mirror.is_some()
-                    && !set.iter().any(|(name, _)| name.as_str().ends_with("cache-control"))
+                    && !route_headers
+                        .iter()
+                        .any(|(name, _)| name.as_str().ends_with("cache-control"))
             }
             NotStored::Private => !settings.unkeyed_query.is_empty() && !is_success,
             _ => false,
         };
         match rule {
-            _ if is_own_word && matches!(response.status.as_u16(), 200 | 206) => Self::Unverified,
-            _ if is_own_word => Self::for_status_or_method(request, response.status),
+            _ if is_added_by_node && matches!(response.status.as_u16(), 200 | 206) => {
+                Self::Unverified
+            }
+            _ if is_added_by_node => Self::for_status_or_method(request, response.status),
             NotStored::NoStore => Self::NoStore,
             NotStored::Private => Self::Private,
             NotStored::RequestNoStore => Self::RequestNoStore,

@@ -47,11 +47,11 @@ impl RefusalTable {
         request: &ProxyRequest,
         reason: Reason,
         status: StatusCode,
-        fields: &HeaderMap,
+        headers: &HeaderMap,
         len: Option<u64>,
     ) {
         tracing::debug!(key = request.key(), reason = reason.name(), "a response is not stored");
-        let names: &[&str] = match reason {
+        let header_names: &[&str] = match reason {
             Reason::Head | Reason::Conditional | Reason::NotYetStored | Reason::OtherMember => {
                 return;
             }
@@ -62,8 +62,8 @@ impl RefusalTable {
             Reason::Stream => &["Content-Type"],
             _ => &[],
         };
-        let lines = names.iter().flat_map(|name| {
-            let values = fields.get_all(*name).into_iter().filter_map(|value| value.to_str().ok());
+        let lines = header_names.iter().flat_map(|name| {
+            let values = headers.get_all(*name).into_iter().filter_map(|value| value.to_str().ok());
             values.map(move |value| format!("{name}: {value}"))
         });
         let evidence = lines.collect::<Vec<_>>().join("; ");
@@ -78,16 +78,16 @@ impl RefusalTable {
     /// Removes the request's entry, because its response is now stored. Returns why the previous response was not stored, or `None` if
     /// there is no entry or the routes have since been reloaded.
     pub(crate) fn forget(&self, request: &ProxyRequest) -> Option<Reason> {
-        let (refusal, routes) = self.0.remove(request.key())?;
-        (routes == request.route.routes).then_some(refusal.reason)
+        let (refusal, table_id) = self.0.remove(request.key())?;
+        (table_id == request.route.table_id).then_some(refusal.reason)
     }
 
     /// Returns why the last response for this request's cache key was not stored, or `None` if no reason is recorded.
     pub(crate) fn last(&self, request: &ProxyRequest) -> Option<UnstoredResponse> {
-        let ((refusal, routes), age) = self.0.get(request.key())?;
+        let ((refusal, table_id), age) = self.0.get(request.key())?;
         Some(UnstoredResponse {
             ago_s: age.as_secs(),
-            is_outdated: routes != request.route.routes,
+            is_outdated: table_id != request.route.table_id,
             ..refusal
         })
     }
@@ -115,7 +115,7 @@ impl RefusalTable {
             credentials,
             is_outdated: false,
         };
-        self.0.insert(request.key(), (refusal, request.route.routes));
+        self.0.insert(request.key(), (refusal, request.route.table_id));
     }
 }
 

@@ -16,15 +16,15 @@ pub fn size_to_hold(bytes: u64) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct TooLarge {
     hasher: RandomState,
-    named: Mutex<HashSet<u64>>,
+    warned_urls: Mutex<HashSet<u64>>,
 }
 
 impl TooLarge {
     /// Warns, once per URL, that a response of `len` bytes exceeds the object size `limit`. `capacity` is used to suggest a cache size.
     pub(crate) fn warn_once(&self, url: &str, len: u64, limit: u64, capacity: u64) {
-        let mut named = self.named.lock();
-        if named.len() < MAX_WARNINGS && named.insert(self.hasher.hash_one(url)) {
-            drop(named);
+        let mut warned_urls = self.warned_urls.lock();
+        if warned_urls.len() < MAX_WARNINGS && warned_urls.insert(self.hasher.hash_one(url)) {
+            drop(warned_urls);
             tracing::warn!(
                 url,
                 "a file of {} MiB or more is delivered but not stored, because the cache takes objects of up to {} MiB; --size {} would hold it, unless --max-object is set",

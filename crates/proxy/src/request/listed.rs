@@ -25,28 +25,28 @@ pub(crate) enum IndexStanding {
 impl ProxyRequest {
     /// Compares a stored response with the index version that the client has received. Returns `None` if the normal freshness rules apply.
     pub(crate) fn compare_with_index(&self, head: &Stored) -> Option<IndexStanding> {
-        let mirrored = self.mirrored.as_ref()?;
-        let listing = mirrored.located.listing.as_ref()?;
+        let mirror_request = self.mirror_request.as_ref()?;
+        let listing = mirror_request.located.listing.as_ref()?;
         let requested_ms = head.times().requested.unix_ms();
         match listing.rule {
             // Skip a shared body, because the name entry that points to it is compared with the index instead.
-            _ if matches!(mirrored.step, MirrorStep::Body(_)) => return None,
+            _ if matches!(mirror_request.step, MirrorStep::Body(_)) => return None,
             // The index must not override a required revalidation, which follows a purge that this member may have missed.
             _ if head.freshness().must_validate() => return None,
             LifetimeRule::Stored => return Some(IndexStanding::Bound),
-            LifetimeRule::Since(ms) => {
-                return (requested_ms < ms).then_some(IndexStanding::Doubted(ms));
+            LifetimeRule::Since(changed_ms) => {
+                return (requested_ms < changed_ms).then_some(IndexStanding::Doubted(changed_ms));
             }
             _ => {}
         }
-        let fields = head.headers();
+        let headers = head.headers();
         let since_ms = listing.since_ms;
         let digests = listing
             .digest
             .as_deref()
-            .zip(fields.get(DIGEST_HEADER).and_then(|stored| stored.to_str().ok()));
+            .zip(headers.get(DIGEST_HEADER).and_then(|stored_digest| stored_digest.to_str().ok()));
         match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {
-            Some((listed, stored)) if listed == stored => {
+            Some((listed_digest, stored_digest)) if listed_digest == stored_digest => {
                 (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
             }
             // The digests differ. Ignore that if the cached file is newer than the index, because the index then describes an earlier
@@ -56,8 +56,8 @@ impl ProxyRequest {
                 // Revalidate only if that is cheap. Files without a validator would all be downloaded again after every change to the
                 // index.
                 let is_cheap = head.status() != StatusCode::OK
-                    || fields.contains_key(ETAG)
-                    || fields.contains_key(LAST_MODIFIED);
+                    || headers.contains_key(ETAG)
+                    || headers.contains_key(LAST_MODIFIED);
                 (requested_ms < since_ms && is_cheap).then_some(IndexStanding::Doubted(since_ms))
             }
         }
@@ -73,7 +73,7 @@ impl ProxyRequest {
     /// Returns the response's URL if a write to the repository could invalidate the response. That is the case for a mirror's mutable
     /// resources, such as tags, and for cached errors such as 404.
     pub(crate) fn mutable_url(&self, head: &Stored) -> Option<&str> {
-        let located = &self.mirrored.as_ref()?.located;
+        let located = &self.mirror_request.as_ref()?.located;
         (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)
             .then_some(&located.target.key)
     }

@@ -57,7 +57,7 @@ pub(crate) struct MirrorRequest {
     /// instead. For a body that users share, an earlier request has already checked it.
     pub(crate) credentials: Option<HeaderValue>,
     /// The file's entry in the origin's index, looked up on first use.
-    pub(crate) listed: Arc<OnceCell<Entry>>,
+    pub(crate) index_entry: Arc<OnceCell<Entry>>,
 }
 
 /// The cache entry that a mirror requests. A resource is stored either as one entry, or as a name entry that points to a separate body.
@@ -73,26 +73,26 @@ pub(crate) enum MirrorStep {
 
 /// Whether two responses with the same digest may share a body. True if their origin fingerprints ([`WITNESS_HEADER`]) are equal, or if
 /// either response was imported.
-pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
-    one.get(WITNESS_HEADER) == other.get(WITNESS_HEADER)
-        || one.contains_key(IMPORTED_HEADER)
-        || other.contains_key(IMPORTED_HEADER)
+pub(crate) fn witnesses_agree(headers: &HeaderMap, other_headers: &HeaderMap) -> bool {
+    headers.get(WITNESS_HEADER) == other_headers.get(WITNESS_HEADER)
+        || headers.contains_key(IMPORTED_HEADER)
+        || other_headers.contains_key(IMPORTED_HEADER)
 }
 
-/// Whether a client may read the shared body with the headers `body`. `named` holds the headers of the origin's response to that client.
+/// Whether a client may read the shared body with the headers `body_headers`. `name_headers` holds the headers of the origin's response to that client.
 ///
-/// If `named` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported. Digests
+/// If `name_headers` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported. Digests
 /// are not compared here.
-pub(crate) fn name_grants_access(named: &HeaderMap, body: &HeaderMap) -> bool {
-    !named.contains_key(WITNESS_HEADER) || witnesses_agree(named, body)
+pub(crate) fn name_grants_access(name_headers: &HeaderMap, body_headers: &HeaderMap) -> bool {
+    !name_headers.contains_key(WITNESS_HEADER) || witnesses_agree(name_headers, body_headers)
 }
 
 /// Whether a shared body seems to come from an import, at least in part.
 ///
 /// True if the body has the [`IMPORTED_HEADER`] header. Earlier releases did not set that header, so this is also true if the body lacks
 /// [`WITNESS_HEADER`], which is set on bodies fetched from an origin.
-pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
-    body.contains_key(IMPORTED_HEADER) || !body.contains_key(WITNESS_HEADER)
+pub(crate) fn seems_imported(body_headers: &HeaderMap) -> bool {
+    body_headers.contains_key(IMPORTED_HEADER) || !body_headers.contains_key(WITNESS_HEADER)
 }
 
 /// Identifies a body that several users share. The value is built only from the origin's response to a request with the client's own
@@ -110,23 +110,26 @@ pub(crate) struct BodyName {
 impl BodyName {
     /// Reads the body's identity from the headers of a [`MirrorStep::Name`] response. Returns `None` without a strong `ETag`, in which case
     /// the body cannot be shared.
-    pub(crate) fn from_headers(fields: &HeaderMap) -> Option<Self> {
-        Self::with_etag(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        Self::with_etag(
+            headers.get(ETAG).filter(|etag| etag.as_bytes().starts_with(b"\""))?,
+            headers,
+        )
     }
 
-    fn with_etag(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
+    fn with_etag(etag: &HeaderValue, headers: &HeaderMap) -> Option<Self> {
         let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
-        let digest = parse_header(fields, &DIGEST_HEADER);
-        let len = parse_header(fields, &LENGTH_HEADER);
+        let digest = parse_header(headers, &DIGEST_HEADER);
+        let len = parse_header(headers, &LENGTH_HEADER);
         Some(Self { etag, digest, len, versioned_path: None })
     }
 
-    /// Sets the digest and length headers in `fields`, for the values that are known.
-    pub(crate) fn write_headers(&self, fields: &mut HeaderMap) {
+    /// Sets the digest and length headers in `headers`, for the values that are known.
+    pub(crate) fn write_headers(&self, headers: &mut HeaderMap) {
         if let Some(digest) = &self.digest {
-            set_header(fields, DIGEST_HEADER, digest.to_string());
+            set_header(headers, DIGEST_HEADER, digest.to_string());
         }
-        fields.extend(self.len.map(|len| (LENGTH_HEADER, len.into())));
+        headers.extend(self.len.map(|len| (LENGTH_HEADER, len.into())));
     }
 }
 
@@ -168,29 +171,29 @@ impl MirrorRequest {
 
     /// Whether the origin's index requires credentials to be sent to the file's download URL, even on another host.
     pub(crate) fn link_needs_credentials(&self) -> bool {
-        self.listed.get().is_some_and(|entry| entry.needs_login)
+        self.index_entry.get().is_some_and(|entry| entry.needs_login)
     }
 
     /// Adds the headers from which another cluster member can reconstruct this request.
-    pub(crate) fn add_member_headers(&self, fields: &mut HeaderMap) {
+    pub(crate) fn add_member_headers(&self, headers: &mut HeaderMap) {
         let step = match &self.step {
             MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
             MirrorStep::Whole => "whole",
             MirrorStep::Name => "name",
             MirrorStep::Body(name) => {
-                fields.insert(VERSION_HEADER, name.etag.clone());
-                name.write_headers(fields);
+                headers.insert(VERSION_HEADER, name.etag.clone());
+                name.write_headers(headers);
                 if let Some(path) = name.versioned_path.clone() {
-                    set_header(fields, VERSIONED_PATH_HEADER, path);
+                    set_header(headers, VERSIONED_PATH_HEADER, path);
                 }
                 "body"
             }
         };
-        fields.insert(STEP_HEADER, HeaderValue::from_static(step));
+        headers.insert(STEP_HEADER, HeaderValue::from_static(step));
         if let Some(Ok(listing)) = self.located.listing.as_ref().map(serde_json::to_string) {
-            set_header(fields, LISTING_HEADER, listing);
+            set_header(headers, LISTING_HEADER, listing);
         }
-        fields.extend(self.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
+        headers.extend(self.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
     }
 }
 
@@ -206,15 +209,15 @@ impl MirrorStep {
     /// Reads from another member's request headers which cache entry it wants. If the member sent the file's index entry, stores that in
     /// `located`. If the member wants the document unchanged, turns off link rewriting in `located`.
     pub(crate) fn from_member_headers(
-        fields: &HeaderMap,
+        headers: &HeaderMap,
         located: &mut LocatedResource,
     ) -> Option<Self> {
         if let Some(Ok(listing)) =
-            fields.get(LISTING_HEADER).map(|value| serde_json::from_slice(value.as_bytes()))
+            headers.get(LISTING_HEADER).map(|value| serde_json::from_slice(value.as_bytes()))
         {
             located.set_listing(listing);
         }
-        match fields.get(STEP_HEADER)?.as_bytes() {
+        match headers.get(STEP_HEADER)?.as_bytes() {
             b"unchanged" => {
                 located.resource.form = Form::Document(None);
                 Some(Self::Whole)
@@ -222,34 +225,34 @@ impl MirrorStep {
             b"whole" => Some(Self::Whole),
             b"name" => Some(Self::Name),
             b"body" => Some(Self::Body(BodyName {
-                versioned_path: parse_header(fields, &VERSIONED_PATH_HEADER),
-                ..BodyName::with_etag(fields.get(VERSION_HEADER)?, fields)?
+                versioned_path: parse_header(headers, &VERSIONED_PATH_HEADER),
+                ..BodyName::with_etag(headers.get(VERSION_HEADER)?, headers)?
             })),
             _ => None,
         }
     }
 }
 
-/// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` if there is no usable digest.
-pub(crate) fn hasher(fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
-    parse_header::<Digest>(fields, &DIGEST_HEADER)?
-        .hasher(len.or_else(|| parse_header(fields, &LENGTH_HEADER)))
+/// Creates a hasher that verifies a whole body against the digest in `headers`. Returns `None` if there is no usable digest.
+pub(crate) fn hasher(headers: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
+    parse_header::<Digest>(headers, &DIGEST_HEADER)?
+        .hasher(len.or_else(|| parse_header(headers, &LENGTH_HEADER)))
         .map(Box::new)
 }
 
 /// Sets the header `name` to `text`. Does nothing if `text` is not a valid header value.
-pub(crate) fn set_header(fields: &mut HeaderMap, name: HeaderName, text: String) {
+pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, text: String) {
     if let Ok(value) = text.try_into() {
-        fields.insert(name, value);
+        headers.insert(name, value);
     }
 }
 
 /// Parses the value of the header `name`. Returns `None` if the header is missing or invalid.
 pub(crate) fn parse_header<T: std::str::FromStr>(
-    fields: &HeaderMap,
+    headers: &HeaderMap,
     name: &HeaderName,
 ) -> Option<T> {
-    fields.get(name)?.to_str().ok()?.parse().ok()
+    headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -77,21 +77,21 @@ pub struct ProxyRequest {
     /// Whether the request is signed. If so, changing its `Range` or conditional headers could invalidate the signature.
     pub(crate) is_signed: bool,
     /// The `Set-Cookie` and rate-limit headers collected from all origin responses to this request.
-    pub(crate) own_fields: OwnFields,
+    pub(crate) collected_headers: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
-    pub(crate) mirrored: Option<Box<MirrorRequest>>,
+    pub(crate) mirror_request: Option<Box<MirrorRequest>>,
     /// The request's role in reading a striped body (one spread across cluster members). Ordinary clients cannot set it.
-    pub(crate) stripe: StripeRole,
+    pub(crate) stripe_role: StripeRole,
     /// Whether the request may be served only from cached slices that have passed the digest check. Set if the requester does not verify
     /// the bytes itself.
     pub(crate) needs_verified: bool,
     /// Whether this range request can skip hashing the body. Set if the request is part of a download during which a cluster member reads
     /// and verifies the whole body anyway.
-    pub(crate) precedes_whole: bool,
+    pub(crate) can_skip_hashing: bool,
     /// The mirror that handles a cache miss for this request. If `None`, a miss goes directly to the route's origins.
     origin: Option<Arc<dyn StepOrigin>>,
     /// Where the origin has last redirected this request.
-    pub(crate) redirect: LastRedirect,
+    pub(crate) last_redirect: LastRedirect,
     /// The headers to send to the origin. Built lazily, because most cache hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
@@ -107,7 +107,7 @@ pub(crate) struct OriginalTarget {
 struct UpstreamFields {
     forwarded: HeaderMap,
     /// A copy of `forwarded` with the route's `request_headers` setting applied. `None` if that setting is empty.
-    changed: Option<HeaderMap>,
+    with_route_changes: Option<HeaderMap>,
 }
 
 impl ProxyRequest {
@@ -124,14 +124,15 @@ impl ProxyRequest {
         if route.preset().is_some_and(Preset::is_hub) {
             s3_signature::remove(&route, &method, &mut uri, &mut headers);
         }
-        let stripe =
+        let stripe_role =
             client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE_ROLE_HEADER)?));
         let target = route.target(host, &uri);
         if route.settings.bucket.is_some() {
             BucketSettings::retain_allowed_headers(&mut headers);
         }
-        let is_keyed = route.settings.unkeyed_query.is_empty();
-        let query = target.path_and_query.query().filter(|query| is_keyed || signs_fields(query));
+        let is_query_keyed = route.settings.unkeyed_query.is_empty();
+        let query =
+            target.path_and_query.query().filter(|query| is_query_keyed || signs_fields(query));
         let is_signed = is_signed(&headers, query);
         fields::remove_untrusted(&mut headers, is_signed);
         if route.settings.immutable && !is_signed && fields::is_read_only(&method, &headers) {
@@ -156,13 +157,13 @@ impl ProxyRequest {
             headers,
             client,
             is_signed,
-            own_fields: OwnFields::default(),
-            mirrored: None,
-            stripe: stripe.flatten().unwrap_or_default(),
+            collected_headers: OwnFields::default(),
+            mirror_request: None,
+            stripe_role: stripe_role.flatten().unwrap_or_default(),
             needs_verified: false,
-            precedes_whole: false,
+            can_skip_hashing: false,
             origin: None,
-            redirect: LastRedirect::default(),
+            last_redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
         };
         request.prepare_public_rewrite();
@@ -191,32 +192,32 @@ impl ProxyRequest {
 
     /// Builds a `GET` that revalidates `stale` in the background. Copies only generic headers and those listed in `Vary`.
     pub(crate) fn for_background(&self, stale: &Stored) -> Self {
-        let selecting = stale.selecting();
-        let is_kept = |name: &HeaderName| {
-            NON_IDENTIFYING_HEADERS.contains(&name.as_str()) || selecting.contains_key(name)
+        let vary_headers = stale.selecting();
+        let should_copy = |name: &HeaderName| {
+            NON_IDENTIFYING_HEADERS.contains(&name.as_str()) || vary_headers.contains_key(name)
         };
-        let kept = self.headers.iter().filter(|(name, _)| is_kept(name));
+        let copied_headers = self.headers.iter().filter(|(name, _)| should_copy(name));
         self.subrequest(
             Method::GET,
-            kept.map(|(name, value)| (name.clone(), value.clone())).collect(),
+            copied_headers.map(|(name, value)| (name.clone(), value.clone())).collect(),
         )
     }
 
-    /// Builds an internal request that a mirror sends through the cache while it serves this client. `at` is the resource's path on this
+    /// Builds an internal request that a mirror sends through the cache while it serves this client. `path` is the resource's path on this
     /// node, and `origin` handles a cache miss.
     pub(crate) fn for_mirror(
         &self,
-        at: PathAndQuery,
+        path: PathAndQuery,
         target: Target,
-        (mirrored, origin): (MirrorRequest, Arc<dyn StepOrigin>),
+        (mirror_request, origin): (MirrorRequest, Arc<dyn StepOrigin>),
         method: Method,
         headers: HeaderMap,
     ) -> Self {
-        let original = OriginalTarget { path_and_query: at, host: self.original.host.clone() };
+        let original = OriginalTarget { path_and_query: path, host: self.original.host.clone() };
         Self {
             target,
             original,
-            mirrored: Some(Box::new(mirrored)),
+            mirror_request: Some(Box::new(mirror_request)),
             origin: Some(origin),
             ..self.subrequest(method, headers)
         }
@@ -233,13 +234,13 @@ impl ProxyRequest {
             headers,
             client: self.client.clone(),
             is_signed: false,
-            own_fields: OwnFields::default(),
-            mirrored: self.mirrored.clone(),
-            stripe: StripeRole::None,
+            collected_headers: OwnFields::default(),
+            mirror_request: self.mirror_request.clone(),
+            stripe_role: StripeRole::None,
             needs_verified: false,
-            precedes_whole: false,
+            can_skip_hashing: false,
             origin: self.origin.clone(),
-            redirect: LastRedirect::default(),
+            last_redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
         }
     }
@@ -247,17 +248,20 @@ impl ProxyRequest {
     /// Whether this request and `other` have the same origin path, query, credentials and [`StripeRole`].
     pub(crate) fn is_equivalent_to(&self, other: &Self) -> bool {
         let credentials = |request: &Self| {
-            request.mirrored.as_ref().and_then(|mirrored| mirrored.credentials.clone())
+            request
+                .mirror_request
+                .as_ref()
+                .and_then(|mirror_request| mirror_request.credentials.clone())
         };
         self.target.path_and_query == other.target.path_and_query
             && credentials(self) == credentials(other)
-            && self.stripe == other.stripe
+            && self.stripe_role == other.stripe_role
             && self.head().has_same_credentials(&other.head())
     }
 
     /// The body's length, if a mirror already knows it from an earlier response.
     pub(crate) fn expected_len(&self) -> Option<u64> {
-        match &self.mirrored.as_ref()?.step {
+        match &self.mirror_request.as_ref()?.step {
             MirrorStep::Body(name) => name.len,
             _ => None,
         }
@@ -284,10 +288,10 @@ impl ProxyRequest {
 
     /// Returns the identifiers of a mirror request's body: its URL and, if known, its digest.
     pub(crate) fn names_of_body(&self) -> impl Iterator<Item = String> {
-        self.mirrored.iter().flat_map(|mirrored| {
-            [mirrored.located.target.key.clone()]
+        self.mirror_request.iter().flat_map(|mirror_request| {
+            [mirror_request.located.target.key.clone()]
                 .into_iter()
-                .chain(mirrored.step.digest().map(ToString::to_string))
+                .chain(mirror_request.step.digest().map(ToString::to_string))
         })
     }
 
@@ -298,19 +302,21 @@ impl ProxyRequest {
 
     /// Whether this is a mirror's request for a body that several URLs or users may share.
     pub fn is_for_shared_body(&self) -> bool {
-        self.mirrored.as_ref().is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)))
+        self.mirror_request
+            .as_ref()
+            .is_some_and(|mirror_request| matches!(mirror_request.step, MirrorStep::Body(_)))
     }
 
     /// Whether this is a mirror request whose response is private to the client's credentials.
     pub(crate) fn is_personal(&self) -> bool {
-        self.mirrored.as_ref().is_some_and(|mirrored| mirrored.is_personal())
+        self.mirror_request.as_ref().is_some_and(|mirror_request| mirror_request.is_personal())
     }
 
     /// The key that determines which cluster member owns the response. All cached variants of a mirror URL have the same owner.
     pub(crate) fn placement_key(&self) -> &str {
-        match &self.mirrored {
-            Some(mirrored) if self.key().starts_with(&mirrored.located.target.key) => {
-                &mirrored.located.target.key
+        match &self.mirror_request {
+            Some(mirror_request) if self.key().starts_with(&mirror_request.located.target.key) => {
+                &mirror_request.located.target.key
             }
             _ => self.key(),
         }
@@ -318,7 +324,7 @@ impl ProxyRequest {
 
     /// Returns the key that selects the cluster member for this request. For a single slice, the key includes the slice index.
     pub(crate) fn owner_key(&self) -> Cow<'_, str> {
-        match self.stripe {
+        match self.stripe_role {
             StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement_key()).into(),
             _ => self.placement_key().into(),
         }
@@ -326,8 +332,10 @@ impl ProxyRequest {
 
     /// The URL for the log: without the query, which may hold a signature.
     pub(crate) fn logged_url(&self) -> Cow<'_, str> {
-        let url =
-            self.mirrored.as_ref().map_or(self.key(), |mirrored| &mirrored.located.target.key);
+        let url = self
+            .mirror_request
+            .as_ref()
+            .map_or(self.key(), |mirror_request| &mirror_request.located.target.key);
         redacted(url.split('?').next().unwrap_or(url))
     }
 
@@ -341,12 +349,14 @@ impl ProxyRequest {
         format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
     }
 
-    /// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` unless this is a mirror's request for a
+    /// Creates a hasher that verifies a whole body against the digest in `headers`. Returns `None` unless this is a mirror's request for a
     /// body with a known digest.
-    pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
+    pub(crate) fn hasher(&self, headers: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
         // Do not hash a name entry. It has no body, and its digest describes the shared body that it points to.
-        self.mirrored.as_ref().filter(|mirrored| !matches!(mirrored.step, MirrorStep::Name))?;
-        mirrored::hasher(fields, len)
+        self.mirror_request
+            .as_ref()
+            .filter(|mirror_request| !matches!(mirror_request.step, MirrorStep::Name))?;
+        mirrored::hasher(headers, len)
     }
 
     pub(crate) fn policy(&self) -> &Policy {
@@ -408,15 +418,15 @@ impl ProxyRequest {
 
     /// Returns why the caching policy forbids storing `head` as the response to a `GET`, or `None` if storing is allowed.
     pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
-        let whole = ResponseHead { status: head.status(), headers: head.headers() };
-        let at = head.times().requested;
-        self.policy().store(&self.as_get(), &whole, at, at).err()
+        let response = ResponseHead { status: head.status(), headers: head.headers() };
+        let requested_at = head.times().requested;
+        self.policy().store(&self.as_get(), &response, requested_at, requested_at).err()
     }
 
     /// Returns the headers to send to the origin, with the route's `request_headers` applied.
     pub(crate) fn origin_headers(&self) -> &HeaderMap {
         let upstream = self.upstream();
-        upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
+        upstream.with_route_changes.as_ref().unwrap_or(&upstream.forwarded)
     }
 
     /// The base headers for a request to an origin or another member. They exclude the route's `request_headers`, which the node that
@@ -440,24 +450,25 @@ impl ProxyRequest {
             {
                 self.add_forwarded_headers(&mut forwarded);
             }
-            let changed = self.changes_fields().then(|| {
-                let mut changed = forwarded.clone();
-                settings.request_headers.apply(&mut changed);
-                changed
+            let with_route_changes = self.changes_fields().then(|| {
+                let mut with_route_changes = forwarded.clone();
+                settings.request_headers.apply(&mut with_route_changes);
+                with_route_changes
             });
-            UpstreamFields { forwarded, changed }
+            UpstreamFields { forwarded, with_route_changes }
         })
     }
 
-    fn add_forwarded_headers(&self, fields: &mut HeaderMap) {
+    fn add_forwarded_headers(&self, headers: &mut HeaderMap) {
         let host = &self.original.host;
-        let is_told = !self.method.is_safe() || fields::is_host_in_key(host, &self.route.settings);
-        let from = ForwardedFor {
+        let forwards_host =
+            !self.method.is_safe() || fields::is_host_in_key(host, &self.route.settings);
+        let forwarded_for = ForwardedFor {
             peer: self.client.address,
             scheme: self.scheme(),
-            host: (is_told && !host.is_empty()).then(|| host.clone()),
+            host: (forwards_host && !host.is_empty()).then(|| host.clone()),
         };
-        fields::add_forwarded(fields, &from);
+        fields::add_forwarded(headers, &forwarded_for);
     }
 
     /// Whether the client's `Host` is safe from cache poisoning. It is safe if it is one of the node's listen addresses, or if it is part
@@ -517,36 +528,37 @@ impl ProxyRequest {
 
     /// Converts the origin request `request` into a bodiless request to another cluster member, using the client's original URL.
     pub(crate) fn to_member(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
-        let mut copy =
+        let mut member_request =
             self.to_origin(request.method().clone(), request.headers().clone(), no_body());
-        *copy.uri_mut() = Uri::from(self.original.path_and_query.clone());
-        *copy.extensions_mut() = request.extensions().clone();
-        copy.headers_mut().insert(HOST, self.original.host.clone());
+        *member_request.uri_mut() = Uri::from(self.original.path_and_query.clone());
+        *member_request.extensions_mut() = request.extensions().clone();
+        member_request.headers_mut().insert(HOST, self.original.host.clone());
         // Remove these internal headers first, because a client may have forged them.
         for name in [STRIPE_ROLE_HEADER, OPTIONAL_HEADER] {
-            copy.headers_mut().remove(name);
+            member_request.headers_mut().remove(name);
         }
-        if let Some(role) = self.stripe.to_value().filter(|_| self.stripe != StripeRole::TakesHead)
+        if let Some(role) =
+            self.stripe_role.to_value().filter(|_| self.stripe_role != StripeRole::TakesHead)
         {
-            copy.headers_mut().insert(STRIPE_ROLE_HEADER, role);
+            member_request.headers_mut().insert(STRIPE_ROLE_HEADER, role);
         }
-        if let Some(mirrored) = &self.mirrored {
-            self.add_forwarded_headers(copy.headers_mut());
-            mirrored.add_member_headers(copy.headers_mut());
+        if let Some(mirror_request) = &self.mirror_request {
+            self.add_forwarded_headers(member_request.headers_mut());
+            mirror_request.add_member_headers(member_request.headers_mut());
             if self.needs_verified {
-                copy.headers_mut().extend(
+                member_request.headers_mut().extend(
                     [ONLY_VERIFIED_HEADER, OPTIONAL_HEADER]
                         .map(|name| (name, HeaderValue::from_static("1"))),
                 );
             }
-            if self.stripe.is_slice() || self.client.checks_no_digest {
-                copy.headers_mut().insert(COMPARED_HEADER, HeaderValue::from_static("1"));
+            if self.stripe_role.is_slice() || self.client.checks_no_digest {
+                member_request.headers_mut().insert(COMPARED_HEADER, HeaderValue::from_static("1"));
             }
         }
         if let Some(token) = &self.client.token {
-            copy.headers_mut().insert(AUTHORIZATION, token.clone());
+            member_request.headers_mut().insert(AUTHORIZATION, token.clone());
         }
-        copy
+        member_request
     }
 }
 

@@ -17,43 +17,43 @@ pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
 impl OwnFields {
     /// Saves the `Set-Cookie` headers of `response` for this client, replacing saved cookies with the same name.
     pub(crate) fn note_cookies(&self, response: &HeaderMap) {
-        let mut kept = self.0.lock();
+        let mut saved_headers = self.0.lock();
         let new = response.get_all(SET_COOKIE);
-        kept.retain(|(field, old)| {
-            field != SET_COOKIE || new.iter().all(|new| cookie_name(new) != cookie_name(old))
+        saved_headers.retain(|(name, old)| {
+            name != SET_COOKIE || new.iter().all(|new| cookie_name(new) != cookie_name(old))
         });
-        add_lines(&mut kept, &SET_COOKIE, new);
+        add_lines(&mut saved_headers, &SET_COOKIE, new);
     }
 
     /// Removes the rate-limit headers from `response` and saves them for this client. If cached, they would be wrong for later clients.
     pub(crate) fn take_rate_limits(&self, response: &mut HeaderMap) {
-        while let Some(field) = response.keys().find(|field| is_rate_limit(field)).cloned() {
-            let mut kept = self.0.lock();
-            kept.retain(|(old, _)| *old != field);
-            add_lines(&mut kept, &field, response.get_all(&field));
-            response.remove(field);
+        while let Some(name) = response.keys().find(|name| is_rate_limit(name)).cloned() {
+            let mut saved_headers = self.0.lock();
+            saved_headers.retain(|(saved_name, _)| *saved_name != name);
+            add_lines(&mut saved_headers, &name, response.get_all(&name));
+            response.remove(name);
         }
     }
 
     /// Appends the collected header lines that `response` does not already have.
     pub(crate) fn add_to(&self, response: &mut HeaderMap) {
-        for (field, value) in self.0.lock().iter() {
-            if !response.get_all(field).iter().any(|line| line == value) {
-                response.append(field, value.clone());
+        for (name, value) in self.0.lock().iter() {
+            if !response.get_all(name).iter().any(|line| line == value) {
+                response.append(name, value.clone());
             }
         }
     }
 }
 
 fn add_lines<'a>(
-    kept: &mut Vec<(HeaderName, HeaderValue)>,
-    field: &HeaderName,
+    saved_headers: &mut Vec<(HeaderName, HeaderValue)>,
+    name: &HeaderName,
     lines: impl IntoIterator<Item = &'a HeaderValue>,
 ) {
     // Copy the values, because the originals are slices of the connection's read buffer and would keep it alive.
     let copies = lines.into_iter().filter_map(|line| HeaderValue::from_bytes(line.as_bytes()).ok());
-    let room = MAX_LINES - kept.len();
-    kept.extend(copies.take(room).map(|line| (field.clone(), line)));
+    let remaining = MAX_LINES - saved_headers.len();
+    saved_headers.extend(copies.take(remaining).map(|line| (name.clone(), line)));
 }
 
 fn cookie_name(line: &HeaderValue) -> Option<&[u8]> {

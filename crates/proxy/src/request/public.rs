@@ -15,7 +15,7 @@ impl ProxyRequest {
     /// Returns the rule for rewriting the requested document's links to the client's public address. Returns `None` if the cached links
     /// already work for this client.
     pub(crate) fn public_rewrite(&self) -> Option<Rewrite> {
-        let public = self.client.public_url.as_ref()?;
+        let public_url = self.client.public_url.as_ref()?;
         if !matches!(self.method, Method::GET | Method::HEAD) {
             return None;
         }
@@ -26,27 +26,28 @@ impl ProxyRequest {
             return None;
         };
         located.resource.rewrite().filter(|rewrite| match rewrite {
-            Rewrite::Paths(_) => !public.prefix().is_empty(),
+            Rewrite::Paths(_) => !public_url.prefix().is_empty(),
             other => other.names_node(),
         })
     }
 
-    /// Adapts the conditional headers in `fields` for a document whose links are rewritten to the client's public address. An `ETag` issued
+    /// Adapts the conditional headers in `headers` for a document whose links are rewritten to the client's public address. An `ETag` issued
     /// for that address is mapped back to the cached `ETag`. Other `ETag`s and `If-Modified-Since` are removed, because a 304 could make
     /// the client reuse a copy with the wrong links.
-    pub(crate) fn map_public_conditions(&self, fields: &mut HeaderMap) {
-        let Some(public) = &self.client.public_url else { return };
+    pub(crate) fn map_public_conditions(&self, headers: &mut HeaderMap) {
+        let Some(public_url) = &self.client.public_url else { return };
         let is_conditional =
-            fields.contains_key(IF_NONE_MATCH) || fields.contains_key(IF_MODIFIED_SINCE);
+            headers.contains_key(IF_NONE_MATCH) || headers.contains_key(IF_MODIFIED_SINCE);
         if !is_conditional || self.public_rewrite().is_none() {
             return;
         }
-        fields.remove(IF_MODIFIED_SINCE);
-        if let Some(sent) = fields.remove(IF_NONE_MATCH)
-            && let Some(tags) = sent.to_str().ok().and_then(|tags| public.stored_etags(tags))
-            && let Ok(tags) = HeaderValue::try_from(tags)
+        headers.remove(IF_MODIFIED_SINCE);
+        if let Some(if_none_match) = headers.remove(IF_NONE_MATCH)
+            && let Some(etags) =
+                if_none_match.to_str().ok().and_then(|etags| public_url.stored_etags(etags))
+            && let Ok(etags) = HeaderValue::try_from(etags)
         {
-            fields.insert(IF_NONE_MATCH, tags);
+            headers.insert(IF_NONE_MATCH, etags);
         }
     }
 

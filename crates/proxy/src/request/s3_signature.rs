@@ -9,49 +9,49 @@ use crate::route::{MirrorRouting, Route};
 const V2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
 
 /// Removes an S3 signature from a request's headers and query, so that the hub mirror treats the request as anonymous.
-pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut HeaderMap) {
-    let mut logins = fields.get_all(AUTHORIZATION).iter();
-    if logins.any(|login| {
-        begins_with(login.as_bytes(), "AWS4-") || begins_with(login.as_bytes(), "AWS ")
+pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, headers: &mut HeaderMap) {
+    let mut authorizations = headers.get_all(AUTHORIZATION).iter();
+    if authorizations.any(|value| {
+        begins_with(value.as_bytes(), "AWS4-") || begins_with(value.as_bytes(), "AWS ")
     }) {
-        fields.remove(AUTHORIZATION);
+        headers.remove(AUTHORIZATION);
         let names: Vec<_> =
-            fields.keys().filter(|name| name.as_str().starts_with("x-amz-")).cloned().collect();
+            headers.keys().filter(|name| name.as_str().starts_with("x-amz-")).cloned().collect();
         for name in names {
-            fields.remove(name);
+            headers.remove(name);
         }
     }
     // Keep the query's signature on uploads and on URLs of the hub's storage hosts, because the hub itself signed those URLs.
-    if let Some(unsigned) = without_signature(uri)
+    if let Some(unsigned_uri) = without_signature(uri)
         && method.is_safe()
-        && !matches!(route.locate(uri, ""), MirrorRouting::Cached(located) if located.elsewhere.is_some())
+        && !matches!(route.locate(uri, ""), MirrorRouting::Cached(located) if located.external_url.is_some())
     {
-        *uri = unsigned;
+        *uri = unsigned_uri;
     }
 }
 
 /// Returns the path and query of `uri` without S3 signature parameters, or `None` if the URL is not signed.
 fn without_signature(uri: &Uri) -> Option<Uri> {
     let parameters = uri.query()?.split('&');
-    let is_of_version_4 = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");
+    let is_v4_parameter = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");
     if !parameters
         .clone()
-        .any(|parameter| is_of_version_4(parameter) || parameter.starts_with(V2_PARAMETERS[0]))
+        .any(|parameter| is_v4_parameter(parameter) || parameter.starts_with(V2_PARAMETERS[0]))
     {
         return None;
     }
-    let others: Vec<_> = parameters
+    let other_parameters: Vec<_> = parameters
         .filter(|parameter| {
-            !is_of_version_4(parameter)
+            !is_v4_parameter(parameter)
                 && !V2_PARAMETERS.iter().any(|name| parameter.starts_with(name))
         })
         .collect();
-    let separator = if others.is_empty() { "" } else { "?" };
-    format!("{}{separator}{}", uri.path(), others.join("&")).parse().ok()
+    let separator = if other_parameters.is_empty() { "" } else { "?" };
+    format!("{}{separator}{}", uri.path(), other_parameters.join("&")).parse().ok()
 }
 
-fn begins_with(text: &[u8], start: &str) -> bool {
-    text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
+fn begins_with(text: &[u8], prefix: &str) -> bool {
+    text.get(..prefix.len()).is_some_and(|text| text.eq_ignore_ascii_case(prefix.as_bytes()))
 }
 
 #[cfg(test)]

@@ -64,8 +64,8 @@ impl StripeRole {
                 (kind @ ("use" | "fill"), index) => {
                     Self::Slice { index: index.parse().ok()?, is_use: kind == "use" }
                 }
-                ("verified", slices) => {
-                    let (number, until_ms) = slices.split_once(' ')?;
+                ("verified", arguments) => {
+                    let (number, until_ms) = arguments.split_once(' ')?;
                     Self::Verified {
                         number: number.parse().ok()?,
                         until_ms: until_ms.parse().ok()?,
@@ -114,8 +114,8 @@ impl StripeLayout {
     }
 
     pub(crate) fn to_value(self) -> Option<HeaderValue> {
-        let new = if self.is_new { " new" } else { "" };
-        format!("{} {}{new}", self.len, self.slice_len).try_into().ok()
+        let suffix = if self.is_new { " new" } else { "" };
+        format!("{} {}{suffix}", self.len, self.slice_len).try_into().ok()
     }
 }
 

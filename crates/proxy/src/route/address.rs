@@ -14,8 +14,12 @@ impl OriginAddress {
     pub fn name_in_statistics(&self) -> String {
         match self {
             Self::Server { scheme, authority, .. } => {
-                let usual = if scheme.as_str() == "https" { 443 } else { 80 };
-                format!("{scheme}://{}:{}", authority.host(), authority.port_u16().unwrap_or(usual))
+                let default_port = if scheme.as_str() == "https" { 443 } else { 80 };
+                format!(
+                    "{scheme}://{}:{}",
+                    authority.host(),
+                    authority.port_u16().unwrap_or(default_port)
+                )
             }
             Self::Folder(folder) => folder.to_string_lossy().into_owned(),
         }
@@ -74,8 +78,8 @@ fn parse_without_scheme(text: &str) -> Result<OriginAddress, String> {
     let authority = text.split(['/', '?', '#']).next().unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or_default();
     let has_port = host.rsplit_once(':').is_some_and(|(_, port)| is_number(port));
-    let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    if has_port || is_address || host.eq_ignore_ascii_case("localhost") {
+    let is_ip_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    if has_port || is_ip_address || host.eq_ignore_ascii_case("localhost") {
         return parse_server(Scheme::HTTP, text);
     }
     let text = &text[authority.len() - host.len()..];
@@ -115,27 +119,29 @@ fn parse_server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
 
 /// Parses and normalizes `host[:port]`: lowercases the host and drops the scheme's default port.
 fn normalize_authority(scheme: &Scheme, text: &str) -> Result<Authority, String> {
-    let refused = || {
+    let invalid_host = || {
         format!(
             "{text:?} is no host; write a name or address, and a port if need be, such as files.example:8080"
         )
     };
-    let authority: Authority = text.parse().map_err(|_| refused())?;
+    let authority: Authority = text.parse().map_err(|_| invalid_host())?;
     let host = authority.host().to_ascii_lowercase();
     let port = match &authority.as_str()[host.len()..] {
         "" => None,
-        port => Some(port[1..].parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(refused)?),
+        port => {
+            Some(port[1..].parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(invalid_host)?)
+        }
     };
     let default_port = if *scheme == Scheme::HTTPS { 443 } else { 80 };
-    let normal = match port {
+    let normalized = match port {
         Some(port) if port != default_port => format!("{host}:{port}"),
         _ => host.clone(),
     };
-    normal
+    normalized
         .parse()
         .ok()
         .filter(|_| !host.is_empty() && has_host_characters(&host))
-        .ok_or_else(refused)
+        .ok_or_else(invalid_host)
 }
 
 fn checked_path(path: &str) -> Result<String, String> {
@@ -144,11 +150,11 @@ fn checked_path(path: &str) -> Result<String, String> {
             "the path {path:?} holds characters that no URL has; percent-encode them, a space as %20"
         ));
     }
-    let is_dots = |part: &str| {
-        let part = percent_decode_str(part).decode_utf8_lossy();
-        part == "." || part == ".."
+    let is_dot_segment = |segment: &str| {
+        let segment = percent_decode_str(segment).decode_utf8_lossy();
+        segment == "." || segment == ".."
     };
-    if path.split('/').any(is_dots) {
+    if path.split('/').any(is_dot_segment) {
         return Err(format!(
             "the path {path:?} holds . or .. as a folder; write the path that it leads to"
         ));

@@ -15,7 +15,7 @@ impl Route {
         };
         let preset = mirror.preset;
         let path = located.place.path.as_str();
-        let mut names = match &located.elsewhere {
+        let mut aliases = match &located.external_url {
             None => self.aliases_at_origin(path),
             Some(url) => match self.relative_to_origin(url) {
                 Some(rest) => self.aliases_at_origin(rest.split('?').next().unwrap_or_default()),
@@ -25,54 +25,57 @@ impl Route {
         // This file is fetched only if the origin's index links to it. It therefore belongs to the package named in its path, so list the
         // path without the host too.
         if located.needs_link {
-            names.push(path.to_owned());
+            aliases.push(path.to_owned());
         }
         let route_path = &self.settings.path;
-        let typed = uri.path().strip_prefix(route_path).unwrap_or_default();
+        let requested_path = uri.path().strip_prefix(route_path).unwrap_or_default();
         // Add the path as the client wrote it, unless it names another resource without its query. A query can select the upstream host.
-        if self.place_of(typed) == Some((located.place.host.clone(), path.to_owned())) {
-            names.push(typed.to_owned());
+        if self.place_of(requested_path) == Some((located.place.host.clone(), path.to_owned())) {
+            aliases.push(requested_path.to_owned());
         }
-        names.iter().map(|name| format!("{route_path}{name}")).collect()
+        aliases.iter().map(|alias| format!("{route_path}{alias}")).collect()
     }
 
     /// Returns all paths on this node that are equivalent to the path of `uri`. Use this for requests that are forwarded unchanged, such as
     /// uploads. Those always go to the origin, so the path cannot select another host. Empty unless the route is a mirror.
     pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
         let route_path = &self.settings.path;
-        let names = self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());
-        names.iter().map(|name| format!("{route_path}{name}")).collect()
+        let aliases =
+            self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());
+        aliases.iter().map(|alias| format!("{route_path}{alias}")).collect()
     }
 
     /// Returns the equivalent forms of `path`, which refers to a resource on the origin. All paths are relative to the route.
     fn aliases_at_origin(&self, path: &str) -> Vec<String> {
         let Some(mirror) = &self.settings.mirror else { return Vec::new() };
         let preset = mirror.preset;
-        let mut names = vec![path.to_owned()];
-        names.extend(preset.described_path(path));
+        let mut aliases = vec![path.to_owned()];
+        aliases.extend(preset.described_path(path));
         // Find the other spellings that resolve to `path`. A preset may add or rename the first folder (`library/`, `simple/`), or accept
         // the default registry's name as a prefix.
         if let Some((_, rest)) = path.split_once('/') {
-            let others = [
+            let candidates = [
                 rest.to_owned(),
                 format!("simple/{rest}"),
                 format!("docker.io/{path}"),
                 format!("docker.io/{rest}"),
             ];
             let place = Some((None, path.to_owned()));
-            names.extend(others.into_iter().filter(|other| self.place_of(other) == place));
+            aliases.extend(
+                candidates.into_iter().filter(|candidate| self.place_of(candidate) == place),
+            );
         }
-        names.extend(self.places.iter().filter_map(|place| {
+        aliases.extend(self.origin_bases.iter().filter_map(|place| {
             let base = place.base.strip_prefix(preset.base_of_others())?;
             Some(preset.path_on(place.host.to_str().ok()?, &format!("{base}{path}")))
         }));
-        names
+        aliases
     }
 
     /// Splits a route-relative `path` into the upstream host and path, as the preset interprets it. The host is `None` for the origin.
     fn place_of(&self, path: &str) -> Option<(Option<String>, String)> {
         let mirror = self.settings.mirror.as_ref()?;
-        let host = self.places.first()?.host.to_str().ok()?;
+        let host = self.origin_bases.first()?.host.to_str().ok()?;
         let place = mirror.preset.locate(path, None, Origin { host, path: &mirror.origin_path });
         Some((place.host, place.path))
     }

@@ -49,13 +49,13 @@ impl RouteSettings {
     }
 
     fn allows(&self, allowed: &AllowedHost, scheme: &Scheme, authority: &Authority) -> bool {
-        let of_origin = self.origins.iter().find_map(|origin| match origin {
+        let origin_scheme = self.origins.iter().find_map(|origin| match origin {
             OriginAddress::Server { scheme, .. } => Some(scheme),
             OriginAddress::Folder(_) => None,
         });
-        let usual = if *scheme == Scheme::HTTPS { 443 } else { 80 };
-        allowed.scheme.as_ref().or(of_origin) == Some(scheme)
-            && allowed.port.unwrap_or(usual) == authority.port_u16().unwrap_or(usual)
+        let default_port = if *scheme == Scheme::HTTPS { 443 } else { 80 };
+        allowed.scheme.as_ref().or(origin_scheme) == Some(scheme)
+            && allowed.port.unwrap_or(default_port) == authority.port_u16().unwrap_or(default_port)
             && allowed.host.fits(authority.host().trim_end_matches('.'))
     }
 }
@@ -69,10 +69,10 @@ impl OriginAddress {
     }
 
     /// Whether this origin is the server with this scheme, host and port.
-    pub(crate) fn is_at(&self, scheme: &Scheme, named: &Authority) -> bool {
-        let named = without_default_port(named.as_str(), scheme.as_str());
+    pub(crate) fn is_at(&self, scheme: &Scheme, other_authority: &Authority) -> bool {
+        let other_authority = without_default_port(other_authority.as_str(), scheme.as_str());
         matches!(self, Self::Server { scheme: origin_scheme, authority, .. }
-            if origin_scheme == scheme && authority.as_str().eq_ignore_ascii_case(named))
+            if origin_scheme == scheme && authority.as_str().eq_ignore_ascii_case(other_authority))
     }
 }
 
@@ -82,7 +82,7 @@ impl FromStr for AllowedHost {
     /// Reads `files.example`, `*.cdn.example`, `10.0.0.5:9000` or `http://files.example`.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let refused = || {
+        let invalid_host = || {
             format!(
                 "{text:?} is no host; write a name such as files.example or *.cdn.example, with a scheme and a port if need be"
             )
@@ -90,15 +90,15 @@ impl FromStr for AllowedHost {
         let (scheme, rest) = match text.split_once("://") {
             Some((name, rest)) if name.eq_ignore_ascii_case("https") => (Some(Scheme::HTTPS), rest),
             Some((name, rest)) if name.eq_ignore_ascii_case("http") => (Some(Scheme::HTTP), rest),
-            Some(_) => return Err(refused()),
+            Some(_) => return Err(invalid_host()),
             None => (None, text),
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
-            Some((host, port)) => (host, Some(port.parse().map_err(|_| refused())?)),
+            Some((host, port)) => (host, Some(port.parse().map_err(|_| invalid_host())?)),
             None => (rest, None),
         };
-        Ok(Self { scheme, host: host.parse::<HostPattern>().map_err(|_| refused())?, port })
+        Ok(Self { scheme, host: host.parse::<HostPattern>().map_err(|_| invalid_host())?, port })
     }
 }
 
@@ -108,11 +108,12 @@ pub(crate) fn is_public(address: IpAddr) -> bool {
         IpAddr::V4(address) => return is_public_v4(address),
         IpAddr::V6(address) => address,
     };
-    let embedded = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
+    let embedded_ipv4 =
+        |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
     match address.segments() {
         // NAT64 and 6to4 addresses forward to an embedded IPv4 address, so check that address.
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
-            is_public_v4(embedded(high, low))
+            is_public_v4(embedded_ipv4(high, low))
         }
         [0x2001, 0..=0x1ff | 0xdb8, ..] | [0x3fff, 0..=0xfff, ..] => false,
         [first, ..] => first & 0xe000 == 0x2000,

@@ -68,8 +68,8 @@ impl Route {
 
     /// Whether every origin is limited to a single bucket. Otherwise a client could choose any bucket that the node's access key can read.
     pub fn names_buckets(&self) -> bool {
-        let has_path = |index: usize| !self.places[index].base.trim_matches('/').is_empty();
-        (0..self.places.len()).all(|index| has_path(index) || self.is_virtual_host(index))
+        let has_path = |index: usize| !self.origin_bases[index].base.trim_matches('/').is_empty();
+        (0..self.origin_bases.len()).all(|index| has_path(index) || self.is_virtual_host(index))
     }
 
     /// Checks that `target` refers to an object inside the base path of the origin at `index`. Returns the target in the canonical encoding
@@ -82,17 +82,18 @@ impl Route {
         self.strip_base_path(index, target.path())
             .filter(|name| is_valid_object_name(name))
             .ok_or(NoObject::Path)?;
-        let mut sent = normalize_encoding(target.path(), PATH_ENCODE_SET);
+        let mut canonical = normalize_encoding(target.path(), PATH_ENCODE_SET);
         let mut separator = "?";
         // Reject empty parameters too, because they would give the same object another cache key.
         for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let is_named = |listed: &String| percent_decode_str(name).eq(listed.bytes());
-            if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(is_named))
+            let matches_name =
+                |allowed_name: &String| percent_decode_str(name).eq(allowed_name.bytes());
+            if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(matches_name))
             {
                 return Err(NoObject::Query);
             }
-            sent.extend([
+            canonical.extend([
                 separator,
                 &normalize_encoding(name, QUERY_ENCODE_SET),
                 "=",
@@ -100,7 +101,7 @@ impl Route {
             ]);
             separator = "&";
         }
-        sent.parse().map_err(|_| NoObject::Path)
+        canonical.parse().map_err(|_| NoObject::Path)
     }
 
     /// Returns the canonical path and query to sign for the redirect target `url`. Returns `None` unless `url` refers to an object inside
@@ -111,16 +112,16 @@ impl Route {
         let authority = url.authority()?;
         let target = url.path_and_query()?;
         let origins = self.settings.origins.iter().enumerate();
-        let mut named = origins.filter(|(_, origin)| origin.is_at(scheme, authority));
-        named.find_map(|(index, _)| self.object_at(index, target).ok())
+        let mut matching_origins = origins.filter(|(_, origin)| origin.is_at(scheme, authority));
+        matching_origins.find_map(|(index, _)| self.object_at(index, target).ok())
     }
 
-    /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `next` is the continuation token from
+    /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `continuation` is the continuation token from
     /// the previous page.
     pub(crate) fn folder_query(
         &self,
         uri: &Uri,
-        next: Option<&str>,
+        continuation: Option<&str>,
     ) -> Result<FolderQuery, NoObject> {
         let target = self.target("", uri).path_and_query;
         let is_folder = |rest: &&str| {
@@ -130,13 +131,16 @@ impl Route {
         let path = target.path().strip_prefix('/').ok_or(NoObject::Path)?;
         let parts = if self.is_virtual_host(0) { Some(("", path)) } else { path.split_once('/') };
         let (bucket, prefix) = parts.ok_or(NoObject::Path)?;
-        let next = next.map(|next| {
-            format!("continuation-token={}&", percent_encode(next.as_bytes(), QUERY_ENCODE_SET))
+        let continuation = continuation.map(|continuation| {
+            format!(
+                "continuation-token={}&",
+                percent_encode(continuation.as_bytes(), QUERY_ENCODE_SET)
+            )
         });
         let bucket = normalize_encoding(bucket, PATH_ENCODE_SET);
-        let next = next.unwrap_or_default();
+        let continuation = continuation.unwrap_or_default();
         let target = format!(
-            "/{bucket}?{next}list-type=2&prefix={}",
+            "/{bucket}?{continuation}list-type=2&prefix={}",
             normalize_encoding(prefix, QUERY_ENCODE_SET)
         );
         let prefix = percent_decode_str(prefix).decode_utf8_lossy().into_owned();
@@ -145,7 +149,8 @@ impl Route {
 
     /// Strips the base path of the origin at `index`, and the following slash, from `path`.
     fn strip_base_path<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
-        path.strip_prefix(self.places.get(index)?.base.trim_end_matches('/'))?.strip_prefix('/')
+        path.strip_prefix(self.origin_bases.get(index)?.base.trim_end_matches('/'))?
+            .strip_prefix('/')
     }
 
     /// Whether the origin at `index` uses virtual-hosted-style addressing (bucket in the host name) rather than path-style.
@@ -155,8 +160,8 @@ impl Route {
             (_, Some(OriginAddress::Server { authority, .. })) => authority.host(),
             _ => "",
         };
-        let stated = self.settings.bucket.as_ref().and_then(|bucket| bucket.is_virtual_host);
-        stated.unwrap_or_else(|| is_aws_bucket_host(host))
+        let configured = self.settings.bucket.as_ref().and_then(|bucket| bucket.is_virtual_host);
+        configured.unwrap_or_else(|| is_aws_bucket_host(host))
     }
 }
 
@@ -176,18 +181,18 @@ impl BucketSettings {
     /// Removes the client's credentials, and any headers that could change the S3 operation. All clients then send equivalent requests and
     /// can share cached responses.
     pub(crate) fn retain_allowed_headers(headers: &mut HeaderMap) {
-        let is_kept =
+        let is_allowed =
             |name: &str| ALLOWED_HEADERS.contains(&name) || name.starts_with("straightway-");
-        let others: Vec<HeaderName> =
-            headers.keys().filter(|name| !is_kept(name.as_str())).cloned().collect();
-        for name in others {
+        let disallowed_names: Vec<HeaderName> =
+            headers.keys().filter(|name| !is_allowed(name.as_str())).cloned().collect();
+        for name in disallowed_names {
             headers.remove(name);
         }
     }
 }
 
-fn normalize_encoding(text: &str, escaped: &'static AsciiSet) -> String {
-    percent_encode(&percent_decode_str(text).collect::<Vec<_>>(), escaped).to_string()
+fn normalize_encoding(text: &str, encode_set: &'static AsciiSet) -> String {
+    percent_encode(&percent_decode_str(text).collect::<Vec<_>>(), encode_set).to_string()
 }
 
 /// Whether `path` is an unambiguous object name. Empty and dot segments are rejected, because some servers merge slashes and resolve dots.

@@ -19,13 +19,13 @@ impl Route {
         {
             let host = authority.as_str().rsplit('@').next().unwrap_or_default();
             let server = format!("{scheme}://{host}");
-            let mut named = self.bypassed.lock();
-            if named.len() < MAX_WARNINGS && !named.contains(&server) {
+            let mut warned_servers = self.warned_servers.lock();
+            if warned_servers.len() < MAX_WARNINGS && !warned_servers.contains(&server) {
                 tracing::warn!(
                     route = &**self.name(),
                     "the origin sends clients past the node to {server}; add it to allow_hosts in the mirror's [[route]] if the node should serve its files"
                 );
-                named.push(server);
+                warned_servers.push(server);
             }
         }
         path

@@ -21,7 +21,7 @@ pub(crate) struct Centre {
     /// The configured origin URL at which the upstream mirror was detected.
     pub(crate) origin: Uri,
     /// The base URL that the upstream mirror uses in its links. This node never connects to that address.
-    pub(crate) public: Uri,
+    pub(crate) public_url: Uri,
 }
 
 /// What a route has learned about whether its origin is another Straightway mirror.
@@ -29,10 +29,10 @@ pub(crate) struct Centre {
 pub(super) struct OriginFinding {
     centre: Option<Centre>,
     /// When a response last showed whether the origin is another Straightway mirror.
-    noted: Option<Instant>,
+    checked_at: Option<Instant>,
     /// When the node last probed whether the origin is another Straightway mirror. Used to rate-limit probes. Set when a slow probe ends or
     /// a background probe starts.
-    attempted: Option<Instant>,
+    probed_at: Option<Instant>,
 }
 
 impl Centre {
@@ -41,12 +41,14 @@ impl Centre {
     /// resolve to that host.
     fn rewrite_to_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
-        let rest = target.strip_prefix(self.public.path())?;
+        let rest = target.strip_prefix(self.public_url.path())?;
         let is_public = if host_of(link) == host_of(&self.origin) {
             // The link may start with both the public path and the origin's path. The longer match wins.
-            target.strip_prefix(self.origin.path()).is_none_or(|below| below.len() >= rest.len())
+            target
+                .strip_prefix(self.origin.path())
+                .is_none_or(|after_origin_path| after_origin_path.len() >= rest.len())
         } else {
-            host_of(link) == host_of(&self.public)
+            host_of(link) == host_of(&self.public_url)
         };
         if !is_public {
             return None;
@@ -58,14 +60,18 @@ impl Centre {
 impl Route {
     /// Whether the origin is known to be a centre (an upstream Straightway mirror).
     pub(crate) fn has_centre(&self) -> bool {
-        self.finding.lock().centre.is_some()
+        self.probe_state.lock().centre.is_some()
     }
 
     /// Whether it is time to check if the origin is a centre (an upstream Straightway mirror). Always false if the mirror uses its built-in
     /// origin, such as `pypi.org`.
     pub(crate) fn needs_centre_probe(&self) -> bool {
-        self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.is_public)
-            && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= PROBE_INTERVAL)
+        self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.has_default_origin)
+            && self
+                .probe_state
+                .lock()
+                .checked_at
+                .is_none_or(|checked_at| checked_at.elapsed() >= PROBE_INTERVAL)
     }
 
     /// Records whether the origin is itself a Straightway mirror. `centre` holds that mirror's addresses, or `None` if none was detected.
@@ -73,45 +79,46 @@ impl Route {
     /// Passing `None` does not clear a mirror that was detected earlier. That mirror may just be down, with its reverse proxy responding
     /// instead.
     pub(crate) fn note_centre(&self, centre: Option<Centre>) {
-        let mut finding = self.finding.lock();
-        finding.noted = Some(Instant::now());
+        let mut probe_state = self.probe_state.lock();
+        probe_state.checked_at = Some(Instant::now());
         if centre.is_some() {
-            finding.centre = centre;
+            probe_state.centre = centre;
         }
     }
 
     /// Restores the route's centre (an upstream Straightway mirror) from `addresses`, a saved map from origin URL to public URL.
     pub(crate) fn restore_centre(&self, addresses: &BTreeMap<String, String>) {
-        let mut centres = addresses.iter().filter_map(|(origin, public)| {
-            Some(Centre { origin: origin.parse().ok()?, public: public.parse().ok()? })
+        let mut centres = addresses.iter().filter_map(|(origin, public_url)| {
+            Some(Centre { origin: origin.parse().ok()?, public_url: public_url.parse().ok()? })
         });
         let centre = centres.find(|Centre { origin, .. }| {
             self.needs_centre_probe()
                 && self.is_origin(origin)
                 && self.relative_to_origin(origin) == Some("")
         });
-        self.finding.lock().centre = centre;
+        self.probe_state.lock().centre = centre;
     }
 
     /// Forgets that the origin is a Straightway mirror, and returns that mirror's addresses. Call this when the origin turns out to be an
     /// ordinary service again.
     pub(crate) fn take_centre(&self) -> Option<Centre> {
-        self.finding.lock().centre.take()
+        self.probe_state.lock().centre.take()
     }
 
     /// Whether requests for other hosts should wait until the origin has been probed. The probe shows whether the origin is another
     /// Straightway mirror, in which case those requests go through it. After a probe has given an answer or has been slow, returns `false`.
     pub(crate) fn waits_for_probe(&self) -> bool {
-        let finding = self.finding.lock();
-        finding.noted.is_none() && finding.attempted.is_none()
+        let probe_state = self.probe_state.lock();
+        probe_state.checked_at.is_none() && probe_state.probed_at.is_none()
     }
 
     /// Records an attempt to probe the origin. Returns `false`, and records nothing, if the previous attempt was within `PROBE_INTERVAL`.
     pub(crate) fn try_begin_probe(&self) -> bool {
-        let mut finding = self.finding.lock();
-        let is_due = finding.attempted.is_none_or(|last| last.elapsed() >= PROBE_INTERVAL);
+        let mut probe_state = self.probe_state.lock();
+        let is_due =
+            probe_state.probed_at.is_none_or(|probed_at| probed_at.elapsed() >= PROBE_INTERVAL);
         if is_due {
-            finding.attempted = Some(Instant::now());
+            probe_state.probed_at = Some(Instant::now());
         }
         is_due
     }
@@ -119,7 +126,7 @@ impl Route {
     /// If `url` is under an upstream Straightway mirror's public address, replaces that address with the configured origin. Returns other
     /// URLs unchanged.
     pub(crate) fn with_configured_address(&self, url: Uri) -> Uri {
-        self.finding
+        self.probe_state
             .lock()
             .centre
             .as_ref()
@@ -139,9 +146,9 @@ impl Route {
         self.target_below(&preset.target_on(&host_of(&url)?, rest))
     }
 
-    /// Returns the origin request target for `rest`, a path and query relative to the mirror's route.
-    pub(crate) fn target_below(&self, rest: &str) -> Option<Target> {
-        let uri: Uri = format!("{}{rest}", self.settings.path).parse().ok()?;
+    /// Returns the origin request target for `relative_target`, a path and query relative to the mirror's route.
+    pub(crate) fn target_below(&self, relative_target: &str) -> Option<Target> {
+        let uri: Uri = format!("{}{relative_target}", self.settings.path).parse().ok()?;
         Some(self.target("", &uri))
     }
 }
@@ -159,7 +166,8 @@ mod tests {
         let preset = straightway_mirrors::named(kind).unwrap();
         let settings = RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap();
         let route = Route::new(settings);
-        let centre = Centre { origin: origin.parse().unwrap(), public: public.parse().unwrap() };
+        let centre =
+            Centre { origin: origin.parse().unwrap(), public_url: public.parse().unwrap() };
         route.note_centre(Some(centre));
         route
     }

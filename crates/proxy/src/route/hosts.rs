@@ -58,7 +58,7 @@ impl fmt::Display for HostPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exact(name) => f.write_str(name),
-            Self::Below(end) => write!(f, "*{end}"),
+            Self::Below(suffix) => write!(f, "*{suffix}"),
         }
     }
 }
@@ -74,10 +74,11 @@ impl HostPattern {
     pub fn fits(&self, host: &str) -> bool {
         match self {
             Self::Exact(name) => name.eq_ignore_ascii_case(host),
-            Self::Below(end) => {
+            Self::Below(suffix) => {
                 let host = host.as_bytes();
-                let end = end.as_bytes();
-                host.len() > end.len() && host[host.len() - end.len()..].eq_ignore_ascii_case(end)
+                let suffix = suffix.as_bytes();
+                host.len() > suffix.len()
+                    && host[host.len() - suffix.len()..].eq_ignore_ascii_case(suffix)
             }
         }
     }
@@ -89,15 +90,15 @@ impl FromStr for HostPattern {
     /// Reads `example.org` or `*.example.org`.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let exact = |name: &str| {
+        let parse_host = |name: &str| {
             ServedHost::new(name)
                 .ok()
                 .filter(|host| !host.as_str().is_empty() && has_host_characters(host.as_str()))
         };
-        if let Some(host) = exact(text) {
+        if let Some(host) = parse_host(text) {
             return Ok(Self::Exact(host.as_str().to_owned()));
         }
-        if let Some(host) = text.strip_prefix("*.").and_then(exact) {
+        if let Some(host) = text.strip_prefix("*.").and_then(parse_host) {
             return Ok(Self::Below(format!(".{}", host.as_str())));
         }
         Err(format!(

@@ -4,23 +4,25 @@ use http::Uri;
 use super::{MirrorRouting, Route, Routes, spelling};
 
 impl Routes {
-    /// Returns the normalized cache keys (or key prefixes) under which mirrors store the user-supplied URL `typed`. The result excludes
-    /// `typed` itself.
-    pub fn identities(&self, typed: &str) -> Vec<String> {
-        let (url, query) = typed.split_once('?').unwrap_or((typed, ""));
+    /// Returns the normalized cache keys (or key prefixes) under which mirrors store the user-supplied URL `input`. The result excludes
+    /// `input` itself.
+    pub fn identities(&self, input: &str) -> Vec<String> {
+        let (url, query) = input.split_once('?').unwrap_or((input, ""));
         let query = spelling::normalize_query(query).map(|query| format!("?{query}"));
-        let query = query.unwrap_or_else(|| typed[url.len()..].to_owned());
-        let mut found = Vec::new();
-        for route in self.all.iter().filter(|_| !typed.contains('#')) {
-            let inherited = route.inherited_key(url);
-            found.extend(
-                route.normalize_url(inherited.as_deref().unwrap_or(url)).map(|url| url + &query),
+        let query = query.unwrap_or_else(|| input[url.len()..].to_owned());
+        let mut keys = Vec::new();
+        for route in self.all.iter().filter(|_| !input.contains('#')) {
+            let inherited_key = route.inherited_key(url);
+            keys.extend(
+                route
+                    .normalize_url(inherited_key.as_deref().unwrap_or(url))
+                    .map(|url| url + &query),
             );
         }
-        found.retain(|spelling| spelling != typed);
-        found.sort();
-        found.dedup();
-        found
+        keys.retain(|spelling| spelling != input);
+        keys.sort();
+        keys.dedup();
+        keys
     }
 }
 
@@ -32,8 +34,11 @@ impl Route {
             return self.key(host, uri);
         };
         // Skip a key with a `#`. Such a key was too long and was truncated, so its URL cannot be recovered.
-        let spelled = located.spelled.map(|spelled| spelled.key).filter(|key| !key.contains('#'));
-        spelled.unwrap_or(located.target.key)
+        let client_spelling = located
+            .client_spelling
+            .map(|client_spelling| client_spelling.key)
+            .filter(|key| !key.contains('#'));
+        client_spelling.unwrap_or(located.target.key)
     }
 
     /// Whether the route mirrors a service with case-insensitive repository names.
@@ -48,8 +53,8 @@ impl Route {
             return Vec::new();
         };
         let path = spelling::path(path.strip_prefix(&self.settings.path).unwrap_or_default());
-        let changed = mirror.preset.changed_by(&path).into_iter();
-        changed.map(|start| format!("{root}{start}")).collect()
+        let changed_prefixes = mirror.preset.changed_by(&path).into_iter();
+        changed_prefixes.map(|prefix| format!("{root}{prefix}")).collect()
     }
 
     /// Normalizes `url`, which has no query, to the form used in cache keys. Returns `None` unless this route is a mirror that could cache

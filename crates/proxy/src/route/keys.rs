@@ -35,11 +35,11 @@ impl Route {
 
     /// Returns the path prefixes that this route had before it was reconfigured. Links in cached documents may still use them.
     pub(crate) fn former_link_paths(&self) -> impl Iterator<Item = &str> {
-        let with_hosts = self
+        let hosts_and_paths = self
             .inherited_keys
             .iter()
             .flat_map(|keys| keys.former_paths.iter().chain([&keys.path]));
-        with_hosts
+        hosts_and_paths
             .filter_map(|path| path.get(path.find('/')?..))
             .filter(|path| *path != self.settings.path)
     }
@@ -80,6 +80,6 @@ impl Route {
     }
 
     fn origin_url(&self) -> Option<String> {
-        Some(format!("{}{}", self.key_start, self.places.first()?.base))
+        Some(format!("{}{}", self.key_prefix, self.origin_bases.first()?.base))
     }
 }

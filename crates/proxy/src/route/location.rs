@@ -9,50 +9,54 @@ impl Route {
     /// Rewrites a `Location` that points to one of the route's origins into a path on this node. Returns `None` if the header should stay
     /// unchanged.
     ///
-    /// `client_host` and `client_scheme` come from the client's request. `sent` is the request target for the first origin.
+    /// `client_host` and `client_scheme` come from the client's request. `sent_target` is the request target for the first origin.
     pub(crate) fn map_location(
         &self,
         location: &HeaderValue,
         client_host: &HeaderValue,
-        sent: &Target,
+        sent_target: &Target,
         client_scheme: &Scheme,
     ) -> Option<HeaderValue> {
         let text = location.to_str().ok().filter(|_| self.settings.rewrite_location)?;
         let (url, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
         if self.settings.mirror.is_some() {
-            let url = resolve_reference(&self.url_of(&sent.key).parse().ok()?, url.as_bytes())?;
+            let url =
+                resolve_reference(&self.url_of(&sent_target.key).parse().ok()?, url.as_bytes())?;
             return format!("{}{fragment}", self.path_for_client(&url)?).try_into().ok();
         }
         let url: Uri = url.parse().ok()?;
         let scheme = url.scheme()?;
-        let named = url.authority()?;
-        let names = |host: &[u8]| is_same_host(named, host, scheme);
-        let (_, place) = self.settings.origins.iter().zip(&self.places).find(|(origin, _)| {
-            let OriginAddress::Server { scheme: origin_scheme, authority, .. } = origin else {
-                return false;
-            };
-            // Accept the origin's scheme, and also the client's, which applications read from `X-Forwarded-Proto`. A redirect to any other
-            // scheme, or one that changes only the scheme, must stay unchanged, because the node would not switch schemes itself.
-            (scheme == origin_scheme
-                || scheme == client_scheme && url.path_and_query() != Some(&sent.path_and_query))
-                && (names(authority.as_str().as_bytes()) || names(sent.host.as_bytes()))
-        })?;
-        let own_path = &self.settings.path;
+        let url_authority = url.authority()?;
+        let matches_host = |host: &[u8]| is_same_host(url_authority, host, scheme);
+        let (_, origin_base) =
+            self.settings.origins.iter().zip(&self.origin_bases).find(|(origin, _)| {
+                let OriginAddress::Server { scheme: origin_scheme, authority, .. } = origin else {
+                    return false;
+                };
+                // Accept the origin's scheme, and also the client's, which applications read from `X-Forwarded-Proto`. A redirect to any other
+                // scheme, or one that changes only the scheme, must stay unchanged, because the node would not switch schemes itself.
+                (scheme == origin_scheme
+                    || scheme == client_scheme
+                        && url.path_and_query() != Some(&sent_target.path_and_query))
+                    && (matches_host(authority.as_str().as_bytes())
+                        || matches_host(sent_target.host.as_bytes()))
+            })?;
+        let route_path = &self.settings.path;
         // Leave the URL unchanged if the origin already built it for clients, with the node's host name. If the URL switches schemes,
         // rewriting it to a bare path would also lose the switch.
-        if names(client_host.as_bytes())
-            && (place.base == *own_path
+        if matches_host(client_host.as_bytes())
+            && (origin_base.base == *route_path
                 || scheme != client_scheme
-                || url.path().starts_with(own_path.as_str()) && !own_path.is_empty())
+                || url.path().starts_with(route_path.as_str()) && !route_path.is_empty())
         {
             return None;
         }
-        let rest = url.path().strip_prefix(place.base.as_str())?;
-        let is_inside = place.base.ends_with('/') || rest.is_empty() || rest.starts_with('/');
-        let path = format!("{own_path}{rest}");
+        let rest = url.path().strip_prefix(origin_base.base.as_str())?;
+        let is_inside = origin_base.base.ends_with('/') || rest.is_empty() || rest.starts_with('/');
+        let path = format!("{route_path}{rest}");
         // Put `/.` before a path that starts with two slashes, which clients would read as a host name. Browsers treat a backslash as a
         // slash.
-        let guard = if path.starts_with("//") || path.starts_with("/\\") {
+        let path_prefix = if path.starts_with("//") || path.starts_with("/\\") {
             "/."
         } else if path.is_empty() {
             "/"
@@ -61,24 +65,24 @@ impl Route {
         };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         // Do not rewrite a URL with query parameters that the route drops. The origin would never receive them, and would redirect again.
-        let mut kept = String::new();
+        let mut filtered_query = String::new();
         query::push_filtered(
-            &mut kept,
+            &mut filtered_query,
             url.query(),
             &self.settings.query,
             &self.settings.unkeyed_query,
         );
-        format!("{guard}{path}{query}{fragment}")
+        format!("{path_prefix}{path}{query}{fragment}")
             .try_into()
             .ok()
-            .filter(|_| is_inside && kept == query)
+            .filter(|_| is_inside && filtered_query == query)
     }
 }
 
-fn is_same_host(named: &Authority, host: &[u8], scheme: &Scheme) -> bool {
+fn is_same_host(authority: &Authority, host: &[u8], scheme: &Scheme) -> bool {
     let host = std::str::from_utf8(host).unwrap_or_default();
-    let bare = |host| super::without_default_port(host, scheme.as_str());
-    bare(named.as_str()).eq_ignore_ascii_case(bare(host))
+    let strip_default_port = |host| super::without_default_port(host, scheme.as_str());
+    strip_default_port(authority.as_str()).eq_ignore_ascii_case(strip_default_port(host))
 }
 
 #[cfg(test)]

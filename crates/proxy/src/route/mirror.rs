@@ -37,11 +37,11 @@ pub(crate) struct LocatedResource {
     pub(crate) root: String,
     /// The resource's full URL, if the request path names an upstream host other than the route's origin. `None` if the resource is on the
     /// route's origin.
-    pub(crate) elsewhere: Option<Uri>,
-    /// If `true`, the origin's package index must link to the file before the node may fetch it from the other host (`elsewhere`).
+    pub(crate) external_url: Option<Uri>,
+    /// If `true`, the origin's package index must link to the file before the node may fetch it from the other host (`external_url`).
     pub(crate) needs_link: bool,
     /// The path and cache key as the client wrote them. `None` if the normalized form in `place` is used instead.
-    pub(crate) spelled: Option<Box<ClientSpelling>>,
+    pub(crate) client_spelling: Option<Box<ClientSpelling>>,
     /// Whether the origin might have the resource under another spelling of its name. If so, a 404 is not cached.
     pub(crate) is_ambiguous: bool,
     pub(crate) listing: Option<Box<FileListing>>,
@@ -57,12 +57,14 @@ pub(crate) struct ClientSpelling {
 impl LocatedResource {
     /// The path to send to the origin: the client's original form if it was preserved, or else the normalized path.
     pub(crate) fn upstream_path(&self) -> &str {
-        self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
+        self.client_spelling
+            .as_ref()
+            .map_or(&self.place.path, |client_spelling| &client_spelling.path)
     }
 
     /// Converts `key`, which is this resource's cache key or key prefix, to its upstream URL.
     pub(crate) fn url_of<'k>(&self, route: &Route, key: &'k str) -> Cow<'k, str> {
-        if self.elsewhere.is_some() { key.into() } else { route.url_of(key) }
+        if self.external_url.is_some() { key.into() } else { route.url_of(key) }
     }
 
     /// Attaches `listing`, the package index's entry for this file. If the index links to the file with a signed URL, also changes the
@@ -76,7 +78,7 @@ impl LocatedResource {
             shorten(&mut key);
             let key = std::mem::replace(&mut self.target.key, key);
             let path = &self.place.path;
-            self.spelled
+            self.client_spelling
                 .get_or_insert_with(|| Box::new(ClientSpelling { path: path.clone(), key }));
             self.needs_link = false;
         }
@@ -96,7 +98,7 @@ impl RouteSettings {
         let Some(about) = self
             .mirror
             .as_ref()
-            .filter(|mirror| mirror.is_public)
+            .filter(|mirror| mirror.has_default_origin)
             .map(|mirror| mirror.preset.about())
         else {
             return;
@@ -115,8 +117,12 @@ impl RouteSettings {
     /// Returns an error message if this route is an online mirror that needs an origin URL but has none.
     #[doc(hidden)]
     pub fn missing_url(&self) -> Option<String> {
-        let about =
-            self.mirror.as_ref().filter(|mirror| mirror.is_public && !self.offline)?.preset.about();
+        let about = self
+            .mirror
+            .as_ref()
+            .filter(|mirror| mirror.has_default_origin && !self.offline)?
+            .preset
+            .about();
         let (name, Service::Given { found_by }) = (about.name, &about.service) else { return None };
         Some(format!(
             "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
@@ -134,26 +140,33 @@ impl RouteSettings {
         mut origins: Vec<OriginAddress>,
     ) -> Result<Self, String> {
         let about = preset.about();
-        let is_public = origins.is_empty();
+        let has_default_origin = origins.is_empty();
         match about.service {
-            Service::Public { origin, .. } if is_public => origins.push(origin.parse()?),
-            Service::Given { .. } if is_public => origins.push(Self::placeholder_origin(preset)?),
+            Service::Public { origin, .. } if has_default_origin => origins.push(origin.parse()?),
+            Service::Given { .. } if has_default_origin => {
+                origins.push(Self::placeholder_origin(preset)?);
+            }
             _ => {}
         }
-        let mut typed_paths = Vec::new();
+        let mut configured_paths = Vec::new();
         for origin in &mut origins {
             let OriginAddress::Server { path, .. } = origin else {
                 return Err("the origin of a mirror is a server; write its URL".into());
             };
-            let typed = path.take().unwrap_or_default();
-            *path = Some(preset.base(&typed));
-            typed_paths.push(typed);
+            let configured_path = path.take().unwrap_or_default();
+            *path = Some(preset.base(&configured_path));
+            configured_paths.push(configured_path);
         }
-        let origin_path = typed_paths.into_iter().next().unwrap_or_default();
+        let origin_path = configured_paths.into_iter().next().unwrap_or_default();
         let mut route = Self::new(origins);
         about.path.clone_into(&mut route.path);
-        route.mirror =
-            Some(MirrorSettings { preset, origin_path, is_public, xet_from: None, rules: None });
+        route.mirror = Some(MirrorSettings {
+            preset,
+            origin_path,
+            has_default_origin,
+            xet_from: None,
+            rules: None,
+        });
         route.policy.default_lifetime = Some(DEFAULT_TTL);
         route.policy.not_found_lifetime = Some(DEFAULT_TTL);
         route.policy.stale_if_error = Duration::MAX;
@@ -169,15 +182,15 @@ impl Routes {
         let Ok(url) = key.parse::<Uri>() else { return false };
         self.all.iter().any(|route| {
             let Some(mirror) = &route.settings.mirror else { return false };
-            let reach = route
-                .settings
-                .trust_for(&url)
-                .or(route.url_of(key).starts_with(&route.key_start).then_some(ServerTrust::Origin));
+            let trust = route.settings.trust_for(&url).or(route
+                .url_of(key)
+                .starts_with(&route.key_prefix)
+                .then_some(ServerTrust::Origin));
             // A URL that ends with a slash counts only if it may be an index page, and links to other hosts never lead to one. It could
             // otherwise be a service's root URL, which prefixes the keys of all files stored by digest.
             let may_be_page =
-                !mirror.preset.about().has_large_files && reach != Some(ServerTrust::Public);
-            reach.is_some() && (may_be_page || !key.ends_with('/'))
+                !mirror.preset.about().has_large_files && trust != Some(ServerTrust::Public);
+            trust.is_some() && (may_be_page || !key.ends_with('/'))
         })
     }
 }
@@ -199,58 +212,60 @@ impl Route {
         else {
             return MirrorRouting::Passed;
         };
-        let typed = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
+        let raw_path = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
         let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
         let preset = mirror.preset;
-        let target = (typed, uri.query());
-        let routed = self.locate_by(mirror, target, accept, |path, query| {
+        let target = (raw_path, uri.query());
+        let routing = self.locate_by(mirror, target, accept, |path, query| {
             Some(preset.locate(path, query, origin))
         });
-        match routed {
+        match routing {
             Some(MirrorRouting::Refused(host)) => self
                 .locate_by(mirror, target, accept, |path, query| {
                     preset.locate_at_origin(path, query, origin)
                 })
                 .unwrap_or(MirrorRouting::Refused(host)),
-            routed => routed.unwrap_or(MirrorRouting::Passed),
+            routing => routing.unwrap_or(MirrorRouting::Passed),
         }
     }
 
-    /// Resolves a route-relative path and query to a mirror resource. `read` parses them into an upstream host, path and query. Returns
-    /// `None` if `read` rejects them.
+    /// Resolves a route-relative path and query to a mirror resource. `parse_place` parses them into an upstream host, path and query. Returns
+    /// `None` if `parse_place` rejects them.
     fn locate_by(
         &self,
         mirror: &MirrorSettings,
-        (typed, typed_query): (&str, Option<&str>),
+        (raw_path, raw_query): (&str, Option<&str>),
         accept: &str,
-        read: impl Fn(&str, Option<&str>) -> Option<Place>,
+        parse_place: impl Fn(&str, Option<&str>) -> Option<Place>,
     ) -> Option<MirrorRouting> {
         let preset = mirror.preset;
-        let is_simple = spelling::is_simple(typed);
-        let path = if is_simple { typed.into() } else { spelling::path(typed) };
-        let query = typed_query.and_then(spelling::normalize_query);
-        let mut place = read(&path, query.as_deref())?;
+        let is_simple = spelling::is_simple(raw_path);
+        let path = if is_simple { raw_path.into() } else { spelling::path(raw_path) };
+        let query = raw_query.and_then(spelling::normalize_query);
+        let mut place = parse_place(&path, query.as_deref())?;
         if place.host.is_some() {
             self.move_to_origin(preset, &mut place);
         }
-        let is_usual = is_simple && query.as_deref() == typed_query;
+        let is_normalized = is_simple && query.as_deref() == raw_query;
         // Decide whether to send the client's spelling of the URL to the origin. All spellings share the cached response, so forward only
         // the spellings that real clients need.
-        let mut spelled = if is_usual || query.is_none() && spelling::has_needless_escape(typed) {
-            None
-        } else {
-            // Keep the client's spelling only if it resolves to the same host and path. Percent-encoding could hide a part that the preset
-            // would rewrite, such as a host.
-            read(typed, typed_query).filter(|as_typed| {
-                *as_typed != place
-                    && as_typed.host == place.host
-                    && spelling::path(&as_typed.path) == place.path
-            })
-        };
-        if let Some(usual) = preset.identity(&place.path).filter(|_| place.host.is_none()) {
-            let is_alike = preset.is_unambiguous(&place.path);
-            spelled = is_alike.then(|| spelled.unwrap_or_else(|| place.clone()));
-            place.path = usual;
+        let mut client_place =
+            if is_normalized || query.is_none() && spelling::has_needless_escape(raw_path) {
+                None
+            } else {
+                // Keep the client's spelling only if it resolves to the same host and path. Percent-encoding could hide a part that the preset
+                // would rewrite, such as a host.
+                parse_place(raw_path, raw_query).filter(|unnormalized| {
+                    *unnormalized != place
+                        && unnormalized.host == place.host
+                        && spelling::path(&unnormalized.path) == place.path
+                })
+            };
+        if let Some(canonical_path) = preset.identity(&place.path).filter(|_| place.host.is_none())
+        {
+            let is_unambiguous = preset.is_unambiguous(&place.path);
+            client_place = is_unambiguous.then(|| client_place.unwrap_or_else(|| place.clone()));
+            place.path = canonical_path;
         }
         let resource = preset.classify(&place.path, accept).filter(|resource| {
             (is_simple || spelling::has_no_dot_segments(&place.path))
@@ -262,14 +277,14 @@ impl Route {
         else {
             return Some(host.map_or(MirrorRouting::Passed, MirrorRouting::Refused));
         };
-        if let Some(as_typed) = spelled
-            .and_then(|as_typed| self.locate_resource(mirror, as_typed, located.resource.clone()))
-        {
-            located.target.path_and_query = as_typed.target.path_and_query;
-            located.elsewhere = as_typed.elsewhere;
-            located.spelled = Some(Box::new(ClientSpelling {
-                path: as_typed.place.path,
-                key: as_typed.target.key,
+        if let Some(unnormalized) = client_place.and_then(|unnormalized| {
+            self.locate_resource(mirror, unnormalized, located.resource.clone())
+        }) {
+            located.target.path_and_query = unnormalized.target.path_and_query;
+            located.external_url = unnormalized.external_url;
+            located.client_spelling = Some(Box::new(ClientSpelling {
+                path: unnormalized.place.path,
+                key: unnormalized.target.key,
             }));
         }
         located.is_ambiguous = !preset.is_unambiguous(located.upstream_path());
@@ -279,12 +294,13 @@ impl Route {
     /// A request path can name an upstream host explicitly. If the host and path in `place` lie under one of the route's own origins, this
     /// clears the host and makes the path relative to that origin.
     pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
-        let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
-            let scheme = self.scheme_of(&host.parse().ok()?);
-            let url = format!("{scheme}://{host}{}{}", preset.base_of_others(), place.path);
-            self.relative_to_origin(&url.parse().ok()?).map(str::to_owned)
-        });
-        if let Some(path) = below {
+        let relative_path =
+            place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
+                let scheme = self.scheme_of(&host.parse().ok()?);
+                let url = format!("{scheme}://{host}{}{}", preset.base_of_others(), place.path);
+                self.relative_to_origin(&url.parse().ok()?).map(str::to_owned)
+            });
+        if let Some(path) = relative_path {
             place.host = None;
             place.path = path;
         }
@@ -293,9 +309,10 @@ impl Route {
     /// Whether clients may read arbitrary pages under the origin URL. Always true for a route without credentials. A route that has
     /// credentials for the origin allows it only if the configured URL includes a folder.
     fn allows_all_pages(&self, mirror: &MirrorSettings) -> bool {
-        let named = mirror.origin_path.trim_end_matches('/');
+        let configured_path = mirror.origin_path.trim_end_matches('/');
         self.settings.credentials.is_none()
-            || !named.is_empty() && mirror.preset.base(named).trim_end_matches('/') == named
+            || !configured_path.is_empty()
+                && mirror.preset.base(configured_path).trim_end_matches('/') == configured_path
     }
 
     /// Returns a copy of the resource `located` with its path replaced by `path`, and its cache key recomputed.
@@ -313,11 +330,11 @@ impl Route {
     pub(crate) fn in_usual_spelling(&self, located: &LocatedResource) -> Option<LocatedResource> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let path = &located.place.path;
-        let usual = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
-        let is_other = !usual.eq_ignore_ascii_case(located.upstream_path())
-            && preset.is_unambiguous(&usual)
+        let usual_path = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
+        let should_relocate = !usual_path.eq_ignore_ascii_case(located.upstream_path())
+            && preset.is_unambiguous(&usual_path)
             && !located.resource.is_located_by_index;
-        is_other.then(|| self.relocate(located, usual))?
+        should_relocate.then(|| self.relocate(located, usual_path))?
     }
 
     fn locate_resource(
@@ -336,9 +353,9 @@ impl Route {
                 place,
                 target,
                 root,
-                elsewhere: None,
+                external_url: None,
                 needs_link: false,
-                spelled: None,
+                client_spelling: None,
                 is_ambiguous: false,
                 listing: None,
             });
@@ -350,13 +367,13 @@ impl Route {
         let mut key = format!("{root}{}{query}", place.path);
         let url: Uri = key.parse().ok()?;
         self.settings.trust_for(&url)?;
-        let is_of_preset = matches!(mirror.preset.about().service,
-            Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
-        let is_named = is_of_preset || self.settings.allowed_scheme(&authority).is_some();
+        let is_preset_host = matches!(mirror.preset.about().service,
+            Service::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
+        let is_listed_host = is_preset_host || self.settings.allowed_scheme(&authority).is_some();
         // Require a link from the index for an unlisted host, and for a path on the origin's server outside the origin URL. Clients could
         // otherwise read any path there with the route's credentials.
         let needs_link =
-            self.relative_to_origin(&url).is_none() && (!is_named || self.is_origin(&url));
+            self.relative_to_origin(&url).is_none() && (!is_listed_host || self.is_origin(&url));
         if resource.is_located_by_index
             || needs_link && mirror.preset.lookups(&place.path, "").is_empty()
         {
@@ -371,9 +388,9 @@ impl Route {
             place,
             target,
             root,
-            elsewhere: Some(url),
+            external_url: Some(url),
             needs_link,
-            spelled: None,
+            client_spelling: None,
             is_ambiguous: false,
             listing: None,
         })
@@ -396,9 +413,9 @@ impl Route {
         let MirrorRouting::Cached(located) = self.locate(&path.parse().ok()?, "") else {
             return None;
         };
-        let is_same =
-            self.origin_scheme(authority).is_some() || located.elsewhere?.scheme() == Some(scheme);
-        is_same.then_some(path)
+        let is_same_server = self.origin_scheme(authority).is_some()
+            || located.external_url?.scheme() == Some(scheme);
+        is_same_server.then_some(path)
     }
 
     /// Returns the path and query of `url` relative to an origin's base path, or `None` if `url` is outside all origins. Ignores the
@@ -406,12 +423,16 @@ impl Route {
     pub(super) fn relative_to_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
         let scheme = url.scheme()?;
         let target = url.path_and_query()?.as_str();
-        let named = without_default_port(url.authority()?.as_str(), scheme.as_str());
-        let is_named = |host: &HeaderValue| host.as_bytes().eq_ignore_ascii_case(named.as_bytes());
-        let is_sent =
-            matches!(&self.settings.host_header, HostHeader::Fixed(host) if is_named(host));
-        let mut places = self.places.iter().filter(|place| is_sent || is_named(&place.host));
-        places.find_map(|place| target.strip_prefix(place.base.as_str()))
+        let url_host = without_default_port(url.authority()?.as_str(), scheme.as_str());
+        let matches_host =
+            |host: &HeaderValue| host.as_bytes().eq_ignore_ascii_case(url_host.as_bytes());
+        let is_fixed_host =
+            matches!(&self.settings.host_header, HostHeader::Fixed(host) if matches_host(host));
+        let mut origin_bases = self
+            .origin_bases
+            .iter()
+            .filter(|origin_base| is_fixed_host || matches_host(&origin_base.host));
+        origin_bases.find_map(|origin_base| target.strip_prefix(origin_base.base.as_str()))
     }
 
     /// Whether `url` is on one of the route's origin servers, and so may receive credentials.
@@ -420,16 +441,16 @@ impl Route {
     }
 
     fn origin_scheme(&self, authority: &Authority) -> Option<Scheme> {
-        let is_at = |scheme: &Scheme| {
+        let matches_origin = |scheme: &Scheme| {
             self.settings.origins.iter().any(|origin| origin.is_at(scheme, authority))
         };
-        [Scheme::HTTPS, Scheme::HTTP].into_iter().find(is_at)
+        [Scheme::HTTPS, Scheme::HTTP].into_iter().find(matches_origin)
     }
 
     /// Chooses the scheme for an upstream host given in a request path. Uses HTTPS unless an origin or `allow_hosts` specifies HTTP.
     fn scheme_of(&self, authority: &Authority) -> Scheme {
-        let named =
+        let configured_scheme =
             self.origin_scheme(authority).or_else(|| self.settings.allowed_scheme(authority));
-        named.unwrap_or(Scheme::HTTPS)
+        configured_scheme.unwrap_or(Scheme::HTTPS)
     }
 }

@@ -87,11 +87,11 @@ const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 pub struct Routes {
     all: Vec<Arc<Route>>,
     /// A unique ID for this routing table. The per-thread response caches ([`hot`](crate::cache::hot)) use it to tell routing tables apart.
-    pub(crate) number: u64,
+    pub(crate) table_id: u64,
     /// The maximum number of leading path bytes that can affect route selection.
-    longest_path: usize,
+    max_prefix_len: usize,
     /// Whether any route or origin has a path prefix or pattern. Only then must request paths be checked for ambiguity.
-    by_path: bool,
+    has_path_rules: bool,
     names: RouteNames,
 }
 
@@ -112,22 +112,22 @@ pub struct Route {
     name: Arc<str>,
     id: RouteId,
     /// The [`Routes::number`] of the routing table that contains this route.
-    pub(crate) routes: u64,
+    pub(crate) table_id: u64,
     /// The route's path prefix as different origin servers might decode and resolve it. There is one entry per interpretation, in the order
     /// of [`reading::all`].
-    readings: Vec<Vec<u8>>,
+    resolved_prefixes: Vec<Vec<u8>>,
     /// The host and base path of each origin, in the order of the origins.
-    places: Vec<Place>,
+    origin_bases: Vec<Place>,
     /// The cache key prefix, made of the scheme, origin address and `Host`. If the route forwards the client's `Host`, that part is
     /// appended per request.
-    key_start: String,
+    key_prefix: String,
     /// The origin and path that a mirror had before a configuration change. The mirror still builds its cache keys from them, so that it
     /// finds the responses cached before the change.
     inherited_keys: Option<MirrorKeys>,
     /// The servers that clients were sent to directly, bypassing the node. Recorded so that each causes only one warning.
-    bypassed: parking_lot::Mutex<Vec<String>>,
+    warned_servers: parking_lot::Mutex<Vec<String>>,
     /// What the route has learned about whether its origin is another Straightway mirror.
-    finding: parking_lot::Mutex<OriginFinding>,
+    probe_state: parking_lot::Mutex<OriginFinding>,
     /// Caches the access key for the route's S3 buckets, if the key comes from the environment.
     pub(crate) bucket_key: KeyCache,
 }
@@ -170,25 +170,26 @@ impl Routes {
         keys: Vec<Option<MirrorKeys>>,
     ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let table_id = NEXT.fetch_add(1, Ordering::Relaxed);
         let mut names = self.names.clone();
         let mut keys = keys.into_iter();
-        let numbered = |route: Route| {
+        let assign_ids = |route: Route| {
             let inherited_keys = route.keys_to_inherit(keys.next().flatten());
-            let mut route = Route { routes: number, inherited_keys, ..route };
+            let mut route = Route { table_id, inherited_keys, ..route };
             if !route.settings.origins.is_empty() {
                 route.id = names.id(&route.name);
             }
             Arc::new(route)
         };
-        let all: Vec<Arc<Route>> = routes.into_iter().map(numbered).collect();
-        let deciding = |route: &Arc<Route>| match route.settings.pattern {
+        let all: Vec<Arc<Route>> = routes.into_iter().map(assign_ids).collect();
+        let prefix_len = |route: &Arc<Route>| match route.settings.pattern {
             Some(_) => usize::MAX,
             None => route.settings.path.len(),
         };
-        let longest_path = all.iter().map(deciding).max().unwrap_or(0);
-        let by_path = longest_path > 0 || all.iter().any(|route| route.rewrites_path_prefix());
-        Self { all, number, longest_path, by_path, names }
+        let max_prefix_len = all.iter().map(prefix_len).max().unwrap_or(0);
+        let has_path_rules =
+            max_prefix_len > 0 || all.iter().any(|route| route.rewrites_path_prefix());
+        Self { all, table_id, max_prefix_len, has_path_rules, names }
     }
 
     /// Whether the routes already use the saved cache key prefixes in `keys`, so that applying them would change nothing. `keys[i]` belongs
@@ -228,27 +229,28 @@ impl Routes {
     /// Returns the first route that matches `host` and `path`. `host` may include a port. On error, the caller should respond with 400.
     pub fn choose(&self, host: &str, path: &str) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
         let host = bare_host(host);
-        let literal = self.all.iter().find(|route| route.settings.takes(host, path));
-        if !self.by_path {
-            return Ok(literal);
+        let literal_match = self.all.iter().find(|route| route.settings.takes(host, path));
+        if !self.has_path_rules {
+            return Ok(literal_match);
         }
-        if literal.is_some_and(|route| route.lacks_slash_after_prefix(path)) {
+        if literal_match.is_some_and(|route| route.lacks_slash_after_prefix(path)) {
             return Err(AmbiguousPath);
         }
-        if reading::is_literal(path, self.longest_path) {
-            return Ok(literal);
+        if reading::is_literal(path, self.max_prefix_len) {
+            return Ok(literal_match);
         }
-        let agrees = reading::all(path).enumerate().all(|(manner, read)| {
-            let fits = |route: &&Arc<Route>| {
-                let prefix = &route.readings[manner];
+        let is_unambiguous = reading::all(path).enumerate().all(|(index, resolved)| {
+            let is_match = |route: &&Arc<Route>| {
+                let prefix = &route.resolved_prefixes[index];
                 route.settings.is_for(host)
-                    && read.path.starts_with(prefix)
-                    && route.settings.matches_pattern(&read.path, prefix.len())
+                    && resolved.path.starts_with(prefix)
+                    && route.settings.matches_pattern(&resolved.path, prefix.len())
             };
-            self.all.iter().find(fits).map(Arc::as_ptr) == literal.map(Arc::as_ptr)
+            self.all.iter().find(is_match).map(Arc::as_ptr) == literal_match.map(Arc::as_ptr)
         });
-        let stays = literal.is_none_or(|route| route.stays_inside_base_path(path));
-        if agrees && stays { Ok(literal) } else { Err(AmbiguousPath) }
+        let stays_inside_base =
+            literal_match.is_none_or(|route| route.stays_inside_base_path(path));
+        if is_unambiguous && stays_inside_base { Ok(literal_match) } else { Err(AmbiguousPath) }
     }
 }
 
@@ -256,9 +258,9 @@ impl Route {
     /// Makes a route from its settings.
     pub fn new(mut settings: RouteSettings) -> Self {
         settings.make_placeholder_unique();
-        let places: Vec<Place> =
+        let origin_bases: Vec<Place> =
             settings.origins.iter().map(|origin| Place::new(origin, &settings.path)).collect();
-        let key_start = match (settings.origins.first(), &settings.host_header) {
+        let key_prefix = match (settings.origins.first(), &settings.host_header) {
             (Some(OriginAddress::Folder(folder)), _) => {
                 let folder = folder.to_string_lossy();
                 format!(
@@ -272,31 +274,32 @@ impl Route {
             (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Fixed(host)) => {
                 let host = host.to_str().unwrap_or_default().to_ascii_lowercase();
                 let host = without_default_port(&host, scheme.as_str());
-                let user = if host == authority.as_str() {
+                let userinfo = if host == authority.as_str() {
                     String::new()
                 } else {
                     format_as_userinfo(authority)
                 };
-                format!("{scheme}://{user}{host}")
+                format!("{scheme}://{userinfo}{host}")
             }
             (Some(OriginAddress::Server { scheme, authority, .. }), HostHeader::Client) => {
                 format!("{scheme}://{}", format_as_userinfo(authority))
             }
             (None, _) => String::new(),
         };
-        let readings = reading::all(&settings.path).map(|read| read.path).collect();
+        let resolved_prefixes =
+            reading::all(&settings.path).map(|resolved| resolved.path).collect();
         let name = name_of(&settings).into();
         Self {
             settings,
             name,
             id: RouteId::OTHER,
-            routes: 0,
-            readings,
-            places,
-            key_start,
+            table_id: 0,
+            resolved_prefixes,
+            origin_bases,
+            key_prefix,
             inherited_keys: None,
-            bypassed: parking_lot::Mutex::default(),
-            finding: parking_lot::Mutex::default(),
+            warned_servers: parking_lot::Mutex::default(),
+            probe_state: parking_lot::Mutex::default(),
             bucket_key: KeyCache::default(),
         }
     }
@@ -314,35 +317,37 @@ impl Route {
 
     /// Computes the cache key, and the request target for the first origin. `host` is the client's `Host`, including the port.
     pub fn target(&self, host: &str, uri: &Uri) -> Target {
-        let requested = uri.path_and_query();
-        let (path, query) =
-            requested.map_or(("/", None), |requested| (requested.path(), requested.query()));
+        let client_target = uri.path_and_query();
+        let (path, query) = client_target
+            .map_or(("/", None), |client_target| (client_target.path(), client_target.query()));
         let client_host = self.client_host(host);
-        let base = self.places.first().map_or("", |place| place.base.as_str());
+        let base = self.origin_bases.first().map_or("", |origin_base| origin_base.base.as_str());
         let mut key = String::with_capacity(
-            self.key_start.len()
+            self.key_prefix.len()
                 + client_host.len()
                 + base.len()
                 + path.len()
                 + query.map_or(0, |query| query.len() + 1)
                 + 1,
         );
-        key.push_str(&self.key_start);
+        key.push_str(&self.key_prefix);
         if matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. })) {
             key.push_str(client_host);
-            key[self.key_start.len()..].make_ascii_lowercase();
+            key[self.key_prefix.len()..].make_ascii_lowercase();
         }
-        let start = key.len();
+        let path_start = key.len();
         push_with_new_prefix(&mut key, path, &self.settings.path, base);
         if self.settings.bucket.is_some() {
-            bucket::normalize_encoding_from(&mut key, start + base.len());
+            bucket::normalize_encoding_from(&mut key, path_start + base.len());
         }
         query::push_filtered(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
-        let path_and_query = match requested {
-            Some(requested) if requested.as_str() == &key[start..] => requested.clone(),
+        let path_and_query = match client_target {
+            Some(client_target) if client_target.as_str() == &key[path_start..] => {
+                client_target.clone()
+            }
             // Rewriting a path of nearly 64 KiB can make it too long for `PathAndQuery`, so fall back to the base path. No origin would
             // accept the long path, and no object has such a key.
-            _ => key[start..]
+            _ => key[path_start..]
                 .parse()
                 .or_else(|_| base.parse())
                 .unwrap_or_else(|_| PathAndQuery::from_static("/")),
@@ -353,12 +358,13 @@ impl Route {
                 HeaderValue::from_maybe_shared(Bytes::from(client_host.to_ascii_lowercase()))
                     .unwrap_or_else(|_| no_host())
             }
-            HostHeader::Origin => {
-                self.places.first().map_or_else(no_host, |place| place.host.clone())
-            }
+            HostHeader::Origin => self
+                .origin_bases
+                .first()
+                .map_or_else(no_host, |origin_base| origin_base.host.clone()),
         };
         if !self.settings.unkeyed_query.is_empty() {
-            query::remove_unkeyed(&mut key, start, &self.settings.unkeyed_query);
+            query::remove_unkeyed(&mut key, path_start, &self.settings.unkeyed_query);
         }
         if let Some(inherited) = self.inherited_key(&key) {
             key = inherited;
@@ -368,35 +374,40 @@ impl Route {
     }
 
     /// Converts the first origin's path and query ([`Target::path_and_query`]) for use with the origin at `index`.
-    pub fn path_at(&self, index: usize, first: &PathAndQuery) -> PathAndQuery {
-        let (Some(from), Some(to)) = (self.places.first(), self.places.get(index)) else {
-            return first.clone();
+    pub fn path_at(&self, index: usize, first_target: &PathAndQuery) -> PathAndQuery {
+        let (Some(from), Some(to)) = (self.origin_bases.first(), self.origin_bases.get(index))
+        else {
+            return first_target.clone();
         };
         if from.base == to.base {
-            return first.clone();
+            return first_target.clone();
         }
-        let mut moved = String::with_capacity(first.as_str().len() + to.base.len() + 1);
-        push_with_new_prefix(&mut moved, first.as_str(), &from.base, &to.base);
-        moved
+        let mut new_target = String::with_capacity(first_target.as_str().len() + to.base.len() + 1);
+        push_with_new_prefix(&mut new_target, first_target.as_str(), &from.base, &to.base);
+        new_target
             .parse()
             .or_else(|_| to.base.parse())
             .unwrap_or_else(|_| PathAndQuery::from_static("/"))
     }
 
-    /// Returns the `Host` header for the origin at `index`. `first` is the header for the first origin ([`Target::host`]).
-    pub fn host_at(&self, index: usize, first: &HeaderValue) -> HeaderValue {
-        match (&self.settings.host_header, self.places.get(index)) {
-            (HostHeader::Origin, Some(place)) => place.host.clone(),
-            _ => first.clone(),
+    /// Returns the `Host` header for the origin at `index`. `first_host` is the header for the first origin ([`Target::host`]).
+    pub fn host_at(&self, index: usize, first_host: &HeaderValue) -> HeaderValue {
+        match (&self.settings.host_header, self.origin_bases.get(index)) {
+            (HostHeader::Origin, Some(origin_base)) => origin_base.host.clone(),
+            _ => first_host.clone(),
         }
     }
 
     /// Returns the client's `host` without a default port, or `""` if the route does not forward the client's host. Falls back to the
     /// origin's host if `host` is empty or invalid.
     fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
-        let scheme = self.key_start.split(':').next().unwrap_or_default();
-        let origin_host =
-            || self.places.first().and_then(|place| place.host.to_str().ok()).unwrap_or_default();
+        let scheme = self.key_prefix.split(':').next().unwrap_or_default();
+        let origin_host = || {
+            self.origin_bases
+                .first()
+                .and_then(|origin_base| origin_base.host.to_str().ok())
+                .unwrap_or_default()
+        };
         match &self.settings.host_header {
             HostHeader::Client if !host.is_empty() && has_host_characters(host) => {
                 without_default_port(host, scheme)
@@ -408,7 +419,7 @@ impl Route {
 
     /// Whether any origin replaces the route's path prefix with a base path of its own.
     fn rewrites_path_prefix(&self) -> bool {
-        self.places.iter().any(|place| place.is_confined)
+        self.origin_bases.iter().any(|origin_base| origin_base.is_confined)
     }
 
     /// Strips the route's prefix from `path`, but not the prefix's trailing slash. For the route `/files/`, `/files/a` becomes `/a`.
@@ -436,7 +447,7 @@ impl Route {
     /// as `../base/a`, also gives `false`. Access was checked for the path as written, but the origin would serve a different path.
     fn stays_inside_base_path(&self, path: &str) -> bool {
         !self.rewrites_path_prefix()
-            || reading::all(self.strip_prefix(path)).all(|read| !read.climbs)
+            || reading::all(self.strip_prefix(path)).all(|resolved| !resolved.climbs)
     }
 }
 
@@ -461,22 +472,22 @@ impl Place {
     fn new(origin: &OriginAddress, route_path: &str) -> Self {
         // Give the base path a trailing slash exactly if the route's path has one. Otherwise `/pool../x` could become `/base/../x`, or
         // `/pool/x` could become `/basex`.
-        let fitting = |path: &str| {
-            let bare = path.trim_end_matches('/');
-            if route_path.ends_with('/') { format!("{bare}/") } else { bare.to_owned() }
+        let align_slash = |path: &str| {
+            let trimmed = path.trim_end_matches('/');
+            if route_path.ends_with('/') { format!("{trimmed}/") } else { trimmed.to_owned() }
         };
-        let is_top = |path: &str| matches!(path, "" | "/");
+        let is_root = |path: &str| matches!(path, "" | "/");
         match origin {
             OriginAddress::Server { authority, path, .. } => Self {
                 host: HeaderValue::from_str(authority.as_str()).unwrap_or_else(|_| no_host()),
-                base: path.as_deref().map_or_else(|| route_path.to_owned(), fitting),
+                base: path.as_deref().map_or_else(|| route_path.to_owned(), align_slash),
                 // If both the route's path and the origin's path are `/`, no prefix is rewritten and there is no folder to escape.
                 is_confined: path
                     .as_deref()
-                    .is_some_and(|path| !is_top(path) || !is_top(route_path)),
+                    .is_some_and(|path| !is_root(path) || !is_root(route_path)),
             },
             OriginAddress::Folder(_) => {
-                Self { host: no_host(), base: fitting("/"), is_confined: true }
+                Self { host: no_host(), base: align_slash("/"), is_confined: true }
             }
         }
     }
@@ -493,24 +504,24 @@ fn shorten(key: &mut String) {
     if key.len() <= MAX_KEY_BYTES {
         return;
     }
-    let end = format!("#{}", HEXLOWER.encode(&Sha256::digest(key.as_bytes())));
-    key.truncate(key.floor_char_boundary(MAX_KEY_BYTES - end.len()));
-    key.push_str(&end);
+    let suffix = format!("#{}", HEXLOWER.encode(&Sha256::digest(key.as_bytes())));
+    key.truncate(key.floor_char_boundary(MAX_KEY_BYTES - suffix.len()));
+    key.push_str(&suffix);
 }
 
 fn no_host() -> HeaderValue {
     HeaderValue::from_static("")
 }
 
-/// Appends a path, with its prefix `from` replaced by `to`.
-fn push_with_new_prefix(out: &mut String, path: &str, from: &str, to: &str) {
+/// Appends a path, with its prefix `old_prefix` replaced by `new_prefix`.
+fn push_with_new_prefix(out: &mut String, path: &str, old_prefix: &str, new_prefix: &str) {
     // Copy a target that is not a path, such as the `*` in `OPTIONS *`, unchanged.
-    let Some(rest) = path.strip_prefix(from).filter(|_| path.starts_with('/')) else {
+    let Some(rest) = path.strip_prefix(old_prefix).filter(|_| path.starts_with('/')) else {
         out.push_str(path);
         return;
     };
-    out.push_str(to);
-    if to.is_empty() && !rest.starts_with('/') {
+    out.push_str(new_prefix);
+    if new_prefix.is_empty() && !rest.starts_with('/') {
         out.push('/');
     }
     out.push_str(rest);

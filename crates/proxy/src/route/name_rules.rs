@@ -20,11 +20,11 @@ pub struct NameRules {
 /// A case-insensitive pattern for repository names, in which `*` matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamePattern {
-    typed: String,
+    original_text: String,
     /// The pattern, normalized like the service's repository names and lowercased.
     name: String,
     /// The compiled matcher, if the pattern contains `*`.
-    wildcards: Option<PathPattern>,
+    matcher: Option<PathPattern>,
     /// Whether the pattern includes the origin's host. If so, it does not match repositories on other hosts.
     is_at_origin: bool,
 }
@@ -37,80 +37,86 @@ impl NamePattern {
     pub(super) fn new(
         preset: &dyn Preset,
         origin: Origin<'_>,
-        typed: &str,
+        input: &str,
     ) -> Result<Self, String> {
         let kind = preset.about().name;
-        let typed = typed.trim();
-        let refused = || {
+        let input = input.trim();
+        let invalid_name = || {
             format!(
-                "{typed:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
+                "{input:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
             )
         };
-        let text = typed.replace('*', WILDCARD_PLACEHOLDER);
+        let text = input.replace('*', WILDCARD_PLACEHOLDER);
         let text = text.strip_prefix(&format!("{kind}:")).unwrap_or(&text);
-        let at_origin = preset.name_at_origin(text, origin);
-        let whole = match at_origin.unwrap_or(text) {
+        let name_at_origin = preset.name_at_origin(text, origin);
+        let qualified_name = match name_at_origin.unwrap_or(text) {
             model if kind == "docker" && model.starts_with("ollama:") => model.to_owned(),
             name => format!("{kind}:{name}"),
         };
-        let name = whole.parse::<ArtifactName>().ok().filter(|name| {
+        let name = qualified_name.parse::<ArtifactName>().ok().filter(|name| {
             name.version.is_none()
                 && !name.repository.contains(|character| "[]{}^$|,;%<>".contains(character))
         });
-        let name = name.ok_or_else(refused)?.repository.to_lowercase();
+        let name = name.ok_or_else(invalid_name)?.repository.to_lowercase();
         let parts: Vec<_> = name.split(WILDCARD_PLACEHOLDER).collect();
-        let wildcards = (parts.len() > 1).then(|| PathPattern::from_parts(&parts)).transpose()?;
-        Ok(Self { typed: typed.to_owned(), name, wildcards, is_at_origin: at_origin.is_some() })
+        let matcher = (parts.len() > 1).then(|| PathPattern::from_parts(&parts)).transpose()?;
+        Ok(Self {
+            original_text: input.to_owned(),
+            name,
+            matcher,
+            is_at_origin: name_at_origin.is_some(),
+        })
     }
 
     fn matches(&self, preset: &dyn Preset, place: &Place, repository: &str) -> bool {
-        let fits = |name: &str| match &self.wildcards {
+        let is_match = |name: &str| match &self.matcher {
             Some(pattern) => pattern.fits(name.as_bytes()),
             None => self.name == name,
         };
         let name = repository.to_lowercase();
         (!self.is_at_origin || place.host.is_none())
-            && (fits(&name) || preset.short_name(&name).is_some_and(fits))
+            && (is_match(&name) || preset.short_name(&name).is_some_and(is_match))
     }
 }
 
 impl NameRules {
     /// Returns an error message if the upstream host and path in `place` belong to a repository that matches a `deny` rule.
     pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
-        let bare = without_slash(place);
+        let trimmed_place = without_slash(place);
         let subjects =
-            std::iter::once(place).chain(&bare).filter_map(|place| preset.subject(place));
+            std::iter::once(place).chain(&trimmed_place).filter_map(|place| preset.subject(place));
         let mut names =
             subjects.map(|subject| subject.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
             let rule = self.deny.iter().find(|rule| rule.matches(preset, place, &name))?;
             let name = sanitize_name(&name);
-            let rule = sanitize_name(&rule.typed);
+            let rule = sanitize_name(&rule.original_text);
             Some(format!("this mirror does not serve {name}, because its rule deny has {rule}"))
         })
     }
 
     /// Checks the resource at `place` against both `allow` and `deny`. Returns an error message if it is refused.
     pub(super) fn refusal(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
-        if let Some(why) = self.denial(preset, place) {
-            return Some(why);
+        if let Some(message) = self.denial(preset, place) {
+            return Some(message);
         }
         // Distrust a name with any of these characters. A server may drop them or cut the name off there, and so serve a different
         // repository.
-        let is_odd = |character: char| {
+        let is_suspicious = |character: char| {
             character.is_control() || character.is_whitespace() || "?#%".contains(character)
         };
         let name = preset.subject(place).map(|subject| subject.repository);
-        let name = name.filter(|name| !name.contains(is_odd));
-        let may_end_early = ["%3F", "%23", "%00"].iter().any(|mark| place.path.contains(mark));
-        if name.is_none() && (may_end_early || !preset.is_of_service(&place.path)) {
+        let name = name.filter(|name| !name.contains(is_suspicious));
+        let may_be_truncated =
+            ["%3F", "%23", "%00"].iter().any(|escape| place.path.contains(escape));
+        if name.is_none() && (may_be_truncated || !preset.is_of_service(&place.path)) {
             return Some(
                 "this mirror has rules allow or deny, and cannot tell which model, image or package this path belongs to".to_owned(),
             );
         }
         let allow = self.allow.as_ref()?;
-        let bare = without_slash(place).and_then(|bare| preset.subject(&bare));
-        let mut names = name.into_iter().chain(bare.map(|subject| subject.repository));
+        let trimmed = without_slash(place).and_then(|trimmed| preset.subject(&trimmed));
+        let mut names = name.into_iter().chain(trimmed.map(|subject| subject.repository));
         let name =
             names.find(|name| !allow.iter().any(|rule| rule.matches(preset, place, name)))?;
         Some(format!(

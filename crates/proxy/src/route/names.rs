@@ -22,14 +22,14 @@ pub(super) struct RouteNames(Vec<Arc<str>>);
 impl RouteNames {
     /// Returns the ID for `name`, and assigns one if the name is new. Returns [`RouteId::OTHER`] if the table is full.
     pub(super) fn id(&mut self, name: &Arc<str>) -> RouteId {
-        let at = self.0.iter().position(|known| known == name).unwrap_or(self.0.len());
-        if at == MAX_NAMES {
+        let index = self.0.iter().position(|existing| existing == name).unwrap_or(self.0.len());
+        if index == MAX_NAMES {
             return RouteId::OTHER;
         }
-        if at == self.0.len() {
+        if index == self.0.len() {
             self.0.push(name.clone());
         }
-        u16::try_from(at).map_or(RouteId::OTHER, RouteId)
+        u16::try_from(index).map_or(RouteId::OTHER, RouteId)
     }
 
     pub(super) fn name(&self, id: RouteId) -> Arc<str> {

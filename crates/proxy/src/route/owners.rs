@@ -22,9 +22,9 @@ pub struct KeyOwners<'a> {
     /// tried first.
     candidates: Vec<(usize, String)>,
     /// Maps each non-origin server to the index of the mirror route that fetches from it, if any.
-    mirrors: HashMap<String, Option<usize>>,
+    mirror_by_server: HashMap<String, Option<usize>>,
     /// A reusable buffer for the request path that is reconstructed from a cache key.
-    path: String,
+    path_buffer: String,
 }
 
 /// The route that a cache key belongs to.
@@ -46,83 +46,84 @@ impl<'a> KeyOwners<'a> {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
         let hosts = routes.all.iter().map(|route| host(route).unwrap_or_default());
         let mut candidates: Vec<_> = hosts.enumerate().collect();
-        candidates.sort_by_key(|(place, _)| {
-            let route = &routes.all[*place];
+        candidates.sort_by_key(|(index, _)| {
+            let route = &routes.all[*index];
             Reverse(route.root().map(|root| root.len()))
         });
-        Self { routes, candidates, mirrors: HashMap::new(), path: String::new() }
+        Self { routes, candidates, mirror_by_server: HashMap::new(), path_buffer: String::new() }
     }
 
     /// Finds the route that `key` belongs to. Returns `None` if no current route produces this key.
     pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<KeyOwner<'a>> {
         let url = key.url;
-        let all = &self.routes.all;
-        for (place, own_host) in &self.candidates {
-            let route = &*all[*place];
+        let routes = &self.routes.all;
+        for (index, route_host) in &self.candidates {
+            let route = &*routes[*index];
             let Some((host, rest)) = route.split_key(url) else { continue };
-            self.path.clear();
-            self.path.push_str(&route.settings.path);
-            self.path.push_str(rest.split('?').next().unwrap_or(rest));
-            let host = host.map_or(own_host.as_str(), bare_host);
-            if all.iter().position(|candidate| candidate.settings.takes(host, &self.path))
-                == Some(*place)
+            self.path_buffer.clear();
+            self.path_buffer.push_str(&route.settings.path);
+            self.path_buffer.push_str(rest.split('?').next().unwrap_or(rest));
+            let host = host.map_or(route_host.as_str(), bare_host);
+            if routes.iter().position(|candidate| candidate.settings.takes(host, &self.path_buffer))
+                == Some(*index)
             {
                 let base = url.len() - rest.len();
-                return Some(KeyOwner { place: *place, route, base, is_elsewhere: false });
+                return Some(KeyOwner { place: *index, route, base, is_elsewhere: false });
             }
         }
         // No origin matched, so the key may be a mirror's key for another server. Such keys always have a suffix after the URL.
         let server = server_of(url).filter(|_| key.head != url)?;
-        let place = if key.form == KeyForm::Blob {
-            all.iter().position(|route| route.stores_blobs_at(url, server))?
+        let index = if key.form == KeyForm::Blob {
+            routes.iter().position(|route| route.stores_blobs_at(url, server))?
         } else {
             self.mirror_of(server, url)?
         };
-        let route = &*all[place];
+        let route = &*routes[index];
         let base = route.settings.mirror.as_ref()?.preset.base_of_others();
         let base = url.len() - url[server.len()..].strip_prefix(base)?.len();
-        Some(KeyOwner { place, route, base, is_elsewhere: true })
+        Some(KeyOwner { place: index, route, base, is_elsewhere: true })
     }
 
     /// Returns the index of the mirror route that serves `url`, which is on a non-origin `server`. The lookup is slow, so the first result
     /// is reused for all URLs on that server.
     fn mirror_of(&mut self, server: &str, url: &str) -> Option<usize> {
-        if let Some(known) = self.mirrors.get(server) {
-            return *known;
+        if let Some(cached_index) = self.mirror_by_server.get(server) {
+            return *cached_index;
         }
-        if self.mirrors.len() == MAX_SERVERS {
+        if self.mirror_by_server.len() == MAX_SERVERS {
             return None;
         }
         let parsed: Uri = url.parse().ok()?;
-        let found = self.routes.all.iter().position(|route| {
+        let index = self.routes.all.iter().position(|route| {
             let path = route.path_for(&parsed).and_then(|path| path.parse::<Uri>().ok());
             path.is_some_and(|path| route.spelled_key("", &path) == url)
         });
-        self.mirrors.insert(server.to_owned(), found);
-        found
+        self.mirror_by_server.insert(server.to_owned(), index);
+        index
     }
 }
 
 impl Routes {
     /// Finds a route other than `route` that shares the cached response for the origin URL `url`, and would serve it to clients.
     pub(crate) fn other_route_serving(&self, route: &Route, url: &str) -> Option<&Route> {
-        let serves = |other: &&Route| {
+        let serves_url = |other: &&Route| {
             let Some((host, rest)) = other.split_key(url) else { return false };
             let settings = &other.settings;
             let path = format!("{}{}", settings.path, rest.split('?').next().unwrap_or(rest));
             let pattern = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
             let host = host.filter(|_| settings.mirror.is_none()).map_or(&*pattern, bare_host);
-            let first = self.all.iter().find(|candidate| candidate.settings.takes(host, &path));
+            let first_match =
+                self.all.iter().find(|candidate| candidate.settings.takes(host, &path));
             settings.cache
                 && !settings.has_route_scoped_keys()
-                && first.is_some_and(|first| std::ptr::eq(first.as_ref(), *other))
+                && first_match.is_some_and(|first_match| std::ptr::eq(first_match.as_ref(), *other))
         };
-        let mut others = self
+        let mut other_routes = self
             .all
             .iter()
             .map(|candidate| &**candidate)
             .filter(|candidate| !std::ptr::eq(*candidate, route));
-        others.find(serves).filter(|_| !route.settings.has_route_scoped_keys())
+        other_routes.find(serves_url).filter(|_| !route.settings.has_route_scoped_keys())
     }
 }
 
@@ -133,32 +134,33 @@ impl Route {
         if let Some(keys) = &self.inherited_keys {
             return Some((None, key.strip_prefix(&keys.root)?));
         }
-        let mut rest = key.strip_prefix(self.key_start.as_str())?;
+        let mut rest = key.strip_prefix(self.key_prefix.as_str())?;
         let mut host = None;
         if matches!(self.settings.host_header, HostHeader::Client)
             && matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. }))
         {
-            let (named, path) = rest.split_at(rest.find('/')?);
-            host = Some(named);
+            let (key_host, path) = rest.split_at(rest.find('/')?);
+            host = Some(key_host);
             rest = path;
         }
-        let below = rest.strip_prefix(self.places.first()?.base.as_str())?;
+        let relative_target = rest.strip_prefix(self.origin_bases.first()?.base.as_str())?;
         // The path must start right after the host. Otherwise the key has a longer host or port that merely begins with this route's.
-        rest.starts_with('/').then_some((host, below))
+        rest.starts_with('/').then_some((host, relative_target))
     }
 
-    /// Converts a cache key prefix to the path that clients request. `node` is the host through which the user reaches this node. Returns a
+    /// Converts a cache key prefix to the path that clients request. `node_host` is the host through which the user reaches this node. Returns a
     /// full URL if the route needs a different host.
-    pub(crate) fn client_path(&self, prefix: &str, node: &str) -> Option<String> {
+    pub(crate) fn client_path(&self, prefix: &str, node_host: &str) -> Option<String> {
         let (host, rest) = match self.split_key(prefix) {
             Some((host, rest)) => (host, rest.to_owned()),
             None => (None, self.path_for_other_server(prefix)?),
         };
-        let pattern = self.settings.host.as_ref().filter(|pattern| !pattern.fits(bare_host(node)));
+        let pattern =
+            self.settings.host.as_ref().filter(|pattern| !pattern.fits(bare_host(node_host)));
         let host = host.map(str::to_owned).or_else(|| pattern.map(ToString::to_string));
-        let host = host.filter(|host| !host.eq_ignore_ascii_case(node));
-        let start = host.map(|host| format!("http://{host}")).unwrap_or_default();
-        Some(format!("{start}{}{rest}", self.settings.path))
+        let host = host.filter(|host| !host.eq_ignore_ascii_case(node_host));
+        let base_url = host.map(|host| format!("http://{host}")).unwrap_or_default();
+        Some(format!("{base_url}{}{rest}", self.settings.path))
     }
 
     /// Converts a URL prefix on a non-origin server to a path relative to the mirror's route.
@@ -176,22 +178,22 @@ impl Route {
             return false;
         };
         let host = url.authority().map_or("", |authority| authority.as_str());
-        let is_of_preset = matches!(mirror.preset.about().service,
-            Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
+        let is_preset_host = matches!(mirror.preset.about().service,
+            Service::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
         mirror.preset.about().has_large_files
             && root[server.len()..] == *mirror.preset.base_of_others()
-            && (is_of_preset || self.settings.trust_for(&url) == Some(ServerTrust::Named))
+            && (is_preset_host || self.settings.trust_for(&url) == Some(ServerTrust::Named))
     }
 }
 
-/// Splits `url` into host, relative path and query. `base` is the length of the upstream base URL, to which the path is relative. Set
-/// `is_elsewhere` if the URL is on a server other than the route's origin. Otherwise the returned host is `None`.
-pub fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
-    let (root, target) = url.split_at_checked(base).unwrap_or_default();
+/// Splits `url` into host, relative path and query. `base_len` is the length of the upstream base URL, to which the path is relative. Set
+/// `is_external` if the URL is on a server other than the route's origin. Otherwise the returned host is `None`.
+pub fn place_of(url: &str, base_len: usize, is_external: bool) -> Place {
+    let (root, target) = url.split_at_checked(base_len).unwrap_or_default();
     let (path, query) =
         target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
     Place {
-        host: is_elsewhere.then(|| host_in(root).to_owned()),
+        host: is_external.then(|| host_in(root).to_owned()),
         path: path.to_owned(),
         query: query.map(str::to_owned),
     }
@@ -203,6 +205,6 @@ fn host_in(root: &str) -> &str {
 
 /// Returns the `scheme://host[:port]` prefix of `url`, or `None` if the URL has no scheme or no path.
 fn server_of(url: &str) -> Option<&str> {
-    let host = url.find("://")? + "://".len();
-    Some(&url[..host + url[host..].find('/')?])
+    let host_start = url.find("://")? + "://".len();
+    Some(&url[..host_start + url[host_start..].find('/')?])
 }

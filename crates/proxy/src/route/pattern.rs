@@ -17,8 +17,8 @@ pub struct PathPattern {
     stars: u128,
     double_stars: u128,
     /// A bit mask of the positions where `**` is a whole segment. Such a wildcard may match zero segments, which skips the following slash.
-    optional: u128,
-    end: u128,
+    optional_segments: u128,
+    accept_mask: u128,
 }
 
 impl PathPattern {
@@ -27,8 +27,8 @@ impl PathPattern {
     /// # Errors
     /// Returns a user-facing message if the pattern is invalid.
     pub fn split(text: &str) -> Result<(String, Option<Self>), String> {
-        let Some(star) = text.find('*') else { return Ok((text.to_owned(), None)) };
-        let (prefix, mut rest) = match text[..star].rfind('/') {
+        let Some(star_offset) = text.find('*') else { return Ok((text.to_owned(), None)) };
+        let (prefix, mut rest) = match text[..star_offset].rfind('/') {
             Some(slash) if text.starts_with('/') => (&text[..=slash], text[slash..].to_owned()),
             _ if text.contains('/') => {
                 return Err(format!(
@@ -72,50 +72,52 @@ impl PathPattern {
         let mut literals = Box::new([0; 256]);
         let mut stars = 0;
         let mut double_stars = 0;
-        let mut optional = 0;
+        let mut optional_segments = 0;
         let bytes = text.as_bytes();
-        let mut at = 0;
+        let mut offset = 0;
         let mut steps = 0;
-        while let Some(&byte) = bytes.get(at) {
+        while let Some(&byte) = bytes.get(offset) {
             if steps == MAX_STEPS {
                 return Err(format!(
                     "the pattern has more than {MAX_STEPS} characters; shorten it"
                 ));
             }
             let state = 1_u128 << steps;
-            if bytes[at..].starts_with(b"**") {
+            if bytes[offset..].starts_with(b"**") {
                 double_stars |= state;
-                if bytes[..at].ends_with(b"/") && bytes.get(at + 2) == Some(&b'/') {
-                    optional |= state;
+                if bytes[..offset].ends_with(b"/") && bytes.get(offset + 2) == Some(&b'/') {
+                    optional_segments |= state;
                 }
-                at += 1;
+                offset += 1;
             } else if byte == b'*' {
                 stars |= state;
             } else {
                 literals[usize::from(byte)] |= state;
             }
-            at += 1;
+            offset += 1;
             steps += 1;
         }
-        Ok(Self { text, literals, stars, double_stars, optional, end: 1 << steps })
+        Ok(Self { text, literals, stars, double_stars, optional_segments, accept_mask: 1 << steps })
     }
 
     /// Whether the pattern matches `rest`, the part of a path after the literal prefix and its final slash.
     pub fn fits(&self, rest: &[u8]) -> bool {
         let step = |states: u128, byte: &u8| {
-            let entered = (states & self.literals[usize::from(*byte)]) << 1;
-            let staying = if *byte == b'/' { 0 } else { self.stars } | self.double_stars;
-            let states = entered | ((entered & self.optional) << 2) | (states & staying);
+            let entered_states = (states & self.literals[usize::from(*byte)]) << 1;
+            let looping_states = if *byte == b'/' { 0 } else { self.stars } | self.double_stars;
+            let states = entered_states
+                | ((entered_states & self.optional_segments) << 2)
+                | (states & looping_states);
             states | ((states & (self.stars | self.double_stars)) << 1)
         };
-        b"/".iter().chain(rest).fold(1, step) & self.end != 0
+        b"/".iter().chain(rest).fold(1, step) & self.accept_mask != 0
     }
 
     /// Whether this pattern is certain to match every path that `other` matches. `is_deeper` means that the literal prefix of `other` is a
     /// subfolder of this pattern's prefix.
     pub(super) fn covers(&self, other: &Self, is_deeper: bool) -> bool {
-        match self.text.strip_prefix("/**").filter(|end| end.starts_with('/')) {
-            Some(end) => other.text.ends_with(end),
+        match self.text.strip_prefix("/**").filter(|suffix| suffix.starts_with('/')) {
+            Some(suffix) => other.text.ends_with(suffix),
             None => !is_deeper && self.text == other.text,
         }
     }

@@ -20,14 +20,15 @@ impl Route {
             return false;
         };
         // Reject `..`, because a server could resolve such a path to an endpoint that writes.
-        let is_plain = || !percent_decode_str(path).decode_utf8_lossy().contains("..");
-        method == Method::POST && mirror.preset.is_query(path) && is_plain()
+        let has_no_traversal = || !percent_decode_str(path).decode_utf8_lossy().contains("..");
+        method == Method::POST && mirror.preset.is_query(path) && has_no_traversal()
     }
 
     /// Whether this is a `whoami` request, which only asks which user a token belongs to.
     pub fn is_whoami(&self, method: &Method, path: &str) -> bool {
-        let below = path.strip_prefix(&self.settings.path).filter(|_| method == Method::GET);
-        below.and_then(|below| self.preset()?.whoami(below, "")).is_some()
+        let relative_path =
+            path.strip_prefix(&self.settings.path).filter(|_| method == Method::GET);
+        relative_path.and_then(|relative_path| self.preset()?.whoami(relative_path, "")).is_some()
     }
 
     /// Parses a request as a Git operation on a model hub. Returns `None` unless it is a `POST` to a Git endpoint of a hub mirror.

@@ -3,16 +3,16 @@ use percent_encoding::percent_decode_str;
 
 use super::settings::QueryRule;
 
-/// Appends `?` and the filtered `query` to `out`, preserving order and encoding. A parameter is kept if `rule` allows it or `unkeyed` names
-/// it. `unkeyed` lists parameters that go to the origin but are not part of the cache key.
+/// Appends `?` and the filtered `query` to `out`, preserving order and encoding. A parameter is kept if `rule` allows it or `unkeyed_names` names
+/// it. `unkeyed_names` lists parameters that go to the origin but are not part of the cache key.
 pub(super) fn push_filtered(
     out: &mut String,
     query: Option<&str>,
     rule: &QueryRule,
-    unkeyed: &[String],
+    unkeyed_names: &[String],
 ) {
     let Some(query) = query else { return };
-    let is_kept = |parameter: &str| match rule {
+    let is_allowed = |parameter: &str| match rule {
         QueryRule::All => true,
         QueryRule::Ignore => false,
         QueryRule::Only(names) => names.iter().any(|name| is_named(parameter, name)),
@@ -25,15 +25,17 @@ pub(super) fn push_filtered(
     }
     join(
         out,
-        query.split('&').filter(|parameter| is_kept(parameter) || is_unkeyed(parameter, unkeyed)),
+        query
+            .split('&')
+            .filter(|parameter| is_allowed(parameter) || is_unkeyed(parameter, unkeyed_names)),
     );
 }
 
-/// Removes the query parameters listed in `unkeyed` from the cache `key`. `start` is the offset of the path in `key`.
-pub(super) fn remove_unkeyed(key: &mut String, start: usize, unkeyed: &[String]) {
-    let Some(mark) = key[start..].find('?') else { return };
-    let query = key.split_off(start + mark);
-    join(key, query[1..].split('&').filter(|parameter| !is_unkeyed(parameter, unkeyed)));
+/// Removes the query parameters listed in `unkeyed_names` from the cache `key`. `path_start` is the offset of the path in `key`.
+pub(super) fn remove_unkeyed(key: &mut String, path_start: usize, unkeyed_names: &[String]) {
+    let Some(query_offset) = key[path_start..].find('?') else { return };
+    let query = key.split_off(path_start + query_offset);
+    join(key, query[1..].split('&').filter(|parameter| !is_unkeyed(parameter, unkeyed_names)));
 }
 
 fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {
@@ -45,22 +47,22 @@ fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {
     }
 }
 
-fn is_unkeyed(parameter: &str, unkeyed: &[String]) -> bool {
+fn is_unkeyed(parameter: &str, unkeyed_names: &[String]) -> bool {
     // A parameter like `a=1;b=2` is never unkeyed. Some servers also split at `;`, so the hidden `b` could change the response.
     if parameter.split_once(';').is_some_and(|(_, rest)| rest.contains('=')) {
         return false;
     }
-    let typed = parameter.split('=').next().unwrap_or_default();
-    unkeyed.iter().any(|name| match name.strip_suffix('*') {
-        Some(start) => percent_decode_str(typed).take(start.len()).eq(start.bytes()),
+    let raw_name = parameter.split('=').next().unwrap_or_default();
+    unkeyed_names.iter().any(|name| match name.strip_suffix('*') {
+        Some(prefix) => percent_decode_str(raw_name).take(prefix.len()).eq(prefix.bytes()),
         None => is_named(parameter, name),
     })
 }
 
 /// Whether the name of the raw query `parameter` equals `name` after percent-decoding.
 fn is_named(parameter: &str, name: &str) -> bool {
-    let typed = parameter.split('=').next().unwrap_or_default();
-    percent_decode_str(typed).eq(name.bytes())
+    let raw_name = parameter.split('=').next().unwrap_or_default();
+    percent_decode_str(raw_name).eq(name.bytes())
 }
 
 #[cfg(test)]

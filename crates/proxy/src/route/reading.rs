@@ -23,59 +23,62 @@ const FLAG_COMBINATIONS: u8 = 16;
 
 /// Returns `path` decoded and resolved in each of the ways that servers use. The results may contain duplicates.
 pub fn all(path: &str) -> impl Iterator<Item = PathReading> {
-    (0..FLAG_COMBINATIONS).map(move |manner| interpret_path(path.as_bytes(), manner))
+    (0..FLAG_COMBINATIONS).map(move |flags| interpret_path(path.as_bytes(), flags))
 }
 
-fn interpret_path(path: &[u8], manner: u8) -> PathReading {
-    let does = |what| manner & what != 0;
+fn interpret_path(path: &[u8], flags: u8) -> PathReading {
+    let has_flag = |flag| flags & flag != 0;
     let decoded: Cow<[u8]> =
-        if does(DECODES_FIRST) { percent_decode(path).into() } else { path.into() };
+        if has_flag(DECODES_FIRST) { percent_decode(path).into() } else { path.into() };
     let path = decoded.strip_prefix(b"/").unwrap_or(&decoded);
-    let mut kept: Vec<Cow<[u8]>> = Vec::new();
-    let mut climbs = false;
+    let mut segments: Vec<Cow<[u8]>> = Vec::new();
+    let mut escapes_root = false;
     // Whether the path ends with a slash, or with a dot segment, which means the same.
     let mut is_folder = true;
-    for part in path.split(|byte| *byte == b'/' || *byte == b'\\' && does(TAKES_BACKSLASHES)) {
-        let part: Cow<[u8]> =
-            if does(DECODES_FIRST) { part.into() } else { percent_decode(part).into() };
-        let end = part
+    for segment in path.split(|byte| *byte == b'/' || *byte == b'\\' && has_flag(TAKES_BACKSLASHES))
+    {
+        let segment: Cow<[u8]> =
+            if has_flag(DECODES_FIRST) { segment.into() } else { percent_decode(segment).into() };
+        let end = segment
             .iter()
-            .position(|byte| *byte == b';' && does(DROPS_PARAMETERS))
-            .unwrap_or(part.len());
-        is_folder = matches!(&part[..end], b"" | b"." | b"..");
-        match &part[..end] {
+            .position(|byte| *byte == b';' && has_flag(DROPS_PARAMETERS))
+            .unwrap_or(segment.len());
+        is_folder = matches!(&segment[..end], b"" | b"." | b"..");
+        match &segment[..end] {
             b"." => {}
-            b".." => climbs |= kept.pop().is_none(),
-            b"" if does(MERGES_SLASHES) => {}
-            name => kept.push(name.to_vec().into()),
+            b".." => escapes_root |= segments.pop().is_none(),
+            b"" if has_flag(MERGES_SLASHES) => {}
+            name => segments.push(name.to_vec().into()),
         }
     }
     let mut path = Vec::with_capacity(path.len() + 2);
-    for part in &kept {
+    for segment in &segments {
         path.push(b'/');
-        path.extend_from_slice(part);
+        path.extend_from_slice(segment);
     }
     if is_folder && path.last() != Some(&b'/') {
         path.push(b'/');
     }
-    PathReading { path, climbs }
+    PathReading { path, climbs: escapes_root }
 }
 
-/// Whether every server would read the first `len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or `//`,
+/// Whether every server would read the first `prefix_len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or `//`,
 /// or if the path has a `.` or `..` segment anywhere. Does not allocate, because it runs for every request.
-pub fn is_literal(path: &str, len: usize) -> bool {
+pub fn is_literal(path: &str, prefix_len: usize) -> bool {
     let bytes = path.as_bytes();
     // `dots` counts the dots since the last separator. It is `None` if the segment contains any other character.
     let mut dots = None;
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
+    let mut offset = 0;
+    while let Some(&byte) = bytes.get(offset) {
         let is_escape = byte == b'%'
-            && bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
-        let plain = percent_decode(&bytes[at..]).next().filter(|_| is_escape);
-        let (byte, width) = plain.map_or((byte, 1), |plain| (plain, 3));
-        let is_odd =
+            && bytes
+                .get(offset + 1..offset + 3)
+                .is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
+        let decoded = percent_decode(&bytes[offset..]).next().filter(|_| is_escape);
+        let (byte, width) = decoded.map_or((byte, 1), |decoded| (decoded, 3));
+        let is_ambiguous =
             width > 1 || matches!(byte, b'%' | b'\\' | b';') || byte == b'/' && dots == Some(0);
-        if is_odd && at < len {
+        if is_ambiguous && offset < prefix_len {
             return false;
         }
         dots = match (byte, dots) {
@@ -84,7 +87,7 @@ pub fn is_literal(path: &str, len: usize) -> bool {
             (b'.', Some(dots)) => Some(dots + 1),
             _ => None,
         };
-        at += width;
+        offset += width;
     }
     !matches!(dots, Some(1 | 2))
 }

@@ -14,11 +14,11 @@ impl RouteSettings {
     /// # Errors
     /// Returns a user-facing message if the pattern is invalid or the route is not a mirror.
     #[doc(hidden)]
-    pub fn name_pattern(&self, typed: &str) -> Result<NamePattern, String> {
-        let of_mirror =
+    pub fn name_pattern(&self, input: &str) -> Result<NamePattern, String> {
+        let preset_and_origin =
             self.mirror.as_ref().and_then(|mirror| Some((mirror.preset, origin_of(self, mirror)?)));
-        let (preset, origin) = of_mirror.ok_or("the route is no mirror; leave this out")?;
-        NamePattern::new(preset, origin, typed)
+        let (preset, origin) = preset_and_origin.ok_or("the route is no mirror; leave this out")?;
+        NamePattern::new(preset, origin, input)
     }
 }
 
@@ -31,11 +31,12 @@ impl Route {
         let origin = origin_of(&self.settings, mirror)?;
         // Keep only the `ns` parameter, because no other parameter affects which repository is meant.
         let query = target.query().and_then(spelling::normalize_query);
-        let query = query
-            .as_deref()
-            .and_then(|all| all.split('&').find(|parameter| parameter.starts_with("ns=")));
-        let below = target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
-        possible_paths(mirror.preset, below).into_iter().find_map(|path| {
+        let query = query.as_deref().and_then(|parameters| {
+            parameters.split('&').find(|parameter| parameter.starts_with("ns="))
+        });
+        let relative_path =
+            target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
+        possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
             let mut place = if is_forwarded {
                 Place { host: None, path, query: None }
             } else {
@@ -57,16 +58,16 @@ impl Route {
     /// Returns every repository that the hub could interpret `path` as referring to.
     pub(crate) fn repositories_in(&self, path: &str) -> Vec<String> {
         let Some(preset) = self.preset() else { return Vec::new() };
-        let mut all = Vec::new();
+        let mut repositories = Vec::new();
         for path in possible_paths(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
             // Strip `api/resolve-cache/` to find the repository. The hub redirects requests for small files to that folder.
             let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
             let place = Place { host: None, path, query: None };
-            all.extend(preset.subject(&place).map(|subject| subject.repository));
-            all.extend(preset.other_repositories(&place));
+            repositories.extend(preset.subject(&place).map(|subject| subject.repository));
+            repositories.extend(preset.other_repositories(&place));
         }
-        all.dedup();
-        all
+        repositories.dedup();
+        repositories
     }
 
     /// Returns an error response if the redirect target `url` is in a repository on the `deny` list. The `allow` list is not checked,
@@ -74,11 +75,12 @@ impl Route {
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
-        let below = self.relative_to_origin(url)?.split('?').next()?;
-        let why = possible_paths(mirror.preset, below).into_iter().find_map(|path| {
-            rules.denial(mirror.preset, &Place { host: None, path, query: None })
-        })?;
-        Some(mirror.preset.refusal(below, &why).map(drop))
+        let relative_path = self.relative_to_origin(url)?.split('?').next()?;
+        let message =
+            possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
+                rules.denial(mirror.preset, &Place { host: None, path, query: None })
+            })?;
+        Some(mirror.preset.refusal(relative_path, &message).map(drop))
     }
 }
 
@@ -87,17 +89,20 @@ fn origin_of<'a>(route: &'a RouteSettings, mirror: &'a MirrorSettings) -> Option
     Some(Origin { host: authority.as_str(), path: &mirror.origin_path })
 }
 
-/// Returns the normalized paths that a server could resolve the route-relative path `below` to.
-fn possible_paths(preset: &dyn Preset, below: &str) -> Vec<String> {
-    let mut paths =
-        if spelling::is_simple(below) && !below.contains("//") && !below.starts_with('/') {
-            vec![below.to_owned()]
-        } else {
-            let whole = format!("/{below}");
-            let read = reading::all(&whole).map(|read| read.path);
-            read.map(|path| spelling::path(&String::from_utf8_lossy(&path[1..])).into_owned())
-                .collect()
-        };
+/// Returns the normalized paths that a server could resolve the route-relative path `relative_path` to.
+fn possible_paths(preset: &dyn Preset, relative_path: &str) -> Vec<String> {
+    let mut paths = if spelling::is_simple(relative_path)
+        && !relative_path.contains("//")
+        && !relative_path.starts_with('/')
+    {
+        vec![relative_path.to_owned()]
+    } else {
+        let absolute_path = format!("/{relative_path}");
+        let resolved = reading::all(&absolute_path).map(|resolved| resolved.path);
+        resolved
+            .map(|path| spelling::path(&String::from_utf8_lossy(&path[1..])).into_owned())
+            .collect()
+    };
     if preset.ignores_case() {
         for path in &mut paths {
             path.make_ascii_lowercase();

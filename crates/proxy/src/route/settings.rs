@@ -179,7 +179,7 @@ pub struct MirrorSettings {
     pub(super) origin_path: String,
     /// True if no origin was configured. The mirror then uses the built-in public address of its service, such as `pypi.org`, or a
     /// placeholder address if there is none.
-    pub(super) is_public: bool,
+    pub(super) has_default_origin: bool,
     /// The size in bytes above which a model hub's files are offered through Xet, Hugging Face's chunked download protocol. With `None`,
     /// only files that require Xet are offered that way.
     pub xet_from: Option<u64>,
@@ -241,13 +241,13 @@ pub struct FieldChanges {
 }
 
 impl FieldChanges {
-    /// Applies these changes to the headers in `fields`.
-    pub fn apply(&self, fields: &mut HeaderMap) {
+    /// Applies these changes to the headers in `headers`.
+    pub fn apply(&self, headers: &mut HeaderMap) {
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
-            fields.remove(name);
+            headers.remove(name);
         }
         for (name, value) in &self.set {
-            fields.append(name, value.clone());
+            headers.append(name, value.clone());
         }
     }
 }
@@ -307,10 +307,11 @@ impl RouteSettings {
             && self.matches_pattern(path.as_bytes(), self.path.len())
     }
 
-    /// Whether `path` matches the route's wildcard pattern after its first `prefix` bytes. True if the route has no pattern.
-    pub(super) fn matches_pattern(&self, path: &[u8], prefix: usize) -> bool {
+    /// Whether `path` matches the route's wildcard pattern after its first `prefix_len` bytes. True if the route has no pattern.
+    pub(super) fn matches_pattern(&self, path: &[u8], prefix_len: usize) -> bool {
         let Some(pattern) = &self.pattern else { return true };
-        path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
+        path.starts_with(b"/")
+            && path.get(prefix_len.max(1)..).is_some_and(|rest| pattern.fits(rest))
     }
 
     /// Whether the route has a setting that rewrites the cache directives of responses: `follow_redirects`, `immutable` or `unkeyed_query`.
@@ -338,21 +339,21 @@ impl RouteSettings {
 
     /// Whether this route matches every request that `other` matches.
     pub fn takes_all_of(&self, other: &Self) -> bool {
-        let has_hosts = match (&self.host, &other.host) {
+        let covers_hosts = match (&self.host, &other.host) {
             (None, _) => true,
             (Some(pattern), Some(HostPattern::Exact(host))) => pattern.fits(host),
-            (Some(HostPattern::Below(pattern)), Some(HostPattern::Below(end))) => {
-                end.ends_with(pattern)
+            (Some(HostPattern::Below(pattern)), Some(HostPattern::Below(suffix))) => {
+                suffix.ends_with(pattern)
             }
             (Some(_), _) => false,
         };
-        let is_at_top = other.pattern.is_some() && other.path.is_empty();
-        let others = if is_at_top { "/" } else { &other.path };
-        let has_pattern = self.pattern.as_ref().is_none_or(|pattern| {
-            let is_deeper = others.len() > self.path.len().max(1);
+        let is_root_pattern = other.pattern.is_some() && other.path.is_empty();
+        let other_path = if is_root_pattern { "/" } else { &other.path };
+        let covers_pattern = self.pattern.as_ref().is_none_or(|pattern| {
+            let is_deeper = other_path.len() > self.path.len().max(1);
             other.pattern.as_ref().is_some_and(|other| pattern.covers(other, is_deeper))
         });
-        has_hosts && others.starts_with(&self.path) && has_pattern
+        covers_hosts && other_path.starts_with(&self.path) && covers_pattern
     }
 
     /// Whether the two routes would share cached responses even though they send different headers or credentials to the origin. This can
@@ -361,13 +362,13 @@ impl RouteSettings {
         // Two mirrors may safely use different credentials, because their cache keys then differ.
         let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
         let identity = |route: &Self| route.tls.as_ref().and_then(|tls| tls.identity.clone());
-        let asks_alike = self.request_headers == other.request_headers
+        let sends_same_requests = self.request_headers == other.request_headers
             && self.bucket == other.bucket
             && (are_mirrors
                 || self.credentials == other.credentials
                     && identity(self) == identity(other)
                     && self.mirror == other.mirror);
-        if asks_alike || !self.cache || !other.cache {
+        if sends_same_requests || !self.cache || !other.cache {
             return false;
         }
         let (Some((origin, path)), Some((other_origin, other_path))) =
@@ -381,19 +382,19 @@ impl RouteSettings {
         }
         let share_hosts = match (self.hosts_in_keys(), other.hosts_in_keys()) {
             (KeyHosts::Origin, KeyHosts::Origin) => true,
-            (KeyHosts::Named(hosts), KeyHosts::Named(others)) => {
-                hosts_overlap(hosts.as_ref(), others.as_ref())
+            (KeyHosts::Named(hosts), KeyHosts::Named(other_hosts)) => {
+                hosts_overlap(hosts.as_ref(), other_hosts.as_ref())
             }
             _ => false,
         };
         // If both routes map hosts and paths to the origin in the same way, each URL is reached only through the first matching route. They
         // then share no responses.
         let keeps_path = |route: &Self, path: &str| path == route.path.trim_end_matches('/');
-        let is_apart = (self.host == other.host
+        let are_disjoint = (self.host == other.host
             || self.forwards_client_host() && other.forwards_client_host())
             && (keeps_path(self, path) && keeps_path(other, other_path)
                 || self.path == other.path && path == other_path);
-        share_hosts && !is_apart
+        share_hosts && !are_disjoint
     }
 
     /// Whether the origin is sent the host that the client asked for.

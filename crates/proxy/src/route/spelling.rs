@@ -5,11 +5,11 @@ use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 /// Normalizes a path by removing `.` segments and unnecessary percent-encoding. An encoded slash, backslash or semicolon stays encoded,
 /// because servers distinguish it from the literal character.
-pub fn path(typed: &str) -> Cow<'_, str> {
-    if is_simple(typed) {
-        return typed.into();
+pub fn path(raw_path: &str) -> Cow<'_, str> {
+    if is_simple(raw_path) {
+        return raw_path.into();
     }
-    let mut segments: Vec<_> = typed
+    let mut segments: Vec<_> = raw_path
         .split('/')
         .map(|segment| normalize_encoding(segment, is_plain_in_path, b";\\"))
         .collect();
@@ -18,13 +18,13 @@ pub fn path(typed: &str) -> Cow<'_, str> {
     segments.retain(|segment| segment != ".");
     segments.extend(last);
     let path = segments.join("/");
-    if path == typed { typed.into() } else { path.into() }
+    if path == raw_path { raw_path.into() } else { path.into() }
 }
 
 /// Normalizes a query's percent-encoding, and sorts its parameters by name. Returns `None` if there are no parameters.
-pub(super) fn normalize_query(typed: &str) -> Option<String> {
+pub(super) fn normalize_query(raw_query: &str) -> Option<String> {
     let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);
-    let parameters = typed.split('&').filter(|parameter| !parameter.is_empty());
+    let parameters = raw_query.split('&').filter(|parameter| !parameter.is_empty());
     let mut parameters: Vec<_> =
         parameters.map(|parameter| normalize_encoding(parameter, is_plain, b"=+;")).collect();
     // The sort must be stable, because repeated parameters form a list whose order matters.
@@ -43,16 +43,16 @@ pub(super) fn has_no_dot_segments(path: &str) -> bool {
 /// the common case.
 pub(super) fn is_simple(path: &str) -> bool {
     let mut rest = path.as_bytes();
-    let mut before = b'/';
-    while let [byte, after @ ..] = rest {
+    let mut previous_byte = b'/';
+    while let [byte, tail @ ..] = rest {
         match *byte {
-            b'.' if before == b'/' => return false,
+            b'.' if previous_byte == b'/' => return false,
             b'a'..=b'z' | b'0'..=b'9' | b'/' => {}
             other if is_plain_in_path(other) => {}
             _ => return false,
         }
-        rest = after;
-        before = *byte;
+        rest = tail;
+        previous_byte = *byte;
     }
     true
 }
@@ -80,18 +80,18 @@ fn normalize_encoding(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u
     let mut rest = text.as_bytes();
     let digit =
         |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    while let [first, after @ ..] = rest {
-        let escaped = match after {
+    while let [first, tail @ ..] = rest {
+        let hex_digits = match tail {
             [high, low, ..] if *first == b'%' => digit(high).zip(digit(low)),
             _ => None,
         };
-        let byte = escaped.map_or(*first, |(high, low)| high << 4 | low);
-        if is_plain(byte) || escaped.is_none() && delimiters.contains(&byte) {
+        let byte = hex_digits.map_or(*first, |(high, low)| high << 4 | low);
+        if is_plain(byte) || hex_digits.is_none() && delimiters.contains(&byte) {
             out.push(byte.into());
         } else {
             out.push_str(percent_encode_byte(byte));
         }
-        rest = &rest[if escaped.is_some() { 3 } else { 1 }..];
+        rest = &rest[if hex_digits.is_some() { 3 } else { 1 }..];
     }
     out
 }

@@ -26,7 +26,7 @@ impl Route {
     pub fn mirror_table(&self) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let mut table = format!("[[route]]\nmirror = \"{}\"\n", mirror.preset.about().name);
-        if !mirror.is_public {
+        if !mirror.has_default_origin {
             let urls = self.settings.origins.iter().enumerate().filter_map(|(index, origin)| {
                 let OriginAddress::Server { scheme, authority, path } = origin else { return None };
                 let path = if index == 0 { &mirror.origin_path } else { path.as_ref()? };
@@ -48,12 +48,12 @@ impl Route {
         let decoded = percent_decode_str(path).decode_utf8().ok()?;
         let is_ambiguous = decoded.matches('/').count() != path.matches('/').count()
             || decoded.contains(char::is_control)
-            || reading::all(path).any(|read| read.path != decoded.as_bytes());
+            || reading::all(path).any(|resolved| resolved.path != decoded.as_bytes());
         // An empty name gives the pattern `/folder/*`, which could also capture files that the mirror should serve.
-        let takes_too_much = name.is_empty() && self.settings.mirror.is_some();
+        let is_too_broad = name.is_empty() && self.settings.mirror.is_some();
         if !folder.bytes().all(|byte| is_plain(byte) || byte == b'%')
             || is_ambiguous
-            || takes_too_much
+            || is_too_broad
         {
             return None;
         }
@@ -83,10 +83,10 @@ impl Route {
 
 fn origin_line(urls: impl Iterator<Item = String>) -> Option<String> {
     // Quote the URLs as JSON strings, which are valid TOML strings too.
-    let quoted: Vec<_> = urls.map(|url| serde_json::Value::from(url).to_string()).collect();
-    match &quoted[..] {
+    let quoted_urls: Vec<_> = urls.map(|url| serde_json::Value::from(url).to_string()).collect();
+    match &quoted_urls[..] {
         [] => None,
-        [one] => Some(format!("origin = {one}\n")),
-        all => Some(format!("origin = [{}]\n", all.join(", "))),
+        [only_url] => Some(format!("origin = {only_url}\n")),
+        all_urls => Some(format!("origin = [{}]\n", all_urls.join(", "))),
     }
 }

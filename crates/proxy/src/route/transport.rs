@@ -20,12 +20,12 @@ use super::hosts::{HostPattern, has_host_characters};
 /// Per-route TLS settings, which override the node's.
 pub struct RouteTls {
     /// Whether the route configures its own trusted CA certificates.
-    pub(crate) has_authorities: bool,
-    pub(crate) for_origins: Arc<ClientConfig>,
+    pub(crate) has_custom_ca: bool,
+    pub(crate) origin_config: Arc<ClientConfig>,
     /// The settings for servers other than the origins, without the client certificate.
-    pub(crate) for_others: Arc<ClientConfig>,
+    pub(crate) non_origin_config: Arc<ClientConfig>,
     /// Overrides the server name used for SNI and certificate verification when connecting to origins.
-    pub(crate) name: Option<ServerName<'static>>,
+    pub(crate) server_name: Option<ServerName<'static>>,
     /// A digest of the client certificate, if there is one.
     pub(crate) identity: Option<String>,
     /// A digest of all these TLS settings, used to compare them for equality.
@@ -37,19 +37,19 @@ impl RouteTls {
     /// certificates.
     #[must_use]
     pub fn trusting(&self, default: &Self) -> Option<Self> {
-        if self.has_authorities {
+        if self.has_custom_ca {
             return None;
         }
-        let mut for_origins = ClientConfig::clone(&default.for_others);
-        for_origins.client_auth_cert_resolver =
-            Arc::clone(&self.for_origins.client_auth_cert_resolver);
+        let mut origin_config = ClientConfig::clone(&default.non_origin_config);
+        origin_config.client_auth_cert_resolver =
+            Arc::clone(&self.origin_config.client_auth_cert_resolver);
         // Other routes must not resume a session that has this route's client certificate.
-        for_origins.resumption = rustls::client::Resumption::default();
+        origin_config.resumption = rustls::client::Resumption::default();
         Some(Self {
-            has_authorities: true,
-            for_origins: Arc::new(for_origins),
-            for_others: Arc::clone(&default.for_others),
-            name: self.name.clone(),
+            has_custom_ca: true,
+            origin_config: Arc::new(origin_config),
+            non_origin_config: Arc::clone(&default.non_origin_config),
+            server_name: self.server_name.clone(),
             identity: self.identity.clone(),
             fingerprint: format!("{} {}", default.fingerprint, self.fingerprint),
         })
@@ -66,7 +66,7 @@ impl Eq for RouteTls {}
 
 impl fmt::Debug for RouteTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RouteTls").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("RouteTls").field("name", &self.server_name).finish_non_exhaustive()
     }
 }
 
@@ -92,29 +92,29 @@ impl FromStr for OutgoingProxy {
 
     /// Parses `http://[user:password@]host[:port]`. Error messages omit the input, because it may contain a password.
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused = || {
+        let invalid_url = || {
             "this is not the URL of an HTTP proxy; write http://HOST:PORT or http://USER:PASSWORD@HOST:PORT".to_owned()
         };
         let text = text.trim();
         let (_, rest) = text
             .split_once("://")
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("http"))
-            .ok_or_else(refused)?;
-        let (user, server) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
+            .ok_or_else(invalid_url)?;
+        let (userinfo, server) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
         let server = server.strip_suffix('/').unwrap_or(server);
         let server = server
             .parse::<Authority>()
             .ok()
             .filter(|parsed| has_host_characters(server) && !parsed.host().is_empty())
-            .ok_or_else(refused)?;
-        let usual = (server.as_str() == server.host()).then_some(80);
-        let port = server.port_u16().or(usual).ok_or_else(refused)?;
-        let authorization = user.map(|user| {
-            let colon = if user.contains(':') { None } else { Some(b':') };
-            let pair: Vec<u8> = percent_decode_str(user).chain(colon).collect();
-            HeaderValue::try_from(format!("Basic {}", STANDARD.encode(pair)))
+            .ok_or_else(invalid_url)?;
+        let default_port = (server.as_str() == server.host()).then_some(80);
+        let port = server.port_u16().or(default_port).ok_or_else(invalid_url)?;
+        let authorization = userinfo.map(|userinfo| {
+            let colon = if userinfo.contains(':') { None } else { Some(b':') };
+            let credentials: Vec<u8> = percent_decode_str(userinfo).chain(colon).collect();
+            HeaderValue::try_from(format!("Basic {}", STANDARD.encode(credentials)))
         });
-        let mut authorization = authorization.transpose().map_err(|_| refused())?;
+        let mut authorization = authorization.transpose().map_err(|_| invalid_url())?;
         if let Some(value) = &mut authorization {
             value.set_sensitive(true);
         }

@@ -26,32 +26,32 @@ pub struct ResolvedKey {
 }
 
 impl Routes {
-    /// Resolves the user input `typed` (a path, client URL or cache key) to a cache key and a matching request. `node` is the host through
+    /// Resolves the user input `input` (a path, client URL or cache key) to a cache key and a matching request. `node_host` is the host through
     /// which the user reaches the node. Returns `None` if no route with an origin matches.
-    pub fn resolve(&self, typed: &str, node: &str) -> Option<ResolvedKey> {
-        if ResponseKey::parse(typed).is_shortened() {
+    pub fn resolve(&self, input: &str, node_host: &str) -> Option<ResolvedKey> {
+        if ResponseKey::parse(input).is_shortened() {
             return None;
         }
-        self.resolve_key(typed, node).or_else(|| {
-            let (host, target) = split_host_and_target(typed, node);
-            self.resolve_request(host, target, |route| route.is_client_host(host, node))
+        self.resolve_key(input, node_host).or_else(|| {
+            let (host, target) = split_host_and_target(input, node_host);
+            self.resolve_request(host, target, |route| route.is_client_host(host, node_host))
         })
     }
 
-    /// Converts `typed`, a user-supplied path or URL prefix, to the cache key prefixes of the matching responses. `node` is the host
+    /// Converts `input`, a user-supplied path or URL prefix, to the cache key prefixes of the matching responses. `node_host` is the host
     /// through which the user reaches the node.
-    pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
-        let (host, target) = split_host_and_target(typed, node);
-        let covers_routes = covers_routes(typed);
+    pub fn resolve_prefix(&self, input: &str, node_host: &str) -> Vec<String> {
+        let (host, target) = split_host_and_target(input, node_host);
+        let covers_routes = covers_routes(input);
         let mut prefixes = Vec::new();
         for route in self.all.iter().filter(|route| route.settings.is_for(bare_host(host))) {
             let route_path = &route.settings.path;
             let is_inside = target.starts_with(route_path);
-            let start = if is_inside { &target } else { route_path };
+            let path_prefix = if is_inside { &target } else { route_path };
             if (is_inside || (covers_routes && route_path.starts_with(&target)))
                 && !route.settings.origins.is_empty()
-                && route.is_client_host(host, node)
-                && let Ok(uri) = start.parse::<Uri>()
+                && route.is_client_host(host, node_host)
+                && let Ok(uri) = path_prefix.parse::<Uri>()
             {
                 let mut prefix = route.spelled_key(host, &uri);
                 // If the route dropped the query, keep the `?`. Otherwise the prefix `/a?v=1` would become `/a`, and would match `/abc`.
@@ -68,28 +68,29 @@ impl Routes {
         prefixes
     }
 
-    /// Strips each mirror's path from the user-supplied prefix `typed`. Returns one entry per route, which is `None` if the route is not a
-    /// mirror or does not overlap the prefix. `node` is the host through which the user reaches the node.
-    pub(crate) fn relative_to_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
-        let (host, target) = split_host_and_target(typed, node);
-        let below = |route: &Route| {
+    /// Strips each mirror's path from the user-supplied prefix `input`. Returns one entry per route, which is `None` if the route is not a
+    /// mirror or does not overlap the prefix. `node_host` is the host through which the user reaches the node.
+    pub(crate) fn relative_to_mirrors(&self, input: &str, node_host: &str) -> Vec<Option<String>> {
+        let (host, target) = split_host_and_target(input, node_host);
+        let relative_prefix = |route: &Route| {
             let settings = &route.settings;
-            let is_covered = covers_routes(typed) && settings.path.starts_with(&target);
+            let is_covered = covers_routes(input) && settings.path.starts_with(&target);
             let rest = target.strip_prefix(&settings.path).or(is_covered.then_some(""))?;
-            let is_meant = settings.is_for(bare_host(host)) && route.is_client_host(host, node);
-            (settings.mirror.is_some() && is_meant).then(|| rest.to_owned())
+            let matches_host =
+                settings.is_for(bare_host(host)) && route.is_client_host(host, node_host);
+            (settings.mirror.is_some() && matches_host).then(|| rest.to_owned())
         };
-        self.all.iter().map(|route| below(route)).collect()
+        self.all.iter().map(|route| relative_prefix(route)).collect()
     }
 
-    fn resolve_key(&self, key: &str, node: &str) -> Option<ResolvedKey> {
+    fn resolve_key(&self, key: &str, node_host: &str) -> Option<ResolvedKey> {
         // Skip the keys of files that a mirror stores by digest, because such a file has no single URL.
         let url = Some(ResponseKey::parse(key)).filter(|key| key.form != KeyForm::Blob)?.url;
         self.all.iter().find_map(|route| {
-            let (host, target) = route.request_for(url, node)?;
+            let (host, target) = route.request_for(url, node_host)?;
             // Check that the request really maps back to this key, because an earlier route may match it first.
             self.resolve_request(&host, target, |_| true)
-                .filter(|found| found.key == url || found.spelled_key == url)
+                .filter(|resolved| resolved.key == url || resolved.spelled_key == url)
         })
     }
 
@@ -97,11 +98,11 @@ impl Routes {
         &self,
         host: &str,
         target: String,
-        counts: impl Fn(&Route) -> bool,
+        accepts_route: impl Fn(&Route) -> bool,
     ) -> Option<ResolvedKey> {
         let uri: Uri = target.parse().ok()?;
         let route: &Route = self.choose(host, uri.path()).ok()??;
-        if route.settings.origins.is_empty() || !counts(route) {
+        if route.settings.origins.is_empty() || !accepts_route(route) {
             return None;
         }
         let key = route.key(host, &uri);
@@ -111,23 +112,23 @@ impl Routes {
 }
 
 impl Route {
-    /// Whether clients can reach this route through `host`, which comes from a user-supplied URL. `node` is the node's own host. The input
+    /// Whether clients can reach this route through `host`, which comes from a user-supplied URL. `node_host` is the node's own host. The input
     /// may also be a cache key, which looks like a URL at an origin. Without this check, a catch-all route would mistake such a key for one
     /// of its own URLs.
-    fn is_client_host(&self, host: &str, node: &str) -> bool {
-        host.eq_ignore_ascii_case(node)
+    fn is_client_host(&self, host: &str, node_host: &str) -> bool {
+        host.eq_ignore_ascii_case(node_host)
             || self.settings.host.is_some()
             || matches!(self.settings.host_header, HostHeader::Client)
     }
 
-    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`. The host defaults to `node`, the
+    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`. The host defaults to `node_host`, the
     /// node's own host.
-    fn request_for(&self, key: &str, node: &str) -> Option<(String, String)> {
+    fn request_for(&self, key: &str, node_host: &str) -> Option<(String, String)> {
         let host = match &self.settings.host {
-            Some(pattern) if !self.settings.is_for(bare_host(node)) => {
+            Some(pattern) if !self.settings.is_for(bare_host(node_host)) => {
                 pattern.to_string().replace('*', "any")
             }
-            _ => node.to_owned(),
+            _ => node_host.to_owned(),
         };
         if self.settings.mirror.is_some()
             && let Some(target) =
@@ -135,23 +136,23 @@ impl Route {
         {
             return Some((host, target));
         }
-        let (named, rest) = self.split_key(key)?;
-        let host = named.map_or(host, str::to_owned);
+        let (key_host, rest) = self.split_key(key)?;
+        let host = key_host.map_or(host, str::to_owned);
         Some((host, format!("{}{rest}", self.settings.path)))
     }
 }
 
-/// Whether the user-supplied prefix `typed` may select whole routes, which requires a leading `/` or a scheme. For example, `/p` selects
+/// Whether the user-supplied prefix `input` may select whole routes, which requires a leading `/` or a scheme. For example, `/p` selects
 /// the route `/pypi/`, but `p` only refers to objects stored directly on the node.
-fn covers_routes(typed: &str) -> bool {
-    typed.starts_with('/') || without_scheme(typed).is_some()
+fn covers_routes(input: &str) -> bool {
+    input.starts_with('/') || without_scheme(input).is_some()
 }
 
-/// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets the host `node`.
-fn split_host_and_target<'a>(typed: &'a str, node: &'a str) -> (&'a str, String) {
-    let (host, path) = match without_scheme(typed) {
+/// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets the host `node_host`.
+fn split_host_and_target<'a>(input: &'a str, node_host: &'a str) -> (&'a str, String) {
+    let (host, path) = match without_scheme(input) {
         Some(rest) => rest.split_once('/').unwrap_or((rest, "")),
-        None => (node, typed.strip_prefix('/').unwrap_or(typed)),
+        None => (node_host, input.strip_prefix('/').unwrap_or(input)),
     };
     (host, format!("/{}", utf8_percent_encode(path, TARGET_ENCODE_SET)))
 }

@@ -22,13 +22,13 @@ impl Default for BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// Spawns `work` as a task. Drops it instead if [`MAX_TASKS`] tasks are running or this thread has no runtime.
-    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+    /// Spawns `future` as a task. Drops it instead if [`MAX_TASKS`] tasks are running or this thread has no runtime.
+    pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let (Ok(permit), Ok(runtime)) =
             (self.0.clone().try_acquire_owned(), Handle::try_current())
         {
             let task: BoxFuture<'static, ()> = Box::pin(async move {
-                work.await;
+                future.await;
                 drop(permit);
             });
             runtime.spawn(task);
@@ -44,8 +44,8 @@ impl BackgroundTasks {
 pub(crate) struct DetachableFuture<F, L: FnOnce(Pin<Box<F>>)>(Option<(Pin<Box<F>>, L)>);
 
 impl<F, L: FnOnce(Pin<Box<F>>)> DetachableFuture<F, L> {
-    pub(crate) fn new(work: Pin<Box<F>>, on_leave: L) -> Self {
-        Self(Some((work, on_leave)))
+    pub(crate) fn new(future: Pin<Box<F>>, on_drop: L) -> Self {
+        Self(Some((future, on_drop)))
     }
 }
 
@@ -53,8 +53,8 @@ impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for DetachableFuture<F, L
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let Some((work, _)) = &mut self.0 else { return Poll::Pending };
-        let output = ready!(work.as_mut().poll(cx));
+        let Some((future, _)) = &mut self.0 else { return Poll::Pending };
+        let output = ready!(future.as_mut().poll(cx));
         self.0 = None;
         Poll::Ready(output)
     }
@@ -62,8 +62,8 @@ impl<F: Future, L: FnOnce(Pin<Box<F>>) + Unpin> Future for DetachableFuture<F, L
 
 impl<F, L: FnOnce(Pin<Box<F>>)> Drop for DetachableFuture<F, L> {
     fn drop(&mut self) {
-        if let Some((work, on_leave)) = self.0.take().filter(|_| !std::thread::panicking()) {
-            on_leave(work);
+        if let Some((future, on_drop)) = self.0.take().filter(|_| !std::thread::panicking()) {
+            on_drop(future);
         }
     }
 }

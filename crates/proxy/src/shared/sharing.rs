@@ -85,7 +85,7 @@ impl CachedResponse {
 pub(crate) struct Grant {
     response: CachedResponse,
     /// The origin's full response headers, including private ones such as `Set-Cookie`. Set only for the request that caused the fetch.
-    client_fields: Option<HeaderMap>,
+    fetcher_headers: Option<HeaderMap>,
 }
 
 impl Grant {
@@ -103,7 +103,7 @@ impl Grant {
             occasion,
             now,
         );
-        may_share.then(|| Self { response: response.clone(), client_fields: None })
+        may_share.then(|| Self { response: response.clone(), fetcher_headers: None })
     }
 
     /// Permits serving the `stale` response after an origin failure. Returns `None` if its age or the caching rules forbid that.
@@ -123,8 +123,8 @@ impl Grant {
     pub(crate) fn for_kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
         // On an S3 bucket route, treat every client as if it had fetched the response itself. The bucket sees only the node's access key,
         // so it answers all clients alike.
-        let is_of_bucket = request.route.settings.bucket.is_some();
-        let occasion = if is_of_bucket {
+        let is_bucket_route = request.route.settings.bucket.is_some();
+        let occasion = if is_bucket_route {
             Occasion::Waited(request.head_for(&stale.head))
         } else {
             Occasion::Later
@@ -132,9 +132,9 @@ impl Grant {
         Self::for_shared(stale, request, occasion, now())
     }
 
-    /// Permits serving `response` to the request that fetched or revalidated it. `message` holds the origin's response headers.
-    pub(crate) fn for_fetcher(response: CachedResponse, message: HeaderMap) -> Self {
-        Self { response, client_fields: Some(message) }
+    /// Permits serving `response` to the request that fetched or revalidated it. `origin_headers` holds the origin's response headers.
+    pub(crate) fn for_fetcher(response: CachedResponse, origin_headers: HeaderMap) -> Self {
+        Self { response, fetcher_headers: Some(origin_headers) }
     }
 
     pub(crate) fn head(&self) -> &Arc<Stored> {
@@ -145,29 +145,36 @@ impl Grant {
         &self.response.body
     }
 
-    /// Adapts the stored headers in `fields` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
-    /// On a cache miss (`is_new`), that client gets an `Age` header only if the origin sent one.
-    pub(crate) fn personalize(&self, fields: &mut HeaderMap, request: &ProxyRequest, is_new: bool) {
+    /// Adapts the stored headers in `headers` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
+    /// On a cache miss (`is_miss`), that client gets an `Age` header only if the origin sent one.
+    pub(crate) fn personalize(
+        &self,
+        headers: &mut HeaderMap,
+        request: &ProxyRequest,
+        is_miss: bool,
+    ) {
         // Strip stored cookies, because entries that older releases cached may contain the cookies of `public` responses.
-        if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {
-            fields.remove(SET_COOKIE);
+        if !request.policy().keep_set_cookie && headers.keys().any(|name| name == SET_COOKIE) {
+            headers.remove(SET_COOKIE);
         }
-        let Some(client_fields) = &self.client_fields else { return };
-        let stored = self.head().headers();
-        for (name, value) in client_fields {
+        let Some(fetcher_headers) = &self.fetcher_headers else { return };
+        let stored_headers = self.head().headers();
+        for (name, value) in fetcher_headers {
             let is_withheld = if name == SET_COOKIE {
-                !request.policy().keep_set_cookie || !stored.contains_key(name)
+                !request.policy().keep_set_cookie || !stored_headers.contains_key(name)
             } else {
-                !stored.contains_key(name) && name != CONTENT_RANGE && name != CONTENT_LENGTH
+                !stored_headers.contains_key(name)
+                    && name != CONTENT_RANGE
+                    && name != CONTENT_LENGTH
             };
             if is_withheld {
-                fields.append(name, value.clone());
+                headers.append(name, value.clone());
             }
         }
         // Omit `Age` from a new response. The header would imply that the origin did not generate the response for this request (RFC 9111
         // §5.1).
-        if is_new && !client_fields.contains_key(AGE) {
-            fields.remove(AGE);
+        if is_miss && !fetcher_headers.contains_key(AGE) {
+            headers.remove(AGE);
         }
     }
 }

@@ -31,12 +31,12 @@ pub(crate) struct KeyCache(watch::Sender<KeyState>);
 struct KeyState {
     key: Option<Arc<Credential>>,
     /// The earliest time at which the access key is loaded again. `None` means immediately.
-    due: Option<Instant>,
+    next_load_at: Option<Instant>,
     is_loading: bool,
     /// When the last attempt to load the access key ended. Starts as `None`, and is reset to `None` when the bucket rejects the key.
-    loaded: Option<Instant>,
+    loaded_at: Option<Instant>,
     /// The last warning logged, used to suppress duplicates.
-    warned: String,
+    last_warning: String,
 }
 
 impl KeyCache {
@@ -47,31 +47,32 @@ impl KeyCache {
         F: Future<Output = Result<Credential, String>> + Send + 'static,
     {
         let now = Instant::now();
-        let mut changes = self.0.subscribe();
-        let begins = self.0.send_if_modified(|state| {
-            let is_due = state.due.is_none_or(|due| due <= now);
+        let mut state_rx = self.0.subscribe();
+        let should_load = self.0.send_if_modified(|state| {
+            let is_due = state.next_load_at.is_none_or(|next_load_at| next_load_at <= now);
             if is_due {
                 state.is_loading = true;
-                state.due = Some(now + LOAD_TIMEOUT + MIN_LOAD_INTERVAL);
+                state.next_load_at = Some(now + LOAD_TIMEOUT + MIN_LOAD_INTERVAL);
             }
             is_due
         });
-        if begins {
+        if should_load {
             // Load the key in a separate task, because this request may be cancelled while other requests wait for the key.
             let state = self.0.clone();
-            let loading = timeout(LOAD_TIMEOUT, load());
+            let load_future = timeout(LOAD_TIMEOUT, load());
             boxed::spawn(async move {
-                let late = |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
-                let loaded = loading.await.map_err(late).flatten();
-                state.send_modify(|state| state.finish_load(loaded));
+                let timeout_message =
+                    |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
+                let result = load_future.await.map_err(timeout_message).flatten();
+                state.send_modify(|state| state.finish_load(result));
             });
         }
         // If the current key has no expiry time, wait for the reload. The key may have been rotated long ago, and reloading it only reads a
         // file.
-        let is_settled = |state: &KeyState| {
+        let is_ready = |state: &KeyState| {
             !state.is_loading || state.usable_key().is_some_and(|key| key.expires_in.is_some())
         };
-        let state = timeout(LOAD_TIMEOUT + MIN_LOAD_INTERVAL, changes.wait_for(is_settled))
+        let state = timeout(LOAD_TIMEOUT + MIN_LOAD_INTERVAL, state_rx.wait_for(is_ready))
             .await
             .ok()?
             .ok()?;
@@ -82,16 +83,17 @@ impl KeyCache {
     pub(crate) fn note_refusal(&self) {
         self.0.send_modify(|state| {
             if !state.is_loading
-                && let Some(loaded) = state.loaded.take()
+                && let Some(loaded_at) = state.loaded_at.take()
             {
-                state.due = state.due.min(Some(loaded + MIN_AGE_TO_RELOAD_REFUSED));
+                state.next_load_at =
+                    state.next_load_at.min(Some(loaded_at + MIN_AGE_TO_RELOAD_REFUSED));
             }
         });
     }
 
     /// Logs a warning about the access key, unless it repeats the previous warning.
-    pub(crate) fn warn(&self, problem: &str) {
-        self.0.send_modify(|state| state.warn(problem));
+    pub(crate) fn warn(&self, message: &str) {
+        self.0.send_modify(|state| state.warn(message));
     }
 }
 
@@ -100,32 +102,32 @@ impl KeyState {
         self.key.as_ref().filter(|key| is_usable(key))
     }
 
-    fn finish_load(&mut self, loaded: Result<Credential, String>) {
-        let mut wait = MIN_LOAD_INTERVAL;
-        match loaded {
+    fn finish_load(&mut self, result: Result<Credential, String>) {
+        let mut delay = MIN_LOAD_INTERVAL;
+        match result {
             Ok(key) if is_usable(&key) => {
-                wait = time_to_renewal(&key);
-                let is_same =
+                delay = time_to_renewal(&key);
+                let is_same_key =
                     self.key.as_ref().is_some_and(|old| old.access_key_id == key.access_key_id);
                 // Keep the last warning if the reload returned the same key that the bucket rejected, so that each attempt does not log it
                 // again.
-                if !is_same || self.loaded.is_some() {
-                    self.warned.clear();
+                if !is_same_key || self.loaded_at.is_some() {
+                    self.last_warning.clear();
                 }
                 self.key = Some(Arc::new(key));
             }
             Ok(_) => self.warn("the new key for a bucket is empty or has expired; check the clock"),
-            Err(why) => self.warn(&format!("the key for a bucket cannot be loaded: {why}")),
+            Err(error) => self.warn(&format!("the key for a bucket cannot be loaded: {error}")),
         }
-        self.loaded = Some(Instant::now());
+        self.loaded_at = Some(Instant::now());
         self.is_loading = false;
-        self.due = Some(Instant::now() + wait);
+        self.next_load_at = Some(Instant::now() + delay);
     }
 
-    fn warn(&mut self, problem: &str) {
-        if self.warned != problem {
-            tracing::warn!("{problem}");
-            problem.clone_into(&mut self.warned);
+    fn warn(&mut self, message: &str) {
+        if self.last_warning != message {
+            tracing::warn!("{message}");
+            message.clone_into(&mut self.last_warning);
         }
     }
 }
@@ -135,9 +137,10 @@ fn is_usable(key: &Credential) -> bool {
 }
 
 fn time_to_renewal(key: &Credential) -> Duration {
-    let Some(end) = key.expires_in else { return REREAD_AFTER };
-    let left = end.as_system_time().duration_since(SystemTime::now()).unwrap_or_default();
-    (left / 2).min(left.saturating_sub(RENEW_BEFORE)).max(MIN_LOAD_INTERVAL)
+    let Some(expires_at) = key.expires_in else { return REREAD_AFTER };
+    let remaining =
+        expires_at.as_system_time().duration_since(SystemTime::now()).unwrap_or_default();
+    (remaining / 2).min(remaining.saturating_sub(RENEW_BEFORE)).max(MIN_LOAD_INTERVAL)
 }
 
 #[cfg(test)]

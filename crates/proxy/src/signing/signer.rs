@@ -26,22 +26,22 @@ impl RequestSignature {
     /// the others.
     pub(crate) async fn add_to(&self, head: &mut Parts) -> Result<(), Error> {
         static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(Hashes));
-        let (mut signed, ()) = Request::new(()).into_parts();
+        let (mut signed_head, ()) = Request::new(()).into_parts();
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         // The signing library requires an absolute URL, but signs the `Host` header. A dummy authority is therefore enough.
-        signed.uri =
+        signed_head.uri =
             Uri::builder().scheme("https").authority("s3").path_and_query(target).build()?;
-        signed.method = head.method.clone();
+        signed_head.method = head.method.clone();
         for (name, value) in &head.headers {
             if name == HOST || name.as_str().starts_with("x-amz-") {
-                signed.headers.insert(name, value.clone());
+                signed_head.headers.insert(name, value.clone());
             }
         }
-        signed
+        signed_head
             .headers
             .insert("x-amz-content-sha256", HeaderValue::from_static(EMPTY_STRING_SHA256));
-        self.signer.sign_request(&CONTEXT, &mut signed, Some(&*self.key), None).await?;
-        head.headers.extend(signed.headers);
+        self.signer.sign_request(&CONTEXT, &mut signed_head, Some(&*self.key), None).await?;
+        head.headers.extend(signed_head.headers);
         Ok(())
     }
 }

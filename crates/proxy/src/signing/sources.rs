@@ -32,15 +32,15 @@ pub(crate) async fn load_key_from_environment(
 async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, String> {
     let context =
         Context::new().with_env(read_aws_variables()).with_file_read(Files).with_http_send(sts);
-    let set_or = |name, otherwise| context.env_var(name).unwrap_or(otherwise);
+    let env_var_or = |name, fallback| context.env_var(name).unwrap_or(fallback);
     let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
         .with_regional_sts_endpoint()
-        .with_region(set_or("AWS_REGION", region))
-        .with_role_session_name(set_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
+        .with_region(env_var_or("AWS_REGION", region))
+        .with_role_session_name(env_var_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
     // Stop at the first credential source that fails. The next source could supply the key of a different account.
     let both_or_neither = |first: &str, other: &str| {
-        let is_whole = context.env_var(first).is_some() == context.env_var(other).is_some();
-        if is_whole {
+        let is_consistent = context.env_var(first).is_some() == context.env_var(other).is_some();
+        if is_consistent {
             Ok(())
         } else {
             Err(format!("{first} and {other} need each other; set both"))
@@ -67,11 +67,13 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
 /// Reads the non-empty `AWS_*` environment variables. Replaces the signing library's reader, which panics on invalid UTF-8 and treats an
 /// empty variable as set.
 fn read_aws_variables() -> StaticEnv {
-    let all = std::env::vars_os()
+    let variables = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     // Trim line endings, because an environment file saved on Windows leaves a carriage return in each value.
-    let all = all.map(|(name, value)| (name, value.trim_end_matches(['\r', '\n']).to_owned()));
-    let envs = all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
+    let variables =
+        variables.map(|(name, value)| (name, value.trim_end_matches(['\r', '\n']).to_owned()));
+    let envs =
+        variables.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
 
@@ -92,10 +94,10 @@ struct Files;
 
 impl FileRead for Files {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
-        let failed = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
-        let file = tokio::fs::File::open(path).await.map_err(failed)?;
+        let read_error = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
+        let file = tokio::fs::File::open(path).await.map_err(read_error)?;
         let mut bytes = Vec::new();
-        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(failed)?;
+        file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(read_error)?;
         // Convert the file to UTF-8 without a byte order mark, which is all that the signing library reads. Pass undecodable bytes through
         // for the library to report, because it would treat an error from here as a missing file.
         let decoded = encoding::text(&bytes).map(|text| text.replace("\r\n", "\n").into_bytes());

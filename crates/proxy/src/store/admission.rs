@@ -23,42 +23,42 @@ impl ResponseStore {
     /// Whether a body of `len` bytes is so large that it must pass admission control ([`Self::admits`]) to be cached. Always false for
     /// `warm` requests, for kept (eviction-protected) keys, and if the operator has set a size limit.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
-        let Some(kept) = self.cache.kept_bytes_if_unkept(request.key()) else { return false };
-        len > self.max_object().max(self.capacity() / 4).saturating_sub(kept / 4)
+        let Some(kept_bytes) = self.cache.kept_bytes_if_unkept(request.key()) else { return false };
+        len > self.max_object().max(self.capacity() / 4).saturating_sub(kept_bytes / 4)
             && self.has_default_limit()
             && request.route.settings.max_object.is_none()
             && !request.is_warming()
     }
 
-    /// Decides whether `len` more bytes of a large body may be cached. `stored` is the number of its bytes already in the cache. Rejections
+    /// Decides whether `len` more bytes of a large body may be cached. `stored_bytes` is the number of its bytes already in the cache. Rejections
     /// are recorded, so that a body that is requested repeatedly is more likely to be admitted.
-    pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored: u64) -> bool {
+    pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored_bytes: u64) -> bool {
         if !self.needs_admission(request, len)
             || self.cache.used_bytes() + len <= self.largest_possible()
         {
             return true;
         }
-        let mut refusals = self.refusal_times.get(request.key()).unwrap_or_default().0;
+        let mut refusal_times = self.refusal_times.get(request.key()).unwrap_or_default().0;
         // Count only hits since this body's oldest recorded rejection. Responses without a hit in that time are less popular than this
         // body.
-        let lately =
-            refusals[0].map_or(WORKING_SET_WINDOW, |at| at.elapsed().min(WORKING_SET_WINDOW));
+        let window = refusal_times[0]
+            .map_or(WORKING_SET_WINDOW, |refused_at| refused_at.elapsed().min(WORKING_SET_WINDOW));
         // Subtract the body's own slices, which count as hits only because the reader has just opened them.
-        let hot = self.cache.bytes_hit_within(lately).saturating_sub(stored);
+        let hot_bytes = self.cache.bytes_hit_within(window).saturating_sub(stored_bytes);
         // Subtract the space of kept (eviction-protected) content. Eviction still needs the same spare room to work in as in an empty
         // cache.
-        let room = match self.cache.kept_bytes_if_unkept(request.key()) {
+        let available_bytes = match self.cache.kept_bytes_if_unkept(request.key()) {
             None | Some(0) => self.capacity(),
-            Some(kept) => self.largest_possible().saturating_sub(kept),
+            Some(kept_bytes) => self.largest_possible().saturating_sub(kept_bytes),
         };
-        if stored + len + HEADROOM_FACTOR * hot <= room {
+        if stored_bytes + len + HEADROOM_FACTOR * hot_bytes <= available_bytes {
             return true;
         }
         // Record only rejections of whole-body requests, because a single download may send thousands of range requests.
         if request.wants_whole() {
-            refusals[0] = Some(Instant::now());
-            refusals.rotate_left(1);
-            self.refusal_times.insert(request.key(), refusals);
+            refusal_times[0] = Some(Instant::now());
+            refusal_times.rotate_left(1);
+            self.refusal_times.insert(request.key(), refusal_times);
         }
         false
     }

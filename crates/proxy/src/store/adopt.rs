@@ -16,45 +16,51 @@ use super::verified::{SummedObject, is_slice_verified, rebuild_head, stored_sum}
 use crate::request::mirrored::IMPORTED_HEADER;
 
 impl ResponseStore {
-    /// Merges an import into a cached response that has the same body, by moving the verified slices of `imported` to that response.
+    /// Merges an import into a cached response that has the same body, by moving the verified slices of `imported_body` to that response.
     /// Returns `false` and changes nothing if there is no such response. If a move fails, the remaining imported slices are discarded. The
     /// caller must hold the key's lock.
     pub(super) async fn adopt_slices(
         &self,
         policy: &Policy,
-        imported: &SlicedBody,
+        imported_body: &SlicedBody,
     ) -> Result<bool, CacheError> {
-        let Some((entry, stored)) = self.find_same_body(imported).await? else { return Ok(false) };
+        let Some((entry, stored_body)) = self.find_same_body(imported_body).await? else {
+            return Ok(false);
+        };
         // Replication may already have stored a response that refers to the imported slices. In that case there is nothing to move.
-        if stored.slices.number != imported.slices.number {
+        if stored_body.slices.body_id != imported_body.slices.body_id {
             let mut outcome = Ok(());
-            for index in
-                (0..imported.slice_count()).filter(|index| self.has_slice(imported, *index))
+            for index in (0..imported_body.slice_count())
+                .filter(|index| self.has_slice(imported_body, *index))
             {
-                if outcome.is_ok() && !self.has_intact_slice(&stored, index).await {
-                    outcome = self.copy_slice(imported, &stored, index).await;
+                if outcome.is_ok() && !self.has_intact_slice(&stored_body, index).await {
+                    outcome = self.copy_slice(imported_body, &stored_body, index).await;
                 }
-                self.discard_slices(imported, [index]).await;
+                self.discard_slices(imported_body, [index]).await;
             }
             outcome?;
         }
         // Check that no slice is missing. The cache may have evicted an imported slice while it also held a stored copy.
-        if !imported.slices.is_striped && !self.has_each_slice(&stored) {
-            return Err(CacheError::NoSpace { len: imported.len });
+        if !imported_body.slices.is_striped && !self.has_each_slice(&stored_body) {
+            return Err(CacheError::NoSpace { len: imported_body.len });
         }
-        let is_striped =
-            stored.slices.is_striped || imported.slices.is_striped && !self.has_each_slice(&stored);
-        let slices = Some(SliceLayout { is_striped, ..stored.slices });
-        let mark = imported.head.headers().get(IMPORTED_HEADER);
-        if slices != entry.slices || mark != stored.head.headers().get(IMPORTED_HEADER) {
+        let is_striped = stored_body.slices.is_striped
+            || imported_body.slices.is_striped && !self.has_each_slice(&stored_body);
+        let slices = Some(SliceLayout { is_striped, ..stored_body.slices });
+        let imported_header = imported_body.head.headers().get(IMPORTED_HEADER);
+        if slices != entry.slices
+            || imported_header != stored_body.head.headers().get(IMPORTED_HEADER)
+        {
             let head = rebuild_head(
                 policy,
-                &stored.head,
-                mark.map(|mark| (IMPORTED_HEADER, mark.clone())),
+                &stored_body.head,
+                imported_header.map(|imported_header| (IMPORTED_HEADER, imported_header.clone())),
             );
             self.renew(&StoredResponse { slices, ..entry }, &head).await;
-            if self.head_of(&stored).await?.is_none_or(|entry| entry.slices != slices) {
-                return Err(CacheError::PreconditionFailed { key: stored.head_key.to_string() });
+            if self.head_of(&stored_body).await?.is_none_or(|entry| entry.slices != slices) {
+                return Err(CacheError::PreconditionFailed {
+                    key: stored_body.head_key.to_string(),
+                });
             }
         }
         Ok(true)
@@ -62,22 +68,25 @@ impl ResponseStore {
 
     /// Whether an import can skip slice `index`, because a verified copy is already stored and protected from eviction. Skipping matters
     /// because the space reserved for the body may not fit the slice twice.
-    pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
-        let Ok(Some((_, stored))) = self.find_same_body(imported).await else { return false };
-        self.is_kept(&stored.head_key) && self.has_intact_slice(&stored, index).await
+    pub(super) async fn has_same_slice(&self, imported_body: &SlicedBody, index: u64) -> bool {
+        let Ok(Some((_, stored_body))) = self.find_same_body(imported_body).await else {
+            return false;
+        };
+        self.is_kept(&stored_body.head_key) && self.has_intact_slice(&stored_body, index).await
     }
 
     async fn find_same_body(
         &self,
-        imported: &SlicedBody,
+        imported_body: &SlicedBody,
     ) -> Result<Option<(StoredResponse, SlicedBody)>, CacheError> {
         let version_of = |body: &SlicedBody| HeldSlices::empty(&body.head, body.stripe_layout());
-        let is_same =
-            |stored: &SlicedBody| version_of(stored).is_same_version(&version_of(imported));
-        let Some(entry) = self.reopen_unless_transient(&imported.head_key).await? else {
+        let is_same = |stored_body: &SlicedBody| {
+            version_of(stored_body).is_same_version(&version_of(imported_body))
+        };
+        let Some(entry) = self.reopen_unless_transient(&imported_body.head_key).await? else {
             return Ok(None);
         };
-        Ok(entry.sliced_body().filter(is_same).map(|stored| (entry, stored)))
+        Ok(entry.sliced_body().filter(is_same).map(|stored_body| (entry, stored_body)))
     }
 
     /// Whether another task has taken over the incomplete `body`. That is the case if all its slices are now stored locally, or if its
@@ -98,22 +107,28 @@ impl ResponseStore {
 
     async fn copy_slice(
         &self,
-        from: &SlicedBody,
-        to: &SlicedBody,
+        source: &SlicedBody,
+        destination: &SlicedBody,
         index: u64,
     ) -> Result<(), CacheError> {
-        let unreadable = || CacheError::Corrupt { key: from.slice_key(index) };
-        let slice = self.try_open_slice(from, index).await?.ok_or_else(unreadable)?;
+        let unreadable = || CacheError::Corrupt { key: source.slice_key(index) };
+        let slice = self.try_open_slice(source, index).await?.ok_or_else(unreadable)?;
         let sum = stored_sum(&slice);
-        let writer = self.begin_slice(&to.slice_key(index), &to.head, slice.len()).await?;
+        let writer =
+            self.begin_slice(&destination.slice_key(index), &destination.head, slice.len()).await?;
         let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
-        let whole = StoredResponse { object: slice, head: to.head.clone(), slices: None };
-        let mut bytes = self.stream_body(whole).boxed();
-        while let Some(piece) = bytes.next().await {
-            writer.write(&piece).await?;
+        let entry = StoredResponse { object: slice, head: destination.head.clone(), slices: None };
+        let mut chunks = self.stream_body(entry).boxed();
+        while let Some(chunk) = chunks.next().await {
+            writer.write(&chunk).await?;
         }
         if let Some(sum) = sum {
-            SummedObject::RightSlice.store_sum(&mut writer, &Policy::default(), &to.head, sum);
+            SummedObject::RightSlice.store_sum(
+                &mut writer,
+                &Policy::default(),
+                &destination.head,
+                sum,
+            );
         }
         // `finish` fails if fewer bytes than expected were written, so an incomplete copy is never stored.
         writer.finish(None).await.map(drop)

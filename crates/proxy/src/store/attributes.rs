@@ -27,7 +27,7 @@ const HEAD_CACHE_SLOTS: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SliceLayout {
     /// The body's random ID, which is part of each slice's cache key.
-    pub(crate) number: u64,
+    pub(crate) body_id: u64,
     /// The length in bytes of each slice but the last.
     pub(crate) len: u64,
     /// Whether the slices are spread across the cluster, each on the member chosen for it by hashing.
@@ -35,10 +35,10 @@ pub(crate) struct SliceLayout {
 }
 
 impl SliceLayout {
-    /// Returns the byte range of slice `index` in a body of `total` bytes.
-    pub(crate) fn range(self, index: u64, total: u64) -> Range<u64> {
-        let at = |index: u64| index.saturating_mul(self.len).min(total);
-        at(index)..at(index.saturating_add(1))
+    /// Returns the byte range of slice `index` in a body of `body_len` bytes.
+    pub(crate) fn range(self, index: u64, body_len: u64) -> Range<u64> {
+        let offset_of = |index: u64| index.saturating_mul(self.len).min(body_len);
+        offset_of(index)..offset_of(index.saturating_add(1))
     }
 }
 
@@ -74,16 +74,16 @@ pub(crate) fn decode_cached(object: &Object) -> Option<DecodedAttributes> {
     let mut hasher = std::hash::DefaultHasher::new();
     version.hash(&mut hasher);
     let slot = usize::try_from(hasher.finish() % HEAD_CACHE_SLOTS as u64).unwrap_or_default();
-    RECENT.with_borrow_mut(|recent| {
-        if let Some((known, described)) = &recent[slot]
-            && (std::ptr::eq::<[u8]>(&raw const **known, &raw const **attributes)
-                || known == attributes)
+    RECENT.with_borrow_mut(|cache| {
+        if let Some((cached_bytes, decoded)) = &cache[slot]
+            && (std::ptr::eq::<[u8]>(&raw const **cached_bytes, &raw const **attributes)
+                || cached_bytes == attributes)
         {
-            return Some(described.clone());
+            return Some(decoded.clone());
         }
-        let described = decode(attributes.clone())?;
-        recent[slot] = Some((attributes.clone(), described.clone()));
-        Some(described)
+        let decoded = decode(attributes.clone())?;
+        cache[slot] = Some((attributes.clone(), decoded.clone()));
+        Some(decoded)
     })
 }
 
@@ -92,11 +92,11 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
         TYPE_RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
         kind @ (TYPE_SLICES | TYPE_STRIPES) => {
-            let number = bytes.try_get_u64_le().ok()?;
+            let body_id = bytes.try_get_u64_le().ok()?;
             let len = bytes.try_get_u64_le().ok()?;
-            let slices = Some(SliceLayout { number, len, is_striped: kind == TYPE_STRIPES })
-                .filter(|slices| slices.len > 0);
-            DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
+            let layout = Some(SliceLayout { body_id, len, is_striped: kind == TYPE_STRIPES })
+                .filter(|layout| layout.len > 0);
+            DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(layout?))
         }
         TYPE_VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
         TYPE_ALIAS => DecodedAttributes::Alias(std::str::from_utf8(&bytes).ok()?.into()),
@@ -104,14 +104,14 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     })
 }
 
-pub(crate) fn encode_response(head: &Stored, slices: Option<SliceLayout>) -> Bytes {
+pub(crate) fn encode_response(head: &Stored, layout: Option<SliceLayout>) -> Bytes {
     let head = head.to_bytes();
-    let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
-    bytes.push(slices.map_or(TYPE_RESPONSE, |slices| {
-        if slices.is_striped { TYPE_STRIPES } else { TYPE_SLICES }
+    let mut bytes = Vec::with_capacity(1 + layout.map_or(0, |_| 16) + head.len());
+    bytes.push(layout.map_or(TYPE_RESPONSE, |layout| {
+        if layout.is_striped { TYPE_STRIPES } else { TYPE_SLICES }
     }));
-    if let Some(SliceLayout { number, len, .. }) = slices {
-        bytes.put_u64_le(number);
+    if let Some(SliceLayout { body_id, len, .. }) = layout {
+        bytes.put_u64_le(body_id);
         bytes.put_u64_le(len);
     }
     bytes.extend(head);

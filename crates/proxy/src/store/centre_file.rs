@@ -33,28 +33,28 @@ impl CentreFile {
         self.addresses.lock().clone()
     }
 
-    /// Sets the public address of `origin`, or removes it if `public` is `None`. Rewrites the file if the entry has changed.
-    pub(crate) async fn set(self: &Arc<Self>, origin: String, public: Option<String>) {
-        if self.change(origin, public) {
+    /// Sets the public address of `origin`, or removes it if `public_url` is `None`. Rewrites the file if the entry has changed.
+    pub(crate) async fn set(self: &Arc<Self>, origin: String, public_url: Option<String>) {
+        if self.change(origin, public_url) {
             let file = self.clone();
             drop(timeout(DISK_TIMEOUT, spawn_blocking(move || file.write())).await);
         }
     }
 
-    fn change(&self, origin: String, public: Option<String>) -> bool {
+    fn change(&self, origin: String, public_url: Option<String>) -> bool {
         let mut addresses = self.addresses.lock();
-        let is_changed = addresses.remove(&origin) != public;
+        let is_changed = addresses.remove(&origin) != public_url;
         if addresses.len() >= MAX_CENTRES {
             addresses.pop_first();
         }
-        addresses.extend(public.map(|public| (origin, public)));
+        addresses.extend(public_url.map(|public_url| (origin, public_url)));
         is_changed
     }
 
     fn write(&self) {
         // Wait for the lock with a timeout, so that blocked threads do not pile up behind a stalled disk.
-        let Some(locked) = self.path.try_lock_for(DISK_TIMEOUT) else { return };
-        let Some(path) = locked.as_deref() else { return };
+        let Some(path_guard) = self.path.try_lock_for(DISK_TIMEOUT) else { return };
+        let Some(path) = path_guard.as_deref() else { return };
         let text = serde_json::to_vec(&self.addresses()).unwrap_or_default();
         if let Err(error) = replace_file(path, &text) {
             tracing::warn!(%error, "the list of origins that are nodes is not saved; check --data-dir");

@@ -31,14 +31,14 @@ pub(crate) struct ResponseUpload<'a> {
     request: &'a ProxyRequest,
     head: Arc<Stored>,
     /// Describes the slices if the body is large enough to be sliced. Dropping the upload before it is committed deletes those slices.
-    sliced: Option<SlicedBody>,
+    sliced_body: Option<SlicedBody>,
     /// The writer for the body, or for its current slice. `None` between slices, and while an already stored slice is skipped.
     writer: Option<TimedWriter>,
     /// The checksum of the bytes in `writer`.
-    sum: SliceSum,
-    written: u64,
+    checksum: SliceSum,
+    written_bytes: u64,
     /// True if a slice was skipped because the existing response already has it. The new slices must then be merged into that response.
-    has_gaps: bool,
+    has_skipped_slices: bool,
 }
 
 impl<'a> ResponseUpload<'a> {
@@ -50,7 +50,7 @@ impl<'a> ResponseUpload<'a> {
         len: u64,
     ) -> Result<Self, CacheError> {
         let head = Arc::new(head);
-        let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
+        let (sliced_body, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
             let head_key = request.key().into();
             let slices = store.new_slice_layout(false)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
@@ -62,11 +62,11 @@ impl<'a> ResponseUpload<'a> {
             store,
             request,
             head,
-            sliced,
+            sliced_body,
             writer,
-            sum: SliceSum::new(),
-            written: 0,
-            has_gaps: false,
+            checksum: SliceSum::new(),
+            written_bytes: 0,
+            has_skipped_slices: false,
         })
     }
 
@@ -79,64 +79,71 @@ impl<'a> ResponseUpload<'a> {
         (slices, len): (SliceLayout, u64),
     ) -> Self {
         let head = Arc::new(head);
-        let sliced =
+        let sliced_body =
             Some(SlicedBody { head_key: request.key().into(), head: head.clone(), slices, len });
         Self {
             store,
             request,
             head,
-            sliced,
+            sliced_body,
             writer: None,
-            sum: SliceSum::new(),
-            written: 0,
-            has_gaps: false,
+            checksum: SliceSum::new(),
+            written_bytes: 0,
+            has_skipped_slices: false,
         }
     }
 
-    /// Stores slice `index`, which is unreachable until the response head is stored. Nothing is stored if `bytes` ends early.
+    /// Stores slice `index`, which is unreachable until the response head is stored. Nothing is stored if `chunks` ends early.
     pub(crate) async fn store_slice(
         mut self,
         index: u64,
-        mut bytes: impl Stream<Item = Bytes> + Unpin,
+        mut chunks: impl Stream<Item = Bytes> + Unpin,
     ) -> Result<(), CacheError> {
-        self.written = self.sliced.as_ref().map_or(0, |body| body.slice_range(index).start);
-        while let Some(piece) = bytes.next().await {
-            self.write(&piece).await?;
+        self.written_bytes =
+            self.sliced_body.as_ref().map_or(0, |body| body.slice_range(index).start);
+        while let Some(chunk) = chunks.next().await {
+            self.write(&chunk).await?;
         }
-        self.sliced = None;
+        self.sliced_body = None;
         Ok(())
     }
 
     /// Writes the next bytes of the body. The caller must not exceed the stated length.
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CacheError> {
-        let Some(body) = &self.sliced else {
-            self.sum.update(bytes);
+        let Some(body) = &self.sliced_body else {
+            self.checksum.update(bytes);
             return self.writer.as_mut().ok_or(CacheError::Closed)?.write(bytes).await;
         };
-        while !bytes.is_empty() && self.written < body.len {
-            let index = self.written / body.slices.len;
-            let slice = body.slice_range(index);
-            if self.written == slice.start {
+        while !bytes.is_empty() && self.written_bytes < body.len {
+            let index = self.written_bytes / body.slices.len;
+            let slice_range = body.slice_range(index);
+            if self.written_bytes == slice_range.start {
                 if self.store.has_same_slice(body, index).await {
-                    self.has_gaps = true;
+                    self.has_skipped_slices = true;
                 } else {
                     let key = body.slice_key(index);
-                    let writer = self.store.begin_slice(&key, &self.head, slice.end - slice.start);
+                    let writer = self.store.begin_slice(
+                        &key,
+                        &self.head,
+                        slice_range.end - slice_range.start,
+                    );
                     self.writer = Some(writer.await?.with_timeout(SLOW_DISK_TIMEOUT));
                 }
             }
-            let room = usize::try_from(slice.end - self.written).unwrap_or(usize::MAX);
-            let (in_slice, rest) = bytes.split_at(room.min(bytes.len()));
+            let remaining =
+                usize::try_from(slice_range.end - self.written_bytes).unwrap_or(usize::MAX);
+            let (chunk, rest) = bytes.split_at(remaining.min(bytes.len()));
             if let Some(writer) = &mut self.writer {
-                writer.write(in_slice).await?;
-                self.sum.update(in_slice);
+                writer.write(chunk).await?;
+                self.checksum.update(chunk);
             }
-            self.written += in_slice.len() as u64;
+            self.written_bytes += chunk.len() as u64;
             bytes = rest;
-            if let Some(mut writer) = self.writer.take_if(|_| self.written == slice.end) {
+            if let Some(mut writer) = self.writer.take_if(|_| self.written_bytes == slice_range.end)
+            {
                 let policy = self.request.policy();
-                let sum = self.sum.take();
-                SummedObject::Slice.store_sum(&mut writer, policy, &self.head, sum);
+                let checksum = self.checksum.take();
+                SummedObject::Slice.store_sum(&mut writer, policy, &self.head, checksum);
                 writer.finish(None).await?;
             }
         }
@@ -145,23 +152,23 @@ impl<'a> ResponseUpload<'a> {
 
     /// Commits the response. Call this only after the body has been verified. Once it returns, the response survives a process crash.
     pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
-        let _turn = self.store.lock_key(self.request.key()).await;
-        let Some(body) = &self.sliced else {
+        let _key_guard = self.store.lock_key(self.request.key()).await;
+        let Some(body) = &self.sliced_body else {
             let mut writer = self.writer.take().ok_or(CacheError::Closed)?;
             if self.request.is_for_shared_body() {
                 let policy = self.request.policy();
-                let sum = self.sum.take();
-                SummedObject::Whole.store_sum(&mut writer, policy, &self.head, sum);
+                let checksum = self.checksum.take();
+                SummedObject::Whole.store_sum(&mut writer, policy, &self.head, checksum);
             }
             return self.store.commit_replacement(writer, self.request.key(), None).await;
         };
-        if (body.slices.is_striped || self.has_gaps)
+        if (body.slices.is_striped || self.has_skipped_slices)
             && self.store.adopt_slices(self.request.policy(), body).await?
         {
-            self.sliced = None;
+            self.sliced_body = None;
             return Ok(());
         }
-        if self.has_gaps {
+        if self.has_skipped_slices {
             return Err(CacheError::PreconditionFailed { key: body.head_key.to_string() });
         }
         // Do not replace an existing response if some new slices were evicted, because the commit would free the old copy. Even for a kept
@@ -178,19 +185,19 @@ impl<'a> ResponseUpload<'a> {
             Some((VERIFIED_HEADER, now_ms().into())),
         );
         self.store.store_head(self.request, &head, body.slices, || false).await?;
-        self.sliced = None;
+        self.sliced_body = None;
         Ok(())
     }
 }
 
 impl Drop for ResponseUpload<'_> {
     fn drop(&mut self) {
-        if let Some(body) = self.sliced.take()
+        if let Some(body) = self.sliced_body.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let store = self.store.clone();
-            let begun = body.slice_indices(&(0..self.written));
-            runtime.spawn(async move { store.discard_slices(&body, begun).await });
+            let written_slices = body.slice_indices(&(0..self.written_bytes));
+            runtime.spawn(async move { store.discard_slices(&body, written_slices).await });
         }
     }
 }
@@ -212,10 +219,16 @@ impl ResponseStore {
         &self,
         entry: StoredResponse,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
-        let sliced = entry.sliced_body();
-        let open = sliced.is_none().then_some(entry.object);
-        let reader =
-            BodyReader { store: self.clone(), sliced, next_slice: 0, open, at: 0, ahead: 0 };
+        let sliced_body = entry.sliced_body();
+        let open_object = sliced_body.is_none().then_some(entry.object);
+        let reader = BodyReader {
+            store: self.clone(),
+            sliced_body,
+            next_slice: 0,
+            open_object,
+            offset: 0,
+            read_ahead_end: 0,
+        };
         stream::unfold(reader, |mut reader| async move {
             let bytes = reader.next().await.ok_or_log("a stored body cannot be read")??;
             Some((bytes, reader))
@@ -225,30 +238,32 @@ impl ResponseStore {
 
 struct BodyReader {
     store: ResponseStore,
-    sliced: Option<SlicedBody>,
+    sliced_body: Option<SlicedBody>,
     next_slice: u64,
-    open: Option<Object>,
+    open_object: Option<Object>,
     /// The read offset in the open object.
-    at: u64,
+    offset: u64,
     /// The offset in the open object up to which read-ahead has been requested.
-    ahead: u64,
+    read_ahead_end: u64,
 }
 
 impl BodyReader {
     /// The next bytes, or `None` at the end or at a missing slice.
     async fn next(&mut self) -> Result<Option<Bytes>, CacheError> {
-        if self.open.as_ref().is_none_or(|object| self.at == object.len()) {
-            let body = self.sliced.as_ref().filter(|body| self.next_slice < body.slice_count());
+        if self.open_object.as_ref().is_none_or(|object| self.offset == object.len()) {
+            let body =
+                self.sliced_body.as_ref().filter(|body| self.next_slice < body.slice_count());
             let Some(body) = body else { return Ok(None) };
-            self.open = self.store.try_open_slice(body, self.next_slice).await?;
+            self.open_object = self.store.try_open_slice(body, self.next_slice).await?;
             self.next_slice += 1;
-            self.at = 0;
-            self.ahead = 0;
+            self.offset = 0;
+            self.read_ahead_end = 0;
         }
-        let Some(object) = &self.open else { return Ok(None) };
-        let range = self.at..object.len().min(self.at + READ_BYTES);
-        self.ahead = object.read_ahead(&(self.at..object.len()), self.ahead, true);
-        self.at = range.end;
+        let Some(object) = &self.open_object else { return Ok(None) };
+        let range = self.offset..object.len().min(self.offset + READ_BYTES);
+        self.read_ahead_end =
+            object.read_ahead(&(self.offset..object.len()), self.read_ahead_end, true);
+        self.offset = range.end;
         let read = || object.read(range, Reason::SmallRead);
         self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await.map(Some)
     }

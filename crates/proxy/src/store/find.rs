@@ -27,7 +27,7 @@ impl ResponseStore {
         let Some(object) = self.cache.open_expired(request.key()).await? else {
             return Ok(StoreLookup::default());
         };
-        let found = match decode_cached(&object) {
+        let lookup = match decode_cached(&object) {
             Some(DecodedAttributes::Response(head, _)) if is_mislabelled_partial(&head) => {
                 Box::pin(self.cache.discard(&[request.key().to_owned()])).await?;
                 StoreLookup::default()
@@ -46,10 +46,10 @@ impl ResponseStore {
             }
             _ => StoreLookup::default(),
         };
-        if let Some(entry) = &found.entry {
+        if let Some(entry) = &lookup.entry {
             self.repair_head(entry);
         }
-        Ok(found)
+        Ok(lookup)
     }
 
     /// Whether `entry` has been replaced or removed since it was looked up.
@@ -63,32 +63,34 @@ impl ResponseStore {
         variants: &VariantList,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let key = request.key();
-        let sent = request.origin_headers();
+        let origin_headers = request.origin_headers();
         // Also try the client's preferred language alone, because a client with a different `Accept-Language` may have fetched that
         // language.
-        let by_language = with_preferred_language(sent).filter(|_| request.policy().match_language);
-        let mut confirmable = None;
-        for fields in [Some(sent), by_language.as_ref()].into_iter().flatten() {
-            for set in &variants.sets {
-                for fields in headers_per_coding(fields, set) {
-                    let Some(own_key) = variants.key(key, &fields, set) else { continue };
-                    let Some(entry) = self.open_variant(key, &own_key).await? else { continue };
+        let language_headers =
+            with_preferred_language(origin_headers).filter(|_| request.policy().match_language);
+        let mut fallback_entry = None;
+        for headers in [Some(origin_headers), language_headers.as_ref()].into_iter().flatten() {
+            for vary in &variants.vary_sets {
+                for headers in headers_per_coding(headers, vary) {
+                    let Some(variant_key) = variants.key(key, &headers, vary) else { continue };
+                    let Some(entry) = self.open_variant(key, &variant_key).await? else { continue };
                     if request.matches_variant(&entry.head) {
                         return Ok(Some(entry));
                     }
-                    let wider = entry
+                    let widened_head = entry
                         .head
-                        .for_more_codings(sent)
+                        .for_more_codings(origin_headers)
                         .filter(|head| request.matches_variant(head));
-                    confirmable = confirmable
-                        .or(wider.map(|head| StoredResponse { head: Arc::new(head), ..entry }));
+                    fallback_entry = fallback_entry
+                        .or(widened_head
+                            .map(|head| StoredResponse { head: Arc::new(head), ..entry }));
                 }
             }
         }
-        if confirmable.is_none() && request.route.settings.bucket.is_some() {
+        if fallback_entry.is_none() && request.route.settings.bucket.is_some() {
             return Box::pin(self.find_warmed_variant(request, variants)).await;
         }
-        Ok(confirmable)
+        Ok(fallback_entry)
     }
 
     /// Finds the variant of an S3 object that the `warm` command fetched without `Accept-Encoding`. A cache written by an older release has
@@ -100,19 +102,28 @@ impl ResponseStore {
     ) -> Result<Option<StoredResponse>, CacheError> {
         let key = request.key();
         let policy = request.policy();
-        let mut plain = request.origin_headers().clone();
-        plain.remove(ACCEPT_ENCODING);
-        for set in &variants.sets {
-            if let Some(own_key) = variants.key(key, &plain, set)
-                && let Some(entry) = self.open_variant(key, &own_key).await?
-                && policy.select(&plain, &[&*entry.head]).is_some()
+        let mut request_headers = request.origin_headers().clone();
+        request_headers.remove(ACCEPT_ENCODING);
+        for vary in &variants.vary_sets {
+            if let Some(variant_key) = variants.key(key, &request_headers, vary)
+                && let Some(entry) = self.open_variant(key, &variant_key).await?
+                && policy.select(&request_headers, &[&*entry.head]).is_some()
             {
-                let old = &entry.head;
-                let mut fields = entry.head.headers().clone();
-                fields.remove(VARY);
-                let head = Stored::restore(policy, old.status(), fields, &plain, old.times());
-                let head =
-                    if old.freshness().is_fresh(now()) { head } else { head.stale_since(now()) };
+                let old_head = &entry.head;
+                let mut response_headers = entry.head.headers().clone();
+                response_headers.remove(VARY);
+                let head = Stored::restore(
+                    policy,
+                    old_head.status(),
+                    response_headers,
+                    &request_headers,
+                    old_head.times(),
+                );
+                let head = if old_head.freshness().is_fresh(now()) {
+                    head
+                } else {
+                    head.stale_since(now())
+                };
                 return Ok(Some(StoredResponse { head: Arc::new(head), ..entry }));
             }
         }
@@ -122,15 +133,15 @@ impl ResponseStore {
     async fn open_variant(
         &self,
         key: &str,
-        own_key: &str,
+        variant_key: &str,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let Some(object) = self.cache.open_expired(own_key).await? else { return Ok(None) };
+        let Some(object) = self.cache.open_expired(variant_key).await? else { return Ok(None) };
         match decode_cached(&object) {
-            Some(DecodedAttributes::Alias(variant)) => {
-                self.reopen(&format!("{key}{variant}")).await
+            Some(DecodedAttributes::Alias(key_suffix)) => {
+                self.reopen(&format!("{key}{key_suffix}")).await
             }
             Some(DecodedAttributes::Response(head, _)) if is_mislabelled_partial(&head) => {
-                Box::pin(self.cache.discard(&[own_key.to_owned()])).await.map(|()| None)
+                Box::pin(self.cache.discard(&[variant_key.to_owned()])).await.map(|()| None)
             }
             _ => Ok(StoredResponse::from_object(object)),
         }
@@ -139,16 +150,16 @@ impl ResponseStore {
 
 /// Returns the sets of request headers with which to look up a `Vary` variant, in order. If responses vary by `Accept-Encoding`, there is
 /// one set per accepted coding, which names only that coding. The original headers come last.
-fn headers_per_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
+fn headers_per_coding<'a>(headers: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
     let name = ACCEPT_ENCODING.as_str().as_bytes();
-    let mut names =
+    let mut vary_names =
         vary.values().flat_map(|line| straightway_caching::structured::members(line.as_bytes()));
-    let varies = names.any(|named| named.eq_ignore_ascii_case(name));
-    let codings = accepted_codings(fields).filter(|_| varies).into_iter().flatten();
-    let with_coding = codings.filter_map(|coding| {
-        let mut fields = fields.clone();
-        fields.insert(ACCEPT_ENCODING, HeaderValue::from_bytes(coding).ok()?);
-        Some(Cow::Owned(fields))
+    let varies_by_encoding = vary_names.any(|vary_name| vary_name.eq_ignore_ascii_case(name));
+    let codings = accepted_codings(headers).filter(|_| varies_by_encoding).into_iter().flatten();
+    let header_sets = codings.filter_map(|coding| {
+        let mut headers = headers.clone();
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_bytes(coding).ok()?);
+        Some(Cow::Owned(headers))
     });
-    with_coding.chain([Cow::Borrowed(fields)]).collect()
+    header_sets.chain([Cow::Borrowed(headers)]).collect()
 }

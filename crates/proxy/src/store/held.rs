@@ -41,7 +41,8 @@ impl HeldSlices {
     }
 
     pub(crate) fn has(&self, index: u64) -> bool {
-        let word = usize::try_from(index / 64).ok().and_then(|at| self.bits.get(at));
+        let word =
+            usize::try_from(index / 64).ok().and_then(|word_index| self.bits.get(word_index));
         word.is_some_and(|word| word & (1 << (index % 64)) != 0)
     }
 
@@ -52,10 +53,10 @@ impl HeldSlices {
 
     /// The total size in bytes of the slices in the set.
     pub(crate) fn bytes(&self) -> u64 {
-        let Some(last) = self.len.checked_div(self.slice_len) else { return 0 };
-        let shorter_by =
-            if self.has(last) { self.slice_len - self.len % self.slice_len } else { 0 };
-        self.count().saturating_mul(self.slice_len).saturating_sub(shorter_by)
+        let Some(last_slice) = self.len.checked_div(self.slice_len) else { return 0 };
+        let shortfall_bytes =
+            if self.has(last_slice) { self.slice_len - self.len % self.slice_len } else { 0 };
+        self.count().saturating_mul(self.slice_len).saturating_sub(shortfall_bytes)
     }
 
     pub(crate) fn is_whole(&self) -> bool {
@@ -66,12 +67,13 @@ impl HeldSlices {
 impl ResponseStore {
     /// Returns the slices of `body` that this node stores. Checks only the cache index, without reading the slices.
     pub(crate) fn held_slices(&self, body: &SlicedBody) -> HeldSlices {
-        let count = body.slice_count().min(MAX_SLICES);
-        let word = |first: u64| {
-            let held = (first..count.min(first + 64)).filter(|index| self.has_slice(body, *index));
-            held.fold(0_u64, |word, index| word | (1 << (index % 64)))
+        let slice_count = body.slice_count().min(MAX_SLICES);
+        let word = |first_index: u64| {
+            let stored_indices = (first_index..slice_count.min(first_index + 64))
+                .filter(|index| self.has_slice(body, *index));
+            stored_indices.fold(0_u64, |word, index| word | (1 << (index % 64)))
         };
-        let bits = (0..count).step_by(64).map(word).collect();
+        let bits = (0..slice_count).step_by(64).map(word).collect();
         HeldSlices { bits, ..HeldSlices::empty(&body.head, body.stripe_layout()) }
     }
 

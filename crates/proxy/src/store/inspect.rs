@@ -45,14 +45,17 @@ impl ResponseStore {
     /// Returns how many bytes of the body are stored, and whether any of its slices was recently evicted.
     pub(crate) fn stored_bytes(&self, entry: &StoredResponse) -> (u64, bool) {
         let Some(body) = entry.sliced_body() else { return (entry.len(), false) };
-        (0..body.slice_count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
-            let key = body.slice_key(index);
-            let bytes = body.slice_range(index);
-            match self.cache.untimed().disk_of(&key).longest_body(&key) {
-                Some(_) => (stored + bytes.end - bytes.start, was_evicted),
-                None => (stored, was_evicted || self.was_evicted(&key)),
-            }
-        })
+        (0..body.slice_count().min(MAX_SLICES)).fold(
+            (0, false),
+            |(stored_bytes, was_evicted), index| {
+                let key = body.slice_key(index);
+                let range = body.slice_range(index);
+                match self.cache.untimed().disk_of(&key).longest_body(&key) {
+                    Some(_) => (stored_bytes + range.end - range.start, was_evicted),
+                    None => (stored_bytes, was_evicted || self.was_evicted(&key)),
+                }
+            },
+        )
     }
 
     /// Whether the object under `key` was recently evicted. Evictions before the last restart are not remembered.

@@ -37,9 +37,9 @@ pub(crate) struct JournalFile {
 struct WriteQueue {
     lines: Vec<u8>,
     /// The total number of entries appended since the journal was opened.
-    appended: u64,
+    appended_count: u64,
     /// The number of entries written or lost. A writer thread runs while `finished < appended`.
-    finished: u64,
+    finished_count: u64,
     is_stalled: bool,
 }
 
@@ -74,8 +74,8 @@ impl JournalFile {
             if queue.lines.len() < MAX_QUEUED_BYTES {
                 queue.lines.extend_from_slice(line.as_bytes());
             }
-            queue.appended += 1;
-            queue.appended == queue.finished + 1
+            queue.appended_count += 1;
+            queue.appended_count == queue.finished_count + 1
         });
         if was_idle {
             let journal = self.clone();
@@ -85,11 +85,13 @@ impl JournalFile {
 
     /// Waits until the queued entries would survive a process crash. Gives up if the disk fails or stalls.
     pub(crate) async fn wait_until_written(&self) {
-        let mut states = self.queue.subscribe();
-        let count = states.borrow().appended;
-        let waiting = states.wait_for(|queue| queue.finished >= count || queue.is_stalled);
-        if timeout(WRITE_TIMEOUT, waiting).await.is_err() {
-            self.queue.send_modify(|queue| queue.is_stalled = queue.finished < count);
+        let mut queue_rx = self.queue.subscribe();
+        let appended_count = queue_rx.borrow().appended_count;
+        let wait_future =
+            queue_rx.wait_for(|queue| queue.finished_count >= appended_count || queue.is_stalled);
+        if timeout(WRITE_TIMEOUT, wait_future).await.is_err() {
+            self.queue
+                .send_modify(|queue| queue.is_stalled = queue.finished_count < appended_count);
         }
     }
 
@@ -97,10 +99,10 @@ impl JournalFile {
         let mut has_more = true;
         while has_more {
             let mut lines = Vec::new();
-            let mut count = 0;
+            let mut appended_count = 0;
             self.queue.send_modify(|queue| {
                 lines = std::mem::take(&mut queue.lines);
-                count = queue.appended;
+                appended_count = queue.appended_count;
             });
             if let Err(error) = write(&self.path, &lines, MAX_FILE_BYTES)
                 && !self.has_warned.swap(true, Ordering::Relaxed)
@@ -108,9 +110,9 @@ impl JournalFile {
                 tracing::warn!(path = %self.path.display(), %error, "a restart will forget what S3 clients are reading; check --data-dir");
             }
             self.queue.send_modify(|queue| {
-                queue.finished = count;
+                queue.finished_count = appended_count;
                 queue.is_stalled = false;
-                has_more = queue.appended > count;
+                has_more = queue.appended_count > appended_count;
             });
         }
     }
@@ -177,7 +179,7 @@ mod tests {
             for name in ["sums", "pins"] {
                 let (journal, _) = open(&folder.path().join(name));
                 // No thread writes this entry.
-                journal.queue.send_modify(|queue| queue.appended += 1);
+                journal.queue.send_modify(|queue| queue.appended_count += 1);
                 journal.wait_until_written().await;
             }
         };

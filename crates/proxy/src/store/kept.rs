@@ -150,15 +150,17 @@ impl ResponseStore {
     pub async fn content_of(&self, stem: &str) -> Result<StemContent, StoreError> {
         let store = self.uncounted();
         // Skip the listing for a blob (a file stored by digest), because the only keys under it are its slices.
-        let forms = match ResponseKey::parse(stem).form {
+        let related_keys = match ResponseKey::parse(stem).form {
             KeyForm::Blob => Vec::new(),
             _ => store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
         };
         let mut content = StemContent::default();
         // Skip slices. Each slice is stored with response headers, so it would be mistaken for a whole body.
-        let forms =
-            forms.iter().map(String::as_str).filter(|key| !ResponseKey::parse(key).is_slice());
-        for key in [stem].into_iter().chain(forms) {
+        let related_keys = related_keys
+            .iter()
+            .map(String::as_str)
+            .filter(|key| !ResponseKey::parse(key).is_slice());
+        for key in [stem].into_iter().chain(related_keys) {
             let entry = store.reopen(key).await?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
                 content = content.merged(self.stem_content_of(&entry));
@@ -171,23 +173,24 @@ impl ResponseStore {
     /// prefix, so thousands of calls are cheap.
     pub async fn purge_stem(&self, stem: &str) {
         let prefix = format!("{stem}#");
-        let forms = self
+        let related_keys = self
             .cache
             .try_sorted_keys(&prefix, MAX_PURGED_FORMS)
             .await
             .ok_or_log("keys cannot be listed, so their prefix is purged");
-        let keys = match forms.filter(|forms| forms.len() < MAX_PURGED_FORMS) {
-            Some(forms) => forms.into_iter().map(Purge::Key).collect(),
-            None => vec![Purge::Prefix(prefix)],
-        };
-        let head = self.may_hold(stem).then(|| Purge::Key(stem.to_owned()));
-        let purges: Vec<_> = head.into_iter().chain(keys).collect();
-        join_all(purges.iter().map(|what| self.purge(what))).await;
+        let related_purges =
+            match related_keys.filter(|related_keys| related_keys.len() < MAX_PURGED_FORMS) {
+                Some(related_keys) => related_keys.into_iter().map(Purge::Key).collect(),
+                None => vec![Purge::Prefix(prefix)],
+            };
+        let stem_purge = self.may_hold(stem).then(|| Purge::Key(stem.to_owned()));
+        let purges: Vec<_> = stem_purge.into_iter().chain(related_purges).collect();
+        join_all(purges.iter().map(|purge| self.purge(purge))).await;
     }
 
     pub(super) fn stem_content_of(&self, entry: &StoredResponse) -> StemContent {
         let key = ResponseKey::parse(&entry.object.meta().key);
-        let fields = entry.head.headers();
+        let headers = entry.head.headers();
         let is_name = key.form == KeyForm::Name;
         let part = match entry.sliced_body() {
             _ if is_name => StoredPart::Name,
@@ -204,11 +207,11 @@ impl ResponseStore {
             is_striped: entry.is_striped(),
             is_unknown: false,
             is_indivisible: !is_name && !entry.can_be_striped(),
-            bytes: parse_header(fields, &LENGTH_HEADER).filter(|_| is_name).unwrap_or(entry.len()),
+            bytes: parse_header(headers, &LENGTH_HEADER).filter(|_| is_name).unwrap_or(entry.len()),
             requested_ms: entry.head.times().requested.unix_ms(),
-            digest: parse_header(fields, &DIGEST_HEADER),
-            commit: HubRequest::commit_of(fields).map(str::to_owned),
-            link: parse_header(fields, &LINK).filter(|link: &String| link.len() <= MAX_LINK_BYTES),
+            digest: parse_header(headers, &DIGEST_HEADER),
+            commit: HubRequest::commit_of(headers).map(str::to_owned),
+            link: parse_header(headers, &LINK).filter(|link: &String| link.len() <= MAX_LINK_BYTES),
             tags: entry.object.meta().tags.iter().cloned().collect(),
         }
     }

@@ -34,8 +34,8 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct LedgerFiles {
     folder: PathBuf,
     /// The file contents read at startup, by file name.
-    found: Mutex<HashMap<String, Vec<u8>>>,
-    writers: Arc<Semaphore>,
+    startup_contents: Mutex<HashMap<String, Vec<u8>>>,
+    write_permits: Arc<Semaphore>,
 }
 
 /// The result of writing a download state file, which determines what the node would read after a restart.
@@ -50,28 +50,33 @@ pub(crate) enum WriteOutcome {
 impl LedgerFiles {
     /// Loads the state files in `folder`, and deletes those older than [`MAX_AGE`]. Does blocking I/O.
     pub(super) fn open(folder: PathBuf) -> Self {
-        let mut found = HashMap::new();
+        let mut startup_contents = HashMap::new();
         for entry in entries(&folder).into_iter().take(2 * MAX_FILES) {
             if age(&entry) > MAX_AGE {
                 drop(fs::remove_file(entry.path()));
             } else {
                 let content =
                     read(&entry.path()).ok_or_log("a saved download by Xet cannot be read");
-                found.extend(entry.file_name().into_string().ok().zip(content));
+                startup_contents.extend(entry.file_name().into_string().ok().zip(content));
             }
         }
-        Self { folder, found: Mutex::new(found), writers: Arc::new(Semaphore::new(MAX_WRITERS)) }
+        Self {
+            folder,
+            startup_contents: Mutex::new(startup_contents),
+            write_permits: Arc::new(Semaphore::new(MAX_WRITERS)),
+        }
     }
 
     /// Takes the content that file `name` had at startup. Later calls return `None`, because that content is then outdated.
     pub(crate) fn take(&self, name: &str) -> Option<Vec<u8>> {
-        self.found.lock().remove(name)
+        self.startup_contents.lock().remove(name)
     }
 
     /// Durably replaces the file `name` with `content`. If that fails, tries to delete the outdated file. Once the write has started, this
     /// method waits for it without a timeout. An abandoned write could otherwise change the file after the method has returned.
     pub(crate) async fn write(&self, name: &str, content: Vec<u8>) -> WriteOutcome {
-        let Ok(Ok(permit)) = timeout(WRITE_TIMEOUT, self.writers.clone().acquire_owned()).await
+        let Ok(Ok(permit)) =
+            timeout(WRITE_TIMEOUT, self.write_permits.clone().acquire_owned()).await
         else {
             return WriteOutcome::Unknown;
         };
@@ -106,8 +111,8 @@ fn write_or_remove(folder: &Path, path: &Path, content: &[u8]) -> WriteOutcome {
 
 fn remove(folder: &Path, path: &Path) -> io::Result<()> {
     // Check for a missing file first. On a read-only file system, removal fails with a read-only error even if the file does not exist.
-    let missing = fs::metadata(path).err().map(|error| error.kind());
-    if matches!(missing, Some(ErrorKind::NotFound | ErrorKind::NotADirectory)) {
+    let error_kind = fs::metadata(path).err().map(|error| error.kind());
+    if matches!(error_kind, Some(ErrorKind::NotFound | ErrorKind::NotADirectory)) {
         return Ok(());
     }
     fs::remove_file(path)?;
@@ -115,10 +120,10 @@ fn remove(folder: &Path, path: &Path) -> io::Result<()> {
 }
 
 fn prune(folder: &Path, max_files: usize) {
-    let mut all = entries(folder);
-    if all.len() >= max_files {
-        all.sort_by_cached_key(|entry| Reverse(age(entry)));
-        for entry in all.iter().take(all.len() - max_files / 2) {
+    let mut files = entries(folder);
+    if files.len() >= max_files {
+        files.sort_by_cached_key(|entry| Reverse(age(entry)));
+        for entry in files.iter().take(files.len() - max_files / 2) {
             drop(fs::remove_file(entry.path()));
         }
     }
@@ -129,8 +134,8 @@ fn entries(folder: &Path) -> Vec<DirEntry> {
 }
 
 fn age(entry: &DirEntry) -> Duration {
-    let written = entry.metadata().and_then(|metadata| metadata.modified());
-    written.ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()
+    let modified_at = entry.metadata().and_then(|metadata| metadata.modified());
+    modified_at.ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()
 }
 
 fn checksum(content: &[u8]) -> [u8; 8] {
@@ -160,7 +165,7 @@ mod tests {
         }
         let files = LedgerFiles::open(dir.path().to_owned());
         assert_eq!(files.take("sound").unwrap(), b"sums");
-        assert!(files.found.lock().is_empty());
+        assert!(files.startup_contents.lock().is_empty());
     }
 
     #[test]

@@ -28,26 +28,29 @@ pub(super) struct PurgeMarker {
 #[derive(Debug, Default)]
 struct State {
     /// The number of purges that have failed since all purges were last durable. The retry task runs while this is nonzero.
-    failures: usize,
+    failed_purges: usize,
     /// The number of failed purges by prefix, by tag or of everything. Single-key purges are not counted.
-    scopes: usize,
-    exists: bool,
+    failed_bulk_purges: usize,
+    file_exists: bool,
     /// Whether the last attempt to create the marker file failed.
-    is_refused: bool,
+    has_create_failed: bool,
 }
 
 /// Tracks whether the node may have missed purges. While it may have, cached responses must not be served (see `missed.rs`).
 #[derive(Debug, Default)]
 pub(super) struct PurgeDoubt {
     /// The number of times that purges may have been missed since the store was last cleaned up. Zero means that responses may be served.
-    pub(super) count: AtomicU64,
+    pub(super) missed_count: AtomicU64,
     /// The path of an empty marker file that records, across a restart, that purges may have been missed.
-    pub(super) file: Mutex<Option<PathBuf>>,
+    pub(super) marker_path: Mutex<Option<PathBuf>>,
 }
 
 impl PurgeDoubt {
-    pub(super) fn open(file: PathBuf) -> Self {
-        Self { count: u64::from(file.exists()).into(), file: Some(file).into() }
+    pub(super) fn open(marker_path: PathBuf) -> Self {
+        Self {
+            missed_count: u64::from(marker_path.exists()).into(),
+            marker_path: Some(marker_path).into(),
+        }
     }
 }
 
@@ -64,67 +67,75 @@ impl PurgeMarker {
     /// Records that a purge could not be made durable. A background task then creates the marker file, so that a restart cannot bring the
     /// purged responses back. The task removes the file once all purges in `cache` are durable.
     pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) {
-        let mut failures = 0;
+        let mut failed_purges = 0;
         self.state.send_modify(|state| {
-            state.failures += 1;
-            failures = state.failures;
+            state.failed_purges += 1;
+            failed_purges = state.failed_purges;
         });
-        if failures == 1 {
+        if failed_purges == 1 {
             boxed::spawn(self.clone().maintain_file(cache.clone()));
         }
     }
 
     /// Counts a failed prefix or tag purge, and returns the total.
     pub(super) fn count_failed_bulk_purge(&self) -> usize {
-        self.state.send_modify(|state| state.scopes += 1);
-        self.state.borrow().scopes
+        self.state.send_modify(|state| state.failed_bulk_purges += 1);
+        self.state.borrow().failed_bulk_purges
     }
 
     /// Waits until a restart can no longer undo the failed purges, because the marker file exists or the purges have become durable.
     pub(super) async fn wait_until_durable(&self) {
-        drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
+        drop(
+            self.state
+                .subscribe()
+                .wait_for(|state| state.file_exists || state.failed_purges == 0)
+                .await,
+        );
     }
 
     /// Waits until the attempt to create the marker file has succeeded or failed. Also returns once all purges are durable, because the
     /// file is then no longer needed.
     pub(super) async fn wait_for_write_attempt(&self) {
-        let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
+        let is_over = |state: &State| {
+            state.file_exists || state.has_create_failed || state.failed_purges == 0
+        };
         drop(self.state.subscribe().wait_for(is_over).await);
     }
 
     async fn maintain_file(self: Arc<Self>, cache: TimedCache) {
         loop {
-            if !self.state.borrow().exists {
+            if !self.state.borrow().file_exists {
                 self.create().await;
             }
             tokio::time::sleep(RETRY_DELAY).await;
-            let seen = self.state.borrow().failures;
+            let seen_failures = self.state.borrow().failed_purges;
             match cache.settle_purges().await {
                 Ok(()) => {}
                 Err(CacheError::Closed) => return,
                 Err(_) => continue,
             }
             // Clear `exists` before removing the marker file, so that a purge that fails from now on waits for a new file.
-            if self.change_unless_failed(seen, |state| state.exists = false) {
+            if self.change_unless_failed(seen_failures, |state| state.file_exists = false) {
                 self.remove().await;
-                if self.change_unless_failed(seen, |state| *state = State::default()) {
+                if self.change_unless_failed(seen_failures, |state| *state = State::default()) {
                     return tracing::info!("the overdue purges of responses are durable now");
                 }
             }
         }
     }
 
-    /// Applies `change` only if the count of failed purges still equals `seen`, the value that the caller read earlier. Returns whether
+    /// Applies `change` only if the count of failed purges still equals `seen_failures`, the value that the caller read earlier. Returns whether
     /// `change` was applied.
-    fn change_unless_failed(&self, seen: usize, change: fn(&mut State)) -> bool {
-        self.state
-            .send_if_modified(|state| (state.failures == seen).then(|| change(state)).is_some())
+    fn change_unless_failed(&self, seen_failures: usize, change: fn(&mut State)) -> bool {
+        self.state.send_if_modified(|state| {
+            (state.failed_purges == seen_failures).then(|| change(state)).is_some()
+        })
     }
 
     async fn create(&self) {
-        let created = self.with_path(create_durably).await;
-        if let Err(error) = &created
-            && !self.state.borrow().is_refused
+        let result = self.with_path(create_durably).await;
+        if let Err(error) = &result
+            && !self.state.borrow().has_create_failed
         {
             tracing::error!(
                 path = %self.path.display(),
@@ -133,8 +144,8 @@ impl PurgeMarker {
             );
         }
         self.state.send_modify(|state| {
-            state.exists = created.is_ok();
-            state.is_refused = created.is_err();
+            state.file_exists = result.is_ok();
+            state.has_create_failed = result.is_err();
         });
     }
 
@@ -149,9 +160,9 @@ impl PurgeMarker {
         }
     }
 
-    async fn with_path(&self, act: fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    async fn with_path(&self, operation: fn(&Path) -> io::Result<()>) -> io::Result<()> {
         let path = self.path.clone();
-        tokio::task::spawn_blocking(move || act(&path)).await?
+        tokio::task::spawn_blocking(move || operation(&path)).await?
     }
 }
 

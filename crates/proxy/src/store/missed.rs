@@ -42,10 +42,10 @@ impl ResponseStore {
                 }
                 return self.purge_all().await.map_err(io::Error::other);
             }
-            self.doubt.count.fetch_add(1, Ordering::SeqCst);
+            self.doubt.missed_count.fetch_add(1, Ordering::SeqCst);
             tracing::warn!(?why, "purges may have been missed, so only kept responses will stay");
-            let file = self.doubt.file.lock().await;
-            if let Some(path) = file.clone() {
+            let marker_path = self.doubt.marker_path.lock().await;
+            if let Some(path) = marker_path.clone() {
                 spawn_blocking(move || create_durably(&path)).await??;
             }
             // Mark all responses as stale too. The list of kept content cannot reveal which soft purges or invalidations were missed.
@@ -61,7 +61,7 @@ impl ResponseStore {
     /// Pass that count to [`Self::end_doubt`] after the cleanup.
     #[inline]
     pub fn doubt(&self) -> Option<u64> {
-        Some(self.doubt.count.load(Ordering::SeqCst)).filter(|count| *count > 0)
+        Some(self.doubt.missed_count.load(Ordering::SeqCst)).filter(|count| *count > 0)
     }
 
     /// Durably removes every response for which `is_spared` returns `false`.
@@ -69,20 +69,25 @@ impl ResponseStore {
     /// # Errors
     /// A disk has failed, so some responses may remain.
     pub async fn sort_out(&self, is_spared: SpareTest) -> Result<(), CacheError> {
-        let stays: SpareTest =
+        let should_retain: SpareTest =
             Arc::new(move |key, tags| !Self::is_response_key(key) || is_spared(key, tags));
         for disk in self.cache.untimed().each().collect::<Vec<_>>() {
-            disk.retain("purges may have been missed", stays.clone()).await?;
+            disk.retain("purges may have been missed", should_retain.clone()).await?;
         }
         Ok(())
     }
 
-    /// Marks the store as safe to serve again after missed purges. `seen` is the count that [`Self::doubt`] returned before the cleanup.
+    /// Marks the store as safe to serve again after missed purges. `seen_count` is the count that [`Self::doubt`] returned before the cleanup.
     /// Does nothing if more purges have been missed since.
-    pub async fn end_doubt(&self, seen: u64) {
-        let file = self.doubt.file.lock().await;
-        let ended = self.doubt.count.compare_exchange(seen, 0, Ordering::SeqCst, Ordering::SeqCst);
-        if let Some(path) = file.as_ref().filter(|_| ended.is_ok()) {
+    pub async fn end_doubt(&self, seen_count: u64) {
+        let marker_path = self.doubt.marker_path.lock().await;
+        let reset_result = self.doubt.missed_count.compare_exchange(
+            seen_count,
+            0,
+            Ordering::SeqCst,
+            Ordering::SeqCst,
+        );
+        if let Some(path) = marker_path.as_ref().filter(|_| reset_result.is_ok()) {
             // Ignore errors. If the marker file remains, the next start merely repeats the cleanup.
             drop(tokio::fs::remove_file(path).await);
         }

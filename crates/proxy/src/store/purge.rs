@@ -45,7 +45,7 @@ impl ResponseStore {
                 marker.note_failure(&self.cache);
             }
         }
-        self.marker = Some(marker);
+        self.purge_marker = Some(marker);
         self
     }
 
@@ -60,8 +60,8 @@ impl ResponseStore {
     ///
     /// # Errors
     /// Fails if the purge cannot be written to disk. It still applies until the next restart.
-    pub async fn purge_softly(&self, what: &Purge) -> io::Result<()> {
-        self.soft_purges.add(what).await
+    pub async fn purge_softly(&self, purge: &Purge) -> io::Result<()> {
+        self.soft_purges.add(purge).await
     }
 
     /// Serializes the active soft purges for [`Self::import_soft_purges`]. Returns `None` if there are none.
@@ -79,37 +79,38 @@ impl ResponseStore {
 
     /// Removes the marker file for non-durable purges. Call it only after the cache was closed with all purges durable.
     pub async fn remove_marker(&self) {
-        if let Some(marker) = self.marker.as_ref().filter(|marker| marker.exists_on_disk()) {
+        if let Some(marker) = self.purge_marker.as_ref().filter(|marker| marker.exists_on_disk()) {
             marker.remove().await;
         }
     }
 
     /// Applies a cluster-wide purge to the cached responses. Once this returns, they are no longer served. If the cache cannot write the
     /// purge to disk, a marker file records the failure. A restart can undo the purge only if both writes fail.
-    pub fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, ()> {
+    pub fn purge<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let varied = match what {
+            let key_with_variants = match purge {
                 Purge::Key(key) if self.prepare_removal(key).await => Some(key),
                 _ => None,
             };
             // Limit the wait. With too many purge rules pending, the cache would block the cluster even though its disk works.
-            let purged = timeout(DISK_TIMEOUT, self.start_purges(narrow_to_responses(what))).await;
-            if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
-                tracing::warn!(what = ?redact_purge(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
-                let Some(marker) = &self.marker else { return };
+            let result = timeout(DISK_TIMEOUT, self.start_purges(narrow_to_responses(purge))).await;
+            if let Err(error) = result.unwrap_or(Err(CacheError::Stalled)) {
+                tracing::warn!(what = ?redact_purge(purge), %error, "responses of origins cannot be purged now; they are hidden until they can");
+                let Some(marker) = &self.purge_marker else { return };
                 marker.note_failure(&self.cache);
-                if !matches!(what, Purge::Key(_)) && marker.count_failed_bulk_purge() > MAX_FAILURES
+                if !matches!(purge, Purge::Key(_))
+                    && marker.count_failed_bulk_purge() > MAX_FAILURES
                 {
                     drop(timeout(DISK_TIMEOUT, self.missed_purges(MissedPurges::Overdue)).await);
                     marker.note_failure(&self.cache);
                 }
                 if timeout(MARKER_TIMEOUT, marker.wait_until_durable()).await.is_err() {
                     tracing::error!(
-                        what = ?redact_purge(what),
+                        what = ?redact_purge(purge),
                         "a restart would undo a purge; repeat it once the disk works"
                     );
                 }
-            } else if let Some(key) = varied {
+            } else if let Some(key) = key_with_variants {
                 self.remove_variants(key).await;
             }
         })
@@ -118,12 +119,12 @@ impl ResponseStore {
     /// Handles purges that this member has missed, for example because it installed a Raft snapshot. Normally this purges all responses. If
     /// the member has content that is protected from eviction, it instead marks the responses as unsafe to serve ([`Self::missed_purges`]).
     /// Errors and timeouts are only logged.
-    pub async fn skip_purges(&self, why: MissedPurges) {
+    pub async fn skip_purges(&self, reason: MissedPurges) {
         if !self.has_keeps() {
             return self.purge(&Purge::All).await;
         }
-        let noted = timeout(MARKER_TIMEOUT, self.missed_purges(why)).await;
-        if !matches!(noted, Ok(Ok(()))) {
+        let result = timeout(MARKER_TIMEOUT, self.missed_purges(reason)).await;
+        if !matches!(result, Ok(Ok(()))) {
             tracing::error!(
                 "a restart now would undo the purges that this member has missed; check --data-dir"
             );
@@ -146,15 +147,15 @@ impl ResponseStore {
         if self.remove(key).await {
             // The tombstone is best effort. Without it, a disk that comes back online may serve the old response until it is stale.
             drop(Box::pin(self.leave_tombstone(key)).await);
-        } else if let Some(marker) = &self.marker {
+        } else if let Some(marker) = &self.purge_marker {
             marker.note_failure(&self.cache);
             // Wait for the marker file with a timeout. The file may be on the stalled disk, and the client must still get the origin's
             // response.
-            let attempted = || async {
+            let wait_for_marker = || async {
                 marker.wait_for_write_attempt().await;
                 Ok(())
             };
-            if self.cache.watch.limit(DISK_TIMEOUT, attempted).await.is_err() {
+            if self.cache.watch.limit(DISK_TIMEOUT, wait_for_marker).await.is_err() {
                 tracing::warn!(
                     key = &*redacted(key),
                     "a crash before the disk answers would bring back an outdated response"
@@ -171,26 +172,26 @@ impl ResponseStore {
             return true;
         }
         Box::pin(self.prepare_removal(key)).await;
-        let removed = self.cache.start_purge(Purge::Key(key.to_owned())).await;
-        let hidden = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
-        removed.inspect_err(hidden).is_ok()
+        let result = self.cache.start_purge(Purge::Key(key.to_owned())).await;
+        let log_failure = |error: &_| tracing::debug!(key, %error, "an outdated response is hidden until it can be removed");
+        result.inspect_err(log_failure).is_ok()
     }
 
     /// Removes a body that is cached in slices. Also removes the entry with its status and headers, unless another response has replaced
     /// that entry.
     pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
-        let turn = self.lock_head_key(body).await;
+        let key_guard = self.lock_head_key(body).await;
         if self.has_head_of(body).await {
             self.remove(&body.head_key).await;
         }
-        drop(turn);
+        drop(key_guard);
         self.discard_slices(body, 0..body.slice_count()).await;
     }
 
     /// Gives up on a partly cached `body` because the origin no longer serves the missing slices. Removes the entry with its status and
     /// headers. The exception is an eviction-protected body that another task has since completed or spread across members.
     pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
-        let _turn = self.lock_head_key(body).await;
+        let _key_guard = self.lock_head_key(body).await;
         if self.has_head_of(body).await
             && !(self.is_kept(&body.head_key) && self.is_adopted(body).await)
         {
@@ -199,8 +200,10 @@ impl ResponseStore {
     }
 
     async fn lock_head_key(&self, body: &SlicedBody) -> KeyTurn {
-        self.lock_key(split_variant_key(&body.head_key).map_or(&body.head_key, |(list, ..)| list))
-            .await
+        self.lock_key(
+            split_variant_key(&body.head_key).map_or(&body.head_key, |(list_key, ..)| list_key),
+        )
+        .await
     }
 
     /// Removes the `Vary` variants that became unreachable when `key` was purged, and returns how many were removed. If the removal fails,
@@ -224,31 +227,31 @@ impl ResponseStore {
     }
 }
 
-/// Whether the purge `what` can match any cached origin response. Returns `false` if it can match only objects uploaded to the node.
-pub fn may_cover_responses(what: &Purge) -> bool {
-    !narrow_to_responses(what).is_empty()
+/// Whether the purge `purge` can match any cached origin response. Returns `false` if it can match only objects uploaded to the node.
+pub fn may_cover_responses(purge: &Purge) -> bool {
+    !narrow_to_responses(purge).is_empty()
 }
 
-/// Returns a copy of `what` with the secrets in its URL redacted, for logging.
-fn redact_purge(what: &Purge) -> Purge {
-    match what {
+/// Returns a copy of `purge` with the secrets in its URL redacted, for logging.
+fn redact_purge(purge: &Purge) -> Purge {
+    match purge {
         Purge::Key(key) => Purge::Key(redacted(key).into_owned()),
         Purge::Prefix(prefix) => Purge::Prefix(redacted(prefix).into_owned()),
-        _ => what.clone(),
+        _ => purge.clone(),
     }
 }
 
-/// Converts `what` to purges that match cached origin responses, whose keys are URLs. Objects uploaded to the cluster have other keys. The
+/// Converts `purge` to purges that match cached origin responses, whose keys are URLs. Objects uploaded to the cluster have other keys. The
 /// result is empty if no response can match.
-fn narrow_to_responses(what: &Purge) -> Vec<Purge> {
+fn narrow_to_responses(purge: &Purge) -> Vec<Purge> {
     let is_url = ResponseStore::is_response_key;
     let schemes_with = |prefix: &str| {
         let schemes = SCHEMES.into_iter().filter(|scheme| scheme.starts_with(prefix));
         schemes.map(|scheme| Purge::Prefix(scheme.to_owned())).collect()
     };
-    match what {
-        Purge::Key(text) | Purge::Prefix(text) if is_url(text) => vec![what.clone()],
-        Purge::Tag(_) => vec![what.clone()],
+    match purge {
+        Purge::Key(text) | Purge::Prefix(text) if is_url(text) => vec![purge.clone()],
+        Purge::Tag(_) => vec![purge.clone()],
         Purge::Prefix(prefix) => schemes_with(prefix),
         Purge::All => schemes_with(""),
         _ => Vec::new(),

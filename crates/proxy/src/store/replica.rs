@@ -129,10 +129,9 @@ impl ResponseStore {
         for key in &keys {
             // Skip a `Vary` variant that no longer belongs to the URL's current variant list. Purging the list leaves its variants in the
             // cache.
-            if let Some((of_list, number, _)) = split_variant_key(key) {
-                let list = inspect(of_list)?.as_ref().and_then(decode_cached);
-                if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.number == number)
-                {
+            if let Some((list_key, list_id, _)) = split_variant_key(key) {
+                let list = inspect(list_key)?.as_ref().and_then(decode_cached);
+                if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.id == list_id) {
                     continue;
                 }
             }
@@ -164,16 +163,16 @@ impl ResponseStore {
     /// removed entirely.
     pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
-        let _turn = store.lock_key(replica.name().0).await;
+        let _key_guard = store.lock_key(replica.name().0).await;
         let Ok(Some(entry)) = store.open_replica(replica).await else { return };
-        let sliced = entry.sliced_body();
+        let sliced_body = entry.sliced_body();
         // Check that this is still the corrupt copy. An import or a download may have stored the same version again since.
-        let is_same = match sliced.as_ref().zip(replica.slices.as_ref()) {
-            Some((body, slices)) => body.slices.number == slices.number,
+        let is_same_copy = match sliced_body.as_ref().zip(replica.slices.as_ref()) {
+            Some((body, slices)) => body.slices.body_id == slices.number,
             None => entry.head.times().requested.unix_ms() == replica.time.1,
         };
-        match sliced {
-            _ if !is_same => return,
+        match sliced_body {
+            _ if !is_same_copy => return,
             Some(body) => store.discard_slices(&body, parts).await,
             None => drop(store.remove(&replica.key).await),
         }
@@ -190,23 +189,23 @@ impl ResponseStore {
     }
 
     fn replica_of(&self, entry: &StoredResponse) -> Option<Replica> {
-        if self.transient.contains(entry.slices) {
+        if self.transient_bodies.contains(entry.slices) {
             return None;
         }
         let times = entry.head.times();
         let age = entry.head.freshness().age(times.received);
-        let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
+        let sent_at = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
         // A mirror's name entry only points to a body under another key, so its digest does not describe its own body.
         let has_file = entry.head.status() == StatusCode::OK
             && ResponseKey::parse(&entry.object.meta().key).form != KeyForm::Name;
         Some(Replica {
             key: entry.object.meta().key.clone(),
             version: version_of(entry)?,
-            time: (sent.as_secs(), times.requested.unix_ms()),
+            time: (sent_at.as_secs(), times.requested.unix_ms()),
             len: entry.len(),
             is_divisible: entry.can_be_striped(),
             slices: entry.sliced_body().map(|body| ReplicaSlices {
-                number: body.slices.number,
+                number: body.slices.body_id,
                 len: body.slices.len,
                 held: self.held_slices(&body),
             }),
@@ -219,12 +218,12 @@ impl ResponseStore {
 /// hub's "file not found in this branch" response.
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let status = entry.head.status();
-    let fields = entry.head.headers();
-    if status.as_u16() >= 400 && !HubRequest::is_absent(status, fields) {
+    let headers = entry.head.headers();
+    if status.as_u16() >= 400 && !HubRequest::is_absent(status, headers) {
         return None;
     }
     let validator =
-        [DIGEST_HEADER, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
+        [DIGEST_HEADER, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| headers.get(name));
     let requested_ms = if validator.is_some() { 0 } else { entry.head.times().requested.unix_ms() };
     let numbers = [
         status.as_u16().into(),
@@ -233,7 +232,7 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
         requested_ms,
     ];
     let mut hasher = Sha256::new_with_prefix(numbers.map(u64::to_le_bytes).as_flattened());
-    hasher.update(HubRequest::commit_of(fields).unwrap_or_default());
+    hasher.update(HubRequest::commit_of(headers).unwrap_or_default());
     hasher.update(validator.map(http::HeaderValue::as_bytes).unwrap_or_default());
     hasher.finalize().first_chunk().copied().map(u64::from_le_bytes)
 }

@@ -90,30 +90,36 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// Opens a replica's object to send to another member. `applied` is this member's applied log index, read before the call. Returns
+    /// Opens a replica's object to send to another member. `applied_index` is this member's applied log index, read before the call. Returns
     /// `Ok(None)` if this member lacks the object in that version.
     pub async fn send_replica(
         &self,
-        wanted: &ReplicaObject,
-        applied: u64,
+        object: &ReplicaObject,
+        applied_index: u64,
     ) -> Result<Option<ReplicaStream>, CacheError> {
         let store = self.uncounted();
-        let Some(mut entry) = store.reopen(&wanted.key).await? else { return Ok(None) };
-        if version_of(&entry) != Some(wanted.version) {
+        let Some(mut entry) = store.reopen(&object.key).await? else { return Ok(None) };
+        if version_of(&entry) != Some(object.version) {
             return Ok(None);
         }
         // Apply soft purges to the headers before sending them, because a new member does not know the soft purges from before it joined.
-        let marked = self.soft_purges.stale_copy_if_purged(&wanted.key, &entry.head, || None);
-        let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
-        let mut header =
-            ReplicaHeader { applied, head, len: 0, variants: None, sum: None, is_right: false };
-        if let Some(index) = wanted.slice {
+        let stale_head = self.soft_purges.stale_copy_if_purged(&object.key, &entry.head, || None);
+        let head = stale_head.as_ref().unwrap_or(&entry.head).to_bytes();
+        let mut header = ReplicaHeader {
+            applied: applied_index,
+            head,
+            len: 0,
+            variants: None,
+            sum: None,
+            is_right: false,
+        };
+        if let Some(index) = object.slice {
             let Some(body) = entry.sliced_body() else { return Ok(None) };
             let Some(slice) = store.try_open_slice(&body, index).await? else { return Ok(None) };
             entry.object = slice;
             header.sum = stored_sum(&entry.object);
             header.is_right = is_slice_verified(&body, &entry.object);
-        } else if let Some((key, ..)) = split_variant_key(&wanted.key) {
+        } else if let Some((key, ..)) = split_variant_key(&object.key) {
             let Some(list) = store.cache.open_expired(key).await? else { return Ok(None) };
             header.variants = Some(list.attributes().to_vec());
         }
@@ -122,7 +128,7 @@ impl ResponseStore {
     }
 
     /// Copies the slices with the indices in `parts` from other members, and then stores the response headers. `sources` holds
-    /// `(member ID, replica)` pairs, which must all have the same version. `local` is this member's current replica, which is served until
+    /// `(member ID, replica)` pairs, which must all have the same version. `local_replica` is this member's current replica, which is served until
     /// the copy completes.
     ///
     /// # Cancel safety
@@ -131,27 +137,30 @@ impl ResponseStore {
         &self,
         members: &dyn ReplicaSource,
         sources: &[(u64, &Replica)],
-        local: Option<&Replica>,
+        local_replica: Option<&Replica>,
         parts: &[u64],
     ) -> Result<(), ReplicaError> {
-        let copy = ReplicaCopy { store: self.uncounted(), members, sources, local };
-        let (_, model) = *sources.first().ok_or(ReplicaError::NotSent)?;
-        let Some(slices) = &model.slices else { return copy.store_head(None).await };
-        if let Some(local) = local.filter(|local| local.version == model.version) {
-            let body = copy.store.open_replica(local).await?.and_then(|entry| entry.sliced_body());
+        let copy = ReplicaCopy { store: self.uncounted(), members, sources, local_replica };
+        let (_, source_replica) = *sources.first().ok_or(ReplicaError::NotSent)?;
+        let Some(slices) = &source_replica.slices else { return copy.store_head(None).await };
+        if let Some(local_replica) =
+            local_replica.filter(|local_replica| local_replica.version == source_replica.version)
+        {
+            let body =
+                copy.store.open_replica(local_replica).await?.and_then(|entry| entry.sliced_body());
             return copy.store_slices(&body.ok_or(ReplicaError::Outdated)?, parts).await;
         }
-        let (header, end) = copy.pull(None).await?;
-        end.count().await;
-        let slices = SliceLayout { number: slices.number, len: slices.len, is_striped: false };
+        let (header, empty_body) = copy.pull(None).await?;
+        empty_body.count().await;
+        let slices = SliceLayout { body_id: slices.number, len: slices.len, is_striped: false };
         let body = SlicedBody {
             head_key: copy.key_for(&header).await?.into(),
             head: header.head()?.into(),
             slices,
-            len: model.len,
+            len: source_replica.len,
         };
         copy.store_slices(&body, parts).await?;
-        let is_striped = model.is_divisible && !self.has_each_slice(&body);
+        let is_striped = source_replica.is_divisible && !self.has_each_slice(&body);
         copy.store_head(Some(SliceLayout { is_striped, ..slices })).await
     }
 }
@@ -160,7 +169,7 @@ struct ReplicaCopy<'a> {
     store: ResponseStore,
     members: &'a dyn ReplicaSource,
     sources: &'a [(u64, &'a Replica)],
-    local: Option<&'a Replica>,
+    local_replica: Option<&'a Replica>,
 }
 
 impl ReplicaCopy<'_> {
@@ -169,15 +178,15 @@ impl ReplicaCopy<'_> {
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
         let mut holders = self.sources.to_vec();
         holders.retain(|(_, replica)| slice.is_none_or(|index| replica.has(index)));
-        let first = usize::try_from(slice.unwrap_or(0)).unwrap_or(0) % holders.len().max(1);
-        holders.rotate_left(first);
+        let start_index = usize::try_from(slice.unwrap_or(0)).unwrap_or(0) % holders.len().max(1);
+        holders.rotate_left(start_index);
         for (member, Replica { key, version, .. }) in holders {
-            if let Some(found) = self
+            if let Some(stream) = self
                 .members
                 .pull(member, ReplicaObject { key: key.clone(), version: *version, slice })
                 .await
             {
-                return Ok(found);
+                return Ok(stream);
             }
         }
         Err(ReplicaError::NotSent)
@@ -192,11 +201,11 @@ impl ReplicaCopy<'_> {
             .variants
             .as_ref()
             .and_then(|bytes| VariantList::from_bytes(Bytes::copy_from_slice(bytes.get(1..)?)));
-        let mut number = 0;
-        for vary in list.ok_or(ReplicaError::NotSent)?.sets.iter().rev() {
-            number = self.store.ensure_variant_list(key, vary).await?.number;
+        let mut list_id = 0;
+        for vary in list.ok_or(ReplicaError::NotSent)?.vary_sets.iter().rev() {
+            list_id = self.store.ensure_variant_list(key, vary).await?.id;
         }
-        Ok(format!("{key}#{number:016x}-{variant}"))
+        Ok(format!("{key}#{list_id:016x}-{variant}"))
     }
 
     async fn store_slices(&self, body: &SlicedBody, parts: &[u64]) -> Result<(), ReplicaError> {
@@ -204,12 +213,12 @@ impl ReplicaCopy<'_> {
             if self.store.open_slice(body, index).await.is_some() {
                 continue;
             }
-            let (header, bytes) = self.pull(Some(index)).await?;
+            let (header, chunks) = self.pull(Some(index)).await?;
             let writer =
                 self.store.begin_slice(&body.slice_key(index), &body.head, header.len).await?;
-            let (mut writer, sum) = receive(writer, &header, bytes).await?;
+            let (mut writer, checksum) = receive(writer, &header, chunks).await?;
             let kind = if header.is_right { SummedObject::RightSlice } else { SummedObject::Slice };
-            kind.store_sum(&mut writer, &Policy::default(), &body.head, sum);
+            kind.store_sum(&mut writer, &Policy::default(), &body.head, checksum);
             writer.finish(None).await?;
         }
         Ok(())
@@ -217,7 +226,7 @@ impl ReplicaCopy<'_> {
 
     async fn store_head(&self, slices: Option<SliceLayout>) -> Result<(), ReplicaError> {
         let store = &self.store;
-        let (header, bytes) = self.pull(None).await?;
+        let (header, chunks) = self.pull(None).await?;
         let key = self.key_for(&header).await?;
         let head = header.head()?;
         let mut writer = store.cache.writer(&key, Some(header.len), store_options(&head)).await?;
@@ -228,11 +237,13 @@ impl ReplicaCopy<'_> {
         }
         writer.set_attributes(attributes::encode_response(&head, slices))?;
         writer.keep_when_expired();
-        let (writer, _) = receive(writer, &header, bytes).await?;
-        let request_key = split_variant_key(&key).map_or(&*key, |(list, ..)| list);
-        let _turn = store.lock_key(request_key).await;
-        let former = store.reopen_unless_transient(&key).await?;
-        if former.as_ref().and_then(version_of) != self.local.map(|local| local.version) {
+        let (writer, _) = receive(writer, &header, chunks).await?;
+        let request_key = split_variant_key(&key).map_or(&*key, |(list_key, ..)| list_key);
+        let _key_guard = store.lock_key(request_key).await;
+        let existing_entry = store.reopen_unless_transient(&key).await?;
+        if existing_entry.as_ref().and_then(version_of)
+            != self.local_replica.map(|local| local.version)
+        {
             return Err(ReplicaError::Outdated);
         }
         store.commit_replacement(writer, &key, slices).await?;
@@ -253,15 +264,16 @@ impl ReplicaHeader {
 async fn receive(
     writer: TimedWriter,
     header: &ReplicaHeader,
-    mut bytes: BoxStream<'_, Bytes>,
+    mut chunks: BoxStream<'_, Bytes>,
 ) -> Result<(TimedWriter, u32), ReplicaError> {
     let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
-    let mut sum = SliceSum::new();
-    while let Some(chunk) = bytes.next().await {
-        sum.update(&chunk);
+    let mut checksum = SliceSum::new();
+    while let Some(chunk) = chunks.next().await {
+        checksum.update(&chunk);
         writer.write(&chunk).await?;
     }
-    let sum = sum.take();
-    let is_whole = writer.written() == header.len && header.sum.is_none_or(|stated| stated == sum);
-    is_whole.then_some((writer, sum)).ok_or(ReplicaError::NotSent)
+    let checksum = checksum.take();
+    let is_intact =
+        writer.written() == header.len && header.sum.is_none_or(|expected| expected == checksum);
+    is_intact.then_some((writer, checksum)).ok_or(ReplicaError::NotSent)
 }

@@ -50,7 +50,7 @@ pub struct ResponseStore {
     pub(super) cache: TimedCache,
     /// A marker file that signals purges that are not yet durable. Without the file (`None`), a restart may undo a purge that the cache
     /// failed to write.
-    pub(super) marker: Option<Arc<PurgeMarker>>,
+    pub(super) purge_marker: Option<Arc<PurgeMarker>>,
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     pub(super) secrets: Arc<SharedSecrets>,
@@ -58,19 +58,19 @@ pub struct ResponseStore {
     /// survive a restart.
     pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
     pub(crate) centres: Arc<CentreFile>,
-    oversized: Arc<OversizeWarnings>,
+    oversize_warnings: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. The lock is held during a flush, so that all waiting callers can share the next flush.
     pub(super) last_flush: Arc<Mutex<Option<Instant>>>,
     /// The configured maximum object size, if any. It may exceed one disk's limit, because slices spread across disks.
-    limit: Option<u64>,
+    max_object_bytes: Option<u64>,
     /// True if no maximum object size is configured, so the cache's default applies.
     has_default_limit: bool,
     /// The per-key locks that serialize updates to a [`VariantList`].
     list_locks: Arc<KeyLocks>,
     /// The per-key locks for replacing a response. See [`Self::lock_key`].
     pub(super) head_locks: Arc<KeyLocks>,
-    pub(crate) transient: TransientBodies,
+    pub(crate) transient_bodies: TransientBodies,
 }
 
 impl ResponseStore {
@@ -79,20 +79,20 @@ impl ResponseStore {
         let cache = TimedCache::new(cache.into());
         Self {
             cache,
-            marker: None,
+            purge_marker: None,
             doubt: Arc::default(),
             secrets: Arc::default(),
             xet_ledgers: None,
             centres: Arc::default(),
             soft_purges: Arc::default(),
-            oversized: Arc::default(),
+            oversize_warnings: Arc::default(),
             refusal_times: Arc::default(),
             last_flush: Arc::default(),
-            limit: None,
+            max_object_bytes: None,
             has_default_limit: false,
             list_locks: Arc::default(),
             head_locks: Arc::default(),
-            transient: TransientBodies::default(),
+            transient_bodies: TransientBodies::default(),
         }
     }
 
@@ -104,8 +104,8 @@ impl ResponseStore {
 
     /// Sets the maximum object size in bytes. `None` selects the default.
     #[must_use]
-    pub fn with_limit(self, limit: Option<u64>) -> Self {
-        Self { limit, has_default_limit: limit.is_none(), ..self }
+    pub fn with_limit(self, max_object_bytes: Option<u64>) -> Self {
+        Self { max_object_bytes, has_default_limit: max_object_bytes.is_none(), ..self }
     }
 
     /// Restores the state of Xet downloads from `folder`, and saves later downloads there.
@@ -129,45 +129,45 @@ impl ResponseStore {
     /// Returns a handle whose lookups affect neither the hit statistics nor the eviction order.
     pub(crate) fn uncounted(&self) -> Self {
         let mut store = self.clone();
-        store.cache.counts = false;
+        store.cache.counts_lookups = false;
         store
     }
 
-    /// Reopens the response that an earlier lookup identified as `known`, without disk I/O. `list` identifies the response's list of `Vary`
+    /// Reopens the response that an earlier lookup identified as `handle`, without disk I/O. `list_handle` identifies the response's list of `Vary`
     /// variants, if any. Returns `None` if either object has changed, or if a disk read would be needed.
-    pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
-        let is_current = list.is_none_or(|list| self.cache.is_current(list));
-        if is_current { self.cache.open_known(known) } else { None }
+    pub(crate) fn find_again(&self, handle: &Known, list_handle: Option<&Known>) -> Option<Object> {
+        let is_current = list_handle.is_none_or(|list_handle| self.cache.is_current(list_handle));
+        if is_current { self.cache.open_known(handle) } else { None }
     }
 
-    /// Stores an alias for the variant at `own_key`. For example, if it has `Content-Language: de`, `Accept-Language: de` then finds it.
+    /// Stores an alias for the variant at `variant_key`. For example, if it has `Content-Language: de`, `Accept-Language: de` then finds it.
     async fn add_language_alias(
         &self,
         key: &str,
-        own_key: &str,
-        request: &HeaderMap,
+        variant_key: &str,
+        request_headers: &HeaderMap,
         head: &Stored,
         vary: &HeaderMap,
     ) -> Result<(), CacheError> {
         let mut languages = head.headers().get_all(CONTENT_LANGUAGE).iter();
         let (Some(language), None) = (languages.next(), languages.next()) else { return Ok(()) };
-        let mut request = request.clone();
-        request.insert(ACCEPT_LANGUAGE, language.clone());
+        let mut request_headers = request_headers.clone();
+        request_headers.insert(ACCEPT_LANGUAGE, language.clone());
         let Some(DecodedAttributes::Variants(variants)) =
             self.cache.open_expired(key).await?.as_ref().and_then(decode_cached)
         else {
             return Ok(());
         };
-        let alias = variants.key(key, &request, vary);
-        let (Some(alias), Some(variant)) = (alias, own_key.strip_prefix(key)) else {
+        let alias_key = variants.key(key, &request_headers, vary);
+        let (Some(alias_key), Some(key_suffix)) = (alias_key, variant_key.strip_prefix(key)) else {
             return Ok(());
         };
         // Do not overwrite a variant that is already stored for exactly this language.
-        if alias == own_key || self.reopen(&alias).await?.is_some() {
+        if alias_key == variant_key || self.reopen(&alias_key).await?.is_some() {
             return Ok(());
         }
-        let mut writer = self.cache.writer(&alias, Some(0), hidden_options()).await?;
-        writer.set_attributes([&[TYPE_ALIAS], variant.as_bytes()].concat().into())?;
+        let mut writer = self.cache.writer(&alias_key, Some(0), hidden_options()).await?;
+        writer.set_attributes([&[TYPE_ALIAS], key_suffix.as_bytes()].concat().into())?;
         writer.keep_when_expired();
         writer.finish(None).await.map(drop)
     }
@@ -181,76 +181,83 @@ impl ResponseStore {
         len: Option<u64>,
     ) -> Result<(TimedWriter, String), CacheError> {
         let key = request.key();
-        let known = self.cache.open_expired(key).await?.as_ref().and_then(decode_cached);
+        let existing = self.cache.open_expired(key).await?.as_ref().and_then(decode_cached);
         // If the URL has variants, a response without `Vary` becomes one too. It serves requests that match no other variant.
-        let is_alone = match &known {
+        let is_only_response = match &existing {
             Some(DecodedAttributes::Variants(_)) => false,
-            Some(DecodedAttributes::Response(other, _)) => request.matches_variant(other),
+            Some(DecodedAttributes::Response(existing_head, _)) => {
+                request.matches_variant(existing_head)
+            }
             _ => true,
         };
-        let own_key = if is_alone && !head.headers().contains_key(VARY) {
+        let cache_key = if is_only_response && !head.headers().contains_key(VARY) {
             key.to_owned()
         } else {
             // Box this future. Most responses do not vary, and its state would enlarge the enclosing future for all of them.
-            Box::pin(self.add_variant(request, head, known)).await?
+            Box::pin(self.add_variant(request, head, existing)).await?
         };
-        let warn = |error: &_| self.oversized.warn_if_oversize(key, error);
+        let warn = |error: &_| self.oversize_warnings.warn_if_oversize(key, error);
         let mut writer =
-            self.cache.writer(&own_key, len, store_options(head)).await.inspect_err(warn)?;
+            self.cache.writer(&cache_key, len, store_options(head)).await.inspect_err(warn)?;
         writer.set_attributes(attributes::encode_response(head, None)).inspect_err(warn)?;
-        self.oversized.warn_if_tags_dropped(key, head);
+        self.oversize_warnings.warn_if_tags_dropped(key, head);
         writer.keep_when_expired();
-        Ok((writer, own_key))
+        Ok((writer, cache_key))
     }
 
-    /// Creates or updates the variant list for a response, and returns the variant's key. `known` is the entry currently stored under the
+    /// Creates or updates the variant list for a response, and returns the variant's key. `existing` is the entry currently stored under the
     /// request's key.
     async fn add_variant(
         &self,
         request: &ProxyRequest,
         head: &Stored,
-        known: Option<DecodedAttributes>,
+        existing: Option<DecodedAttributes>,
     ) -> Result<String, CacheError> {
         let key = request.key();
         let mut vary: HeaderMap =
             head.headers().get_all(VARY).iter().map(|value| (VARY, value.clone())).collect();
-        let mut fields = head.selecting();
+        let mut request_headers = head.selecting();
         if let Some(scheme) = request.origin_headers().get(X_FORWARDED_PROTO) {
-            fields.insert(X_FORWARDED_PROTO, scheme.clone());
+            request_headers.insert(X_FORWARDED_PROTO, scheme.clone());
         }
         if request.policy().match_encoding {
-            use_response_coding(&mut fields, head);
+            use_response_coding(&mut request_headers, head);
         }
         // Add the scheme to the variant keys only when the URL needs separate responses for HTTP and HTTPS.
         let is_other_scheme = |other: &Stored| {
-            let mut same = other.selecting();
-            same.extend(
-                fields.get(X_FORWARDED_PROTO).map(|scheme| (X_FORWARDED_PROTO, scheme.clone())),
+            let mut probe_headers = other.selecting();
+            probe_headers.extend(
+                request_headers
+                    .get(X_FORWARDED_PROTO)
+                    .map(|scheme| (X_FORWARDED_PROTO, scheme.clone())),
             );
-            request.policy().select(&same, &[other]).is_none()
+            request.policy().select(&probe_headers, &[other]).is_none()
         };
-        let by_scheme = match known {
+        let varies_by_scheme = match existing {
             Some(DecodedAttributes::Response(other, _)) => is_other_scheme(&other),
             Some(DecodedAttributes::Variants(variants)) => {
-                let place = variants.key(key, &fields, &vary).unwrap_or_default();
+                let existing_key = variants.key(key, &request_headers, &vary).unwrap_or_default();
                 variants.varies_by_scheme()
-                    || self.reopen(&place).await?.is_some_and(|other| is_other_scheme(&other.head))
+                    || self
+                        .reopen(&existing_key)
+                        .await?
+                        .is_some_and(|other| is_other_scheme(&other.head))
             }
             _ => false,
         };
-        if by_scheme {
+        if varies_by_scheme {
             vary.append(VARY, X_FORWARDED_PROTO.into());
         }
         let vary = join_vary_lines(&vary);
-        let own_key = self
+        let variant_key = self
             .ensure_variant_list(key, &vary)
             .await?
-            .key(key, &fields, &vary)
+            .key(key, &request_headers, &vary)
             .unwrap_or_else(|| key.to_owned());
         if request.policy().match_language {
-            self.add_language_alias(key, &own_key, &fields, head, &vary).await?;
+            self.add_language_alias(key, &variant_key, &request_headers, head, &vary).await?;
         }
-        Ok(own_key)
+        Ok(variant_key)
     }
 
     /// Removes `entry`, a variant that a newer response under a different key has superseded. A failure is only logged.
@@ -268,7 +275,7 @@ impl ResponseStore {
 
     /// The maximum object size for routes without their own limit.
     pub(crate) fn max_object(&self) -> u64 {
-        match self.limit {
+        match self.max_object_bytes {
             Some(limit) => limit.min(self.largest_possible()),
             None => self.cache.untimed().max_object(),
         }
@@ -290,23 +297,23 @@ impl ResponseStore {
         slices: SliceLayout,
         is_outdated: impl Fn() -> bool,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let (mut writer, own_key) = self.begin(request, head, Some(0)).await?;
+        let (mut writer, cache_key) = self.begin(request, head, Some(0)).await?;
         if is_outdated() {
             return Ok(None);
         }
         writer.set_attributes(attributes::encode_response(head, Some(slices)))?;
-        self.commit_replacement(writer, &own_key, Some(slices)).await?;
-        Box::pin(self.add_spares(request.key(), &own_key)).await;
+        self.commit_replacement(writer, &cache_key, Some(slices)).await?;
+        Box::pin(self.add_spares(request.key(), &cache_key)).await;
         // Check that no other response has replaced this one. The caller must not write slices into another response's body.
-        Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
+        Ok(self.reopen(&cache_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
-    /// Copies a sliced response's headers (`own_key`) and its variant list (`key`, if different) to a second disk. Slices are found only
+    /// Copies a sliced response's headers (`head_key`) and its variant list (`request_key`, if different) to a second disk. Slices are found only
     /// through these objects. Without the copies, losing one disk would make the slices on all disks unreachable.
-    pub(super) async fn add_spares(&self, key: &str, own_key: &str) {
-        self.cache.add_spare(own_key).await;
-        if own_key != key {
-            self.cache.add_spare(key).await;
+    pub(super) async fn add_spares(&self, request_key: &str, head_key: &str) {
+        self.cache.add_spare(head_key).await;
+        if head_key != request_key {
+            self.cache.add_spare(request_key).await;
         }
     }
 
@@ -335,7 +342,7 @@ impl ResponseStore {
     /// Creates the slice layout for a new response. The slice keys include a new random ID, so leftover slices of a purged response are
     /// never reused.
     pub(crate) fn new_slice_layout(&self, is_striped: bool) -> Result<SliceLayout, CacheError> {
-        Ok(SliceLayout { number: random()?, len: self.slice_len(), is_striped })
+        Ok(SliceLayout { body_id: random()?, len: self.slice_len(), is_striped })
     }
 
     /// Starts storing a slice. Slices are hidden from listings.
@@ -365,25 +372,25 @@ impl ResponseStore {
         index: u64,
     ) -> Result<Option<Object>, CacheError> {
         let object = self.cache.open_expired(&body.slice_key(index)).await?;
-        let bytes = body.slice_range(index);
-        Ok(object.filter(|object| object.len() == bytes.end - bytes.start))
+        let range = body.slice_range(index);
+        Ok(object.filter(|object| object.len() == range.end - range.start))
     }
 
     /// Opens a slice that will be read much later. Returns `None` if the slice is missing or the cache fails. Call [`Self::is_intact`] just
     /// before reading, to check for corruption.
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let key = body.slice_key(index);
-        let bytes = body.slice_range(index);
+        let range = body.slice_range(index);
         let object =
             self.cache.open_slice(&key, body.len).await.ok_or_log("a slice cannot be read")??;
-        (object.len() == bytes.end - bytes.start).then_some(object)
+        (object.len() == range.end - range.start).then_some(object)
     }
 
     /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.
     pub(crate) async fn is_intact(&self, slice: &Object) -> bool {
-        let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
+        let result = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
         // A stalled disk does not mean corruption, so leave it to the reader to handle the stall.
-        matches!(verified, Ok(()) | Err(CacheError::Stalled))
+        matches!(result, Ok(()) | Err(CacheError::Stalled))
     }
 
     /// Looks up the stored response that `body` belongs to. Returns `None` if that response was removed or replaced.
@@ -437,26 +444,26 @@ impl ResponseStore {
         vary: &HeaderMap,
     ) -> Result<Arc<VariantList>, CacheError> {
         // Lock the list, or two responses could each create one. The variant in the overwritten list would be unreachable.
-        let _changing = self.list_locks.lock(key).await;
+        let _list_guard = self.list_locks.lock(key).await;
         let object = self.cache.open_expired(key).await?;
-        let known = object.as_ref().and_then(decode_cached);
-        if let (Some(DecodedAttributes::Variants(known)), Some(object)) = (known, &object) {
-            if known.sets.first() == Some(vary)
-                || vary.is_empty() && known.sets.last() == Some(vary)
+        let existing = object.as_ref().and_then(decode_cached);
+        if let (Some(DecodedAttributes::Variants(existing)), Some(object)) = (existing, &object) {
+            if existing.vary_sets.first() == Some(vary)
+                || vary.is_empty() && existing.vary_sets.last() == Some(vary)
             {
-                return Ok(known);
+                return Ok(existing);
             }
-            let others = known.sets.iter().filter(|set| *set != vary).cloned();
-            let mut sets: Vec<_> =
-                [vary.clone()].into_iter().chain(others).take(MAX_VARY_SETS).collect();
+            let other_sets = existing.vary_sets.iter().filter(|set| *set != vary).cloned();
+            let mut vary_sets: Vec<_> =
+                [vary.clone()].into_iter().chain(other_sets).take(MAX_VARY_SETS).collect();
             // Sort the entry for responses without `Vary` last, because it matches every request.
-            sets.sort_by_key(HeaderMap::is_empty);
-            let variants = VariantList { number: known.number, sets };
+            vary_sets.sort_by_key(HeaderMap::is_empty);
+            let variants = VariantList { id: existing.id, vary_sets };
             // `renew` fails if the list was purged. A writer could not detect that, because it sees hidden objects as absent.
             self.cache.renew(object, variants.to_bytes(), hidden_options().ttl, Vec::new()).await?;
             return Ok(Arc::new(variants));
         }
-        let variants = VariantList { number: random()?, sets: vec![vary.clone()] };
+        let variants = VariantList { id: random()?, vary_sets: vec![vary.clone()] };
         let mut writer = self.cache.writer(key, Some(0), hidden_options()).await?;
         writer.set_attributes(variants.to_bytes())?;
         writer.keep_when_expired();
@@ -471,42 +478,45 @@ impl ResponseStore {
         let attributes = attributes::encode_response(head, entry.slices);
         let tags = tags(head).map(str::to_owned).collect();
         let key = &object.meta().key;
-        let renewed = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;
+        let result = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;
         if entry.slices.is_some() {
             // Make the spare copy even after a failure. A concurrent update that won could not make it while this update ran.
             Box::pin(self.cache.add_spare(key)).await;
         }
-        let Err(error) = renewed else {
-            self.oversized.warn_if_tags_dropped(ResponseKey::parse(key).url, head);
+        let Err(error) = result else {
+            self.oversize_warnings.warn_if_tags_dropped(ResponseKey::parse(key).url, head);
             return;
         };
         tracing::debug!(key, %error, "a newer head was not stored");
-        self.oversized.warn_if_oversize(ResponseKey::parse(key).url, &error);
+        self.oversize_warnings.warn_if_oversize(ResponseKey::parse(key).url, &error);
         // Remove the response, because a purge by its new tags would miss it. It can stay if another request has already stored those tags.
         if !entry.has_tags_of(head)
-            && !matches!(self.reopen(key).await, Ok(Some(now)) if now.has_tags_of(head))
+            && !matches!(self.reopen(key).await, Ok(Some(current)) if current.has_tags_of(head))
         {
             self.remove(key).await;
         }
     }
 
     /// Opens a response by the key that [`Self::begin`] returned.
-    pub(crate) async fn reopen(&self, own_key: &str) -> Result<Option<StoredResponse>, CacheError> {
-        Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::from_object))
+    pub(crate) async fn reopen(
+        &self,
+        cache_key: &str,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        Ok(self.cache.open_expired(cache_key).await?.and_then(StoredResponse::from_object))
     }
 
     /// Prepares for a purge of `key` by removing the response's slices in the background. Slices are hidden from key scans, so the purge
     /// would leave them behind. Returns whether `key` holds a [`VariantList`].
     pub(crate) async fn prepare_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
-        let varies =
+        let has_variants =
             matches!(object.as_ref().and_then(decode_cached), Some(DecodedAttributes::Variants(_)));
         if let Some(body) =
             object.and_then(StoredResponse::from_object).and_then(|entry| entry.sliced_body())
         {
             self.discard_in_background(body);
         }
-        varies
+        has_variants
     }
 
     /// Removes a body's slices in a background task, because there may be thousands. Active readers are unaffected, since they have pinned
@@ -533,9 +543,9 @@ impl ResponseStore {
         }
     }
 
-    /// Returns the first `at_most` keys with `prefix`, in order. May include the keys of purged responses.
-    pub(crate) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
-        self.cache.sorted_keys(prefix, at_most).await
+    /// Returns the first `max_keys` keys with `prefix`, in order. May include the keys of purged responses.
+    pub(crate) async fn sorted_keys(&self, prefix: &str, max_keys: usize) -> Vec<String> {
+        self.cache.sorted_keys(prefix, max_keys).await
     }
 
     /// Whether the cache might contain `key`, or is currently writing it. Does not wait for the disk.

@@ -18,8 +18,8 @@ impl ResponseStore {
     /// Loads the cluster's [`KeySecret`]s from `path`, and saves later additions there.
     #[must_use]
     pub async fn with_secrets(self, path: PathBuf) -> Self {
-        let stored = tokio::fs::read(&path).await.unwrap_or_default();
-        self.add_secrets(serde_json::from_slice(&stored).unwrap_or_default()).await;
+        let bytes = tokio::fs::read(&path).await.unwrap_or_default();
+        self.add_secrets(serde_json::from_slice(&bytes).unwrap_or_default()).await;
         *self.secrets.file.lock().await = Some(path);
         self
     }
@@ -33,29 +33,29 @@ impl ResponseStore {
     /// Adds this cache's secret to the cluster's shared list, if it is missing there. The secret is used to hash credentials into cache
     /// keys.
     pub async fn share_own_secret(&self) {
-        let known = self.shared_secrets();
+        let secrets = self.shared_secrets();
         let bytes = self.cache.secret();
-        if known.iter().all(|secret| secret.bytes != bytes) {
+        if secrets.iter().all(|secret| secret.bytes != bytes) {
             let since_ms =
-                known.last().map_or(0, |secret| secret.since_ms.saturating_add(1)).max(now_ms());
+                secrets.last().map_or(0, |secret| secret.since_ms.saturating_add(1)).max(now_ms());
             self.add_secrets(vec![KeySecret { since_ms, bytes }]).await;
         }
     }
 
-    /// Merges the secrets in `all` into the cluster's shared list of key-hashing secrets, and saves the list if it changed.
-    pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
-        let file = self.secrets.file.lock().await;
-        let known = self.shared_secrets();
-        all.extend(&known);
-        all.sort_unstable();
-        all.dedup();
-        all.truncate(MAX_SECRETS);
-        if all == known {
+    /// Merges the secrets in `secrets` into the cluster's shared list of key-hashing secrets, and saves the list if it changed.
+    pub async fn add_secrets(&self, mut secrets: Vec<KeySecret>) {
+        let path_guard = self.secrets.file.lock().await;
+        let existing = self.shared_secrets();
+        secrets.extend(&existing);
+        secrets.sort_unstable();
+        secrets.dedup();
+        secrets.truncate(MAX_SECRETS);
+        if secrets == existing {
             return;
         }
-        let text = serde_json::to_vec(&all).unwrap_or_default();
-        self.secrets.all.store(Arc::new(all));
-        if let Some(path) = file.clone()
+        let text = serde_json::to_vec(&secrets).unwrap_or_default();
+        self.secrets.all.store(Arc::new(secrets));
+        if let Some(path) = path_guard.clone()
             && let Ok(Err(error)) =
                 tokio::task::spawn_blocking(move || replace_file(&path, &text)).await
         {
@@ -66,37 +66,41 @@ impl ResponseStore {
     /// Selects one secret for hashing credentials. This is normally the cache's own secret. If the cluster's shared list contains only
     /// other secrets, returns the oldest of those.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
-        let local = self.cache.secret();
-        let all = self.secrets.all.load();
-        all.iter()
-            .find(|secret| secret.bytes == local)
-            .or(all.first())
-            .map_or(local, |secret| secret.bytes)
+        let local_secret = self.cache.secret();
+        let shared_secrets = self.secrets.all.load();
+        shared_secrets
+            .iter()
+            .find(|secret| secret.bytes == local_secret)
+            .or(shared_secrets.first())
+            .map_or(local_secret, |secret| secret.bytes)
     }
 
     /// Returns every secret that may have been used to hash credentials into cache keys: the cluster's secrets, oldest first, and this
     /// cache's own.
     pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
-        let mut all: Vec<_> = self.secrets.all.load().iter().map(|secret| secret.bytes).collect();
-        all.extend(Some(self.cache.secret()).filter(|secret| !all.contains(secret)));
-        all
+        let mut secrets: Vec<_> =
+            self.secrets.all.load().iter().map(|secret| secret.bytes).collect();
+        secrets.extend(Some(self.cache.secret()).filter(|secret| !secrets.contains(secret)));
+        secrets
     }
 
-    /// Builds a cache key that contains hashed credentials. A cluster may have several hashing secrets, and `make` builds the key for one
+    /// Builds a cache key that contains hashed credentials. A cluster may have several hashing secrets, and `build_key` builds the key for one
     /// of them. Tries each secret, and returns the first key that appears to be cached. If none does, returns the key for the oldest
     /// secret.
-    pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
-        let Some(usual) = self.secrets.all.load().first().map(|secret| make(secret.bytes)) else {
-            return make(self.cache.secret());
+    pub(crate) fn hashed_key(&self, build_key: impl Fn([u8; 16]) -> String) -> String {
+        let Some(default_key) =
+            self.secrets.all.load().first().map(|secret| build_key(secret.bytes))
+        else {
+            return build_key(self.cache.secret());
         };
-        if self.may_hold(&usual) {
-            return usual;
+        if self.may_hold(&default_key) {
+            return default_key;
         }
         self.all_secrets()
             .into_iter()
             .skip(1)
-            .map(make)
+            .map(build_key)
             .find(|key| self.may_hold(key))
-            .unwrap_or(usual)
+            .unwrap_or(default_key)
     }
 }

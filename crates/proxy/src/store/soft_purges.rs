@@ -32,23 +32,25 @@ pub(crate) struct SoftPurges {
     /// The time of the latest soft purge, in milliseconds since the Unix epoch.
     newest_ms: AtomicU64,
     /// The number of rule updates since startup. It is incremented after the new rules become visible.
-    count: AtomicU64,
-    changing: parking_lot::Mutex<()>,
+    update_count: AtomicU64,
+    update_lock: parking_lot::Mutex<()>,
     /// The file that persists the rules. If this is `None`, a restart undoes the soft purges.
     path: Option<PathBuf>,
-    /// The value of `count` when the file was last written. Locked during a write.
-    written: Arc<tokio::sync::Mutex<u64>>,
+    /// The value of `update_count` when the file was last written. Locked during a write.
+    saved_count: Arc<tokio::sync::Mutex<u64>>,
 }
 
 impl SoftPurges {
     /// Loads the rules from `path`. If the file is unreadable, marks all responses as stale.
     pub(super) async fn open(path: PathBuf) -> Self {
         let file = path.clone();
-        let found = spawn_blocking(move || read(&file)).await.unwrap_or_else(|end| Err(end.into()));
+        let loaded_rules = spawn_blocking(move || read(&file))
+            .await
+            .unwrap_or_else(|join_error| Err(join_error.into()));
         let purges = Self { path: Some(path.clone()), ..Self::default() };
-        match found {
-            Ok(found) => purges.update_rules(|rules| {
-                *rules = found;
+        match loaded_rules {
+            Ok(loaded_rules) => purges.update_rules(|rules| {
+                *rules = loaded_rules;
                 rules.correct_clock(now_ms());
             }),
             Err(error) => {
@@ -61,58 +63,59 @@ impl SoftPurges {
     }
 
     /// Applies a soft purge and saves it to the rules file. If saving fails, the purge still applies until the process exits.
-    pub(super) async fn add(&self, what: &Purge) -> io::Result<()> {
-        self.update_rules(|rules| rules.add(what, now_ms()));
+    pub(super) async fn add(&self, purge: &Purge) -> io::Result<()> {
+        self.update_rules(|rules| rules.add(purge, now_ms()));
         self.save().await
     }
 
     async fn save(&self) -> io::Result<()> {
-        let written = timeout(FILE_TIMEOUT, self.write(self.update_count())).await;
-        written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+        let result = timeout(FILE_TIMEOUT, self.write(self.update_count())).await;
+        result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
     }
 
     /// Returns the number of rule updates since startup. If the number is unchanged, no soft purge has happened in between.
     pub(crate) fn update_count(&self) -> u64 {
-        self.count.load(Ordering::Acquire)
+        self.update_count.load(Ordering::Acquire)
     }
 
-    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `pointer` returns the URL if the response
+    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `mutable_url` returns the URL if the response
     /// is a mirror's mutable resource, such as a tag.
     pub(crate) fn stale_copy_if_purged<'a>(
         &self,
         key: &str,
         head: &Stored,
-        pointer: impl FnOnce() -> Option<&'a str>,
+        mutable_url: impl FnOnce() -> Option<&'a str>,
     ) -> Option<Stored> {
         let requested_ms = head.times().requested.unix_ms();
         if requested_ms > self.newest_ms.load(Ordering::Acquire) {
             return None;
         }
         let rules = self.rules.load();
-        let moved_ms = pointer().map_or(0, |url| rules.newest_by_prefix(&pointer_rule(url)));
-        let purged_ms = rules.newest_for(key, || tags(head)).max(moved_ms);
+        let url_purged_ms =
+            mutable_url().map_or(0, |url| rules.newest_by_prefix(&pointer_rule(url)));
+        let purged_ms = rules.newest_for(key, || tags(head)).max(url_purged_ms);
         // Cap the purge time at the current time, because the clock may have been set back since the purge.
         (requested_ms <= purged_ms)
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
     }
 
     fn update_rules(&self, change: impl FnOnce(&mut SoftRules)) {
-        let _changing = self.changing.lock();
+        let _update_guard = self.update_lock.lock();
         let mut rules = SoftRules::clone(&self.rules.load());
         change(&mut rules);
         let newest_ms = rules.newest();
         self.rules.store(Arc::new(rules));
         self.newest_ms.store(newest_ms, Ordering::Release);
-        self.count.fetch_add(1, Ordering::AcqRel);
+        self.update_count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Saves the rules, unless the file already includes update number `wanted`. Concurrent callers share one write.
-    async fn write(&self, wanted: u64) -> io::Result<()> {
-        let mut written = self.written.clone().lock_owned().await;
-        if *written >= wanted {
+    /// Saves the rules, unless the file already includes update number `min_count`. Concurrent callers share one write.
+    async fn write(&self, min_count: u64) -> io::Result<()> {
+        let mut saved_count = self.saved_count.clone().lock_owned().await;
+        if *saved_count >= min_count {
             return Ok(());
         }
-        let count = self.update_count();
+        let update_count = self.update_count();
         let rules = self.rules.load_full();
         let path = self.path.clone();
         let work = move || {
@@ -120,7 +123,7 @@ impl SoftPurges {
             // purge's timestamp, and its response would count as stale.
             std::thread::sleep(Duration::from_millis(1));
             path.map_or(Ok(()), |path| replace_file(&path, &serde_json::to_vec(&*rules)?))?;
-            *written = count;
+            *saved_count = update_count;
             Ok(())
         };
         spawn_blocking(work).await?
@@ -134,11 +137,11 @@ impl SoftPurges {
     }
 
     pub(super) async fn import(&self, exported: &[u8]) -> io::Result<()> {
-        let Ok(found) = serde_json::from_slice(exported) else {
+        let Ok(imported_rules) = serde_json::from_slice(exported) else {
             return self.add(&Purge::All).await;
         };
         self.update_rules(|rules| {
-            rules.merge(found);
+            rules.merge(imported_rules);
             rules.correct_clock(now_ms());
         });
         self.save().await

@@ -29,15 +29,15 @@ pub(super) struct SoftRules {
 }
 
 impl SoftRules {
-    pub(super) fn add(&mut self, what: &Purge, now_ms: u64) {
+    pub(super) fn add(&mut self, purge: &Purge, now_ms: u64) {
         self.correct_clock(now_ms);
-        let time = match what {
+        let purged_ms = match purge {
             Purge::Key(key) => self.keys.entry(key.clone()).or_default(),
             Purge::Prefix(prefix) => self.prefixes.entry(prefix.clone()).or_default(),
             Purge::Tag(tag) => self.tags.entry(tag.clone()).or_default(),
             _ => &mut self.all,
         };
-        *time = now_ms.max(*time);
+        *purged_ms = now_ms.max(*purged_ms);
         self.merge_oldest();
     }
 
@@ -46,9 +46,9 @@ impl SoftRules {
         self.all = self.all.max(other.all);
         let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
         for (rules, other) in rules.into_iter().zip([other.keys, other.prefixes, other.tags]) {
-            for (text, time) in other {
-                let known = rules.entry(text).or_default();
-                *known = time.max(*known);
+            for (text, purged_ms) in other {
+                let existing_ms = rules.entry(text).or_default();
+                *existing_ms = purged_ms.max(*existing_ms);
             }
         }
         self.merge_oldest();
@@ -58,9 +58,9 @@ impl SoftRules {
     /// rule takes over each removed rule's timestamp.
     fn merge_oldest(&mut self) {
         loop {
-            let all = self.all;
+            let catch_all_ms = self.all;
             for rules in [&mut self.keys, &mut self.prefixes, &mut self.tags] {
-                rules.retain(|_, time| *time > all);
+                rules.retain(|_, purged_ms| *purged_ms > catch_all_ms);
             }
             let bytes: usize = self.all_rules().map(|(text, _)| text.len()).sum();
             if self.all_rules().count() <= MAX_RULES && bytes <= MAX_BYTES {
@@ -68,25 +68,29 @@ impl SoftRules {
             }
             // First fold the rules for mirrors' mutable resources into a catch-all of their own. Writes through a mirror create these
             // rules, and must not make unrelated responses stale.
-            let pointers = self.prefixes.iter().filter(|(text, _)| {
+            let pointer_rules = self.prefixes.iter().filter(|(text, _)| {
                 text.strip_prefix(POINTER_RULE_PREFIX).is_some_and(|url| !url.is_empty())
             });
-            if let Some((time, text)) = pointers.map(|(text, time)| (*time, text.clone())).min() {
+            if let Some((purged_ms, text)) =
+                pointer_rules.map(|(text, purged_ms)| (*purged_ms, text.clone())).min()
+            {
                 self.prefixes.remove(&text);
-                let of_all = self.prefixes.entry(POINTER_RULE_PREFIX.to_owned()).or_default();
-                *of_all = time.max(*of_all);
+                let all_pointers_ms =
+                    self.prefixes.entry(POINTER_RULE_PREFIX.to_owned()).or_default();
+                *all_pointers_ms = purged_ms.max(*all_pointers_ms);
                 continue;
             }
-            self.all = self.all_rules().map(|(_, time)| *time).min().unwrap_or(all);
+            self.all =
+                self.all_rules().map(|(_, purged_ms)| *purged_ms).min().unwrap_or(catch_all_ms);
         }
     }
 
     /// Resets timestamps that are more than [`MAX_FUTURE_MS`] in the future to `now_ms`, because they come from a wrong clock.
     pub(super) fn correct_clock(&mut self, now_ms: u64) {
         let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
-        for time in rules.into_iter().flat_map(BTreeMap::values_mut).chain([&mut self.all]) {
-            if time.saturating_sub(now_ms) > MAX_FUTURE_MS {
-                *time = now_ms;
+        for purged_ms in rules.into_iter().flat_map(BTreeMap::values_mut).chain([&mut self.all]) {
+            if purged_ms.saturating_sub(now_ms) > MAX_FUTURE_MS {
+                *purged_ms = now_ms;
             }
         }
     }
@@ -103,26 +107,27 @@ impl SoftRules {
         tags: impl FnOnce() -> T,
     ) -> u64 {
         let tags = (!self.tags.is_empty()).then(tags).into_iter().flatten();
-        let exact = tags.filter_map(|tag| self.tags.get(tag)).chain(self.keys.get(key));
-        exact.copied().fold(self.all.max(self.newest_by_prefix(key)), u64::max)
+        let exact_matches = tags.filter_map(|tag| self.tags.get(tag)).chain(self.keys.get(key));
+        exact_matches.copied().fold(self.all.max(self.newest_by_prefix(key)), u64::max)
     }
 
     pub(super) fn newest_by_prefix(&self, key: &str) -> u64 {
-        let mut newest = 0;
-        let mut end = Included(key);
-        while let Some((prefix, time)) = self.prefixes.range::<str, _>((Unbounded, end)).next_back()
+        let mut newest_ms = 0;
+        let mut upper_bound = Included(key);
+        while let Some((prefix, purged_ms)) =
+            self.prefixes.range::<str, _>((Unbounded, upper_bound)).next_back()
         {
-            let same = prefix.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
+            let common_len = prefix.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
             // Continue the search backwards. Any remaining rule that is a prefix of `key` must also be a prefix of the text that `key`
             // shares with this rule.
-            end = if same == prefix.len() {
-                newest = newest.max(*time);
+            upper_bound = if common_len == prefix.len() {
+                newest_ms = newest_ms.max(*purged_ms);
                 Excluded(prefix.as_str())
             } else {
-                Included(&key[..key.floor_char_boundary(same)])
+                Included(&key[..key.floor_char_boundary(common_len)])
             };
         }
-        newest
+        newest_ms
     }
 
     fn all_rules(&self) -> impl Iterator<Item = (&String, &u64)> {

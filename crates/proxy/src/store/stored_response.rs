@@ -26,8 +26,8 @@ pub(crate) struct StoredResponse {
 
 /// Returns the slice size for a cache whose maximum object size is `max_object`.
 pub(crate) fn slice_len(max_object: u64) -> u64 {
-    let longest = MAX_SLICE_BYTES.min(max_object.max(1));
-    1 << longest.ilog2()
+    let max_len = MAX_SLICE_BYTES.min(max_object.max(1));
+    1 << max_len.ilog2()
 }
 
 /// Whether `head` belongs to a partial response that an earlier release wrongly stored as a complete one.
@@ -64,13 +64,13 @@ impl StoredResponse {
     /// Whether `body` belongs to this response. Compares only the body ID, because the layout's `is_striped` flag may have changed since
     /// `body` was read.
     pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
-        self.slices.is_some_and(|slices| slices.number == body.slices.number)
+        self.slices.is_some_and(|slices| slices.body_id == body.slices.body_id)
     }
 
-    /// Whether this is a non-error response (status below 400) that has replaced the one the caller saw earlier. `seen` is the time at
+    /// Whether this is a non-error response (status below 400) that has replaced the one the caller saw earlier. `seen_received_at` is the time at
     /// which that earlier response was received, if there was one.
-    pub(crate) fn supersedes(&self, seen: Option<Timestamp>) -> bool {
-        self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
+    pub(crate) fn supersedes(&self, seen_received_at: Option<Timestamp>) -> bool {
+        self.head.status().as_u16() < 400 && seen_received_at != Some(self.head.times().received)
     }
 
     /// Returns a description of the body's slices, or `None` if the body is stored in one piece.
@@ -87,8 +87,9 @@ impl StoredResponse {
 
     /// Length of the body in bytes.
     pub(crate) fn len(&self) -> u64 {
-        let announced = || self.head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
-        self.slices.and_then(|_| announced()).unwrap_or_else(|| self.object.len())
+        let content_length =
+            || self.head.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+        self.slices.and_then(|_| content_length()).unwrap_or_else(|| self.object.len())
     }
 }
 
@@ -109,7 +110,7 @@ impl SlicedBody {
     }
 
     pub(crate) fn slice_key(&self, index: u64) -> String {
-        format!("{}#{:016x}.{index:x}", self.head_key, self.slices.number)
+        format!("{}#{:016x}.{index:x}", self.head_key, self.slices.body_id)
     }
 
     /// The lengths of the body and of its slices.
@@ -122,9 +123,9 @@ impl SlicedBody {
         self.slices.range(index, self.len)
     }
 
-    /// Returns the indices of the slices that overlap `bytes`.
-    pub(crate) fn slice_indices(&self, bytes: &Range<u64>) -> Range<u64> {
-        bytes.start / self.slices.len..bytes.end.min(self.len).div_ceil(self.slices.len)
+    /// Returns the indices of the slices that overlap `range`.
+    pub(crate) fn slice_indices(&self, range: &Range<u64>) -> Range<u64> {
+        range.start / self.slices.len..range.end.min(self.len).div_ceil(self.slices.len)
     }
 }
 
@@ -143,7 +144,7 @@ mod tests {
         for (max_object, len) in [(u64::MAX, 8 << 20), (5 << 20, 4 << 20), (4096, 4096), (0, 1)] {
             assert_eq!(slice_len(max_object), len);
         }
-        let slices = SliceLayout { number: 0, len: 10, is_striped: false };
+        let slices = SliceLayout { body_id: 0, len: 10, is_striped: false };
         assert_eq!([0, 2, 3].map(|index| slices.range(index, 25)), [0..10, 20..25, 25..25]);
     }
 }

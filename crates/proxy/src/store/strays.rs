@@ -10,7 +10,7 @@ use crate::key::ResponseKey;
 #[derive(Debug)]
 pub struct StraySlices {
     head_key: String,
-    number: u64,
+    body_id: u64,
     keys: Vec<String>,
 }
 
@@ -18,11 +18,11 @@ impl StraySlices {
     /// Whether these orphaned slices are part of the body of `replica`. Slices are found through their response's headers, so copying that
     /// replica's headers to this node would make them usable.
     pub fn belong_to(&self, replica: &Replica) -> bool {
-        replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
+        replica.slices.as_ref().is_some_and(|slices| slices.number == self.body_id)
     }
 
     fn belong_to_head(&self, head: &StoredResponse) -> bool {
-        head.slices.is_some_and(|slices| slices.number == self.number)
+        head.slices.is_some_and(|slices| slices.body_id == self.body_id)
     }
 }
 
@@ -48,13 +48,13 @@ impl ResponseStore {
     /// being copied to this node. Errors are ignored.
     pub async fn drop_stray_slices(&self, slices: &StraySlices) {
         let store = self.uncounted();
-        let _turn = store.lock_key(&slices.head_key).await;
-        let is_useless = match store.reopen(&slices.head_key).await {
+        let _key_guard = store.lock_key(&slices.head_key).await;
+        let is_orphaned = match store.reopen(&slices.head_key).await {
             Ok(Some(head)) => !slices.belong_to_head(&head),
             Ok(None) => !self.may_hold(&slices.head_key),
             Err(_) => false,
         };
-        if is_useless {
+        if is_orphaned {
             drop(store.cache.discard(&slices.keys).await);
         }
     }
@@ -85,12 +85,14 @@ impl ResponseStore {
 fn group_by_body(keys: Vec<String>) -> Vec<StraySlices> {
     let mut bodies = Vec::<StraySlices>::new();
     for key in keys {
-        let ResponseKey { head, sliced_body: Some(number), .. } = ResponseKey::parse(&key) else {
+        let ResponseKey { head, sliced_body: Some(body_id), .. } = ResponseKey::parse(&key) else {
             continue;
         };
-        match bodies.last_mut().filter(|last| last.number == number && last.head_key == head) {
+        match bodies.last_mut().filter(|last| last.body_id == body_id && last.head_key == head) {
             Some(last) => last.keys.push(key),
-            None => bodies.push(StraySlices { head_key: head.to_owned(), number, keys: vec![key] }),
+            None => {
+                bodies.push(StraySlices { head_key: head.to_owned(), body_id, keys: vec![key] });
+            }
         }
     }
     bodies

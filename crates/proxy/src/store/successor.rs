@@ -13,13 +13,16 @@ impl ResponseStore {
         self.head_locks.lock(key).await
     }
 
-    /// Opens the response stored under `own_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once its
+    /// Opens the response stored under `cache_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once its
     /// current readers finish.
     pub(super) async fn reopen_unless_transient(
         &self,
-        own_key: &str,
+        cache_key: &str,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        Ok(self.reopen(own_key).await?.filter(|entry| !self.transient.contains(entry.slices)))
+        Ok(self
+            .reopen(cache_key)
+            .await?
+            .filter(|entry| !self.transient_bodies.contains(entry.slices)))
     }
 
     /// Commits a response (only its head, if `slices` is set), then frees the slices of the response it replaces. A failed commit leaves
@@ -27,14 +30,14 @@ impl ResponseStore {
     pub(crate) async fn commit_replacement(
         &self,
         writer: TimedWriter,
-        own_key: &str,
+        cache_key: &str,
         slices: Option<SliceLayout>,
     ) -> Result<(), CacheError> {
-        let former = self.uncounted().reopen(own_key).await.unwrap_or_default();
-        let former = former.and_then(|entry| entry.sliced_body());
+        let previous = self.uncounted().reopen(cache_key).await.unwrap_or_default();
+        let previous = previous.and_then(|entry| entry.sliced_body());
         writer.finish(None).await?;
-        let number = slices.map(|slices| slices.number);
-        if let Some(body) = former.filter(|body| Some(body.slices.number) != number) {
+        let body_id = slices.map(|slices| slices.body_id);
+        if let Some(body) = previous.filter(|body| Some(body.slices.body_id) != body_id) {
             self.discard_in_background(body);
         }
         Ok(())

@@ -46,25 +46,26 @@ fn tags_within_limits(head: &Stored) -> (Vec<&str>, bool) {
     let mut seen = BTreeSet::new();
     let mut tags: Vec<&str> =
         split_header(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
-    let mut used = None;
-    let mut is_cut = false;
-    let others = split_header(head, SURROGATE_KEY, b" \t").chain(split_header(head, XKEY, b", \t"));
-    for tag in others.filter(|tag| seen.insert(*tag)) {
-        let used: &mut usize = used.get_or_insert_with(|| {
+    let mut used_bytes = None;
+    let mut has_dropped_tags = false;
+    let optional_tags =
+        split_header(head, SURROGATE_KEY, b" \t").chain(split_header(head, XKEY, b", \t"));
+    for tag in optional_tags.filter(|tag| seen.insert(*tag)) {
+        let used_bytes: &mut usize = used_bytes.get_or_insert_with(|| {
             let tag_bytes: usize = tags.iter().copied().map(str::len).sum();
             BEFORE_HEAD_BYTES + head.to_bytes().len() + tag_bytes
         });
         if tags.len() < MAX_TAGS
             && tag.len() <= MAX_TAG_BYTES
-            && *used + tag.len() <= MAX_METADATA_BYTES
+            && *used_bytes + tag.len() <= MAX_METADATA_BYTES
         {
-            *used += tag.len();
+            *used_bytes += tag.len();
             tags.push(tag);
         } else {
-            is_cut = true;
+            has_dropped_tags = true;
         }
     }
-    (tags, is_cut)
+    (tags, has_dropped_tags)
 }
 
 fn split_header<'a>(
@@ -107,11 +108,12 @@ impl OversizeWarnings {
     }
 
     fn should_warn(&self, key: &str, now: Instant) -> bool {
-        let mut warned = self.0.lock();
-        warned.retain(|(_, when)| now.duration_since(*when) < WARNING_PERIOD);
-        let is_new = warned.len() < MAX_WARNINGS && warned.iter().all(|(known, _)| known != key);
+        let mut warnings = self.0.lock();
+        warnings.retain(|(_, warned_at)| now.duration_since(*warned_at) < WARNING_PERIOD);
+        let is_new = warnings.len() < MAX_WARNINGS
+            && warnings.iter().all(|(warned_key, _)| warned_key != key);
         if is_new {
-            warned.push((key.to_owned(), now));
+            warnings.push((key.to_owned(), now));
         }
         is_new
     }

@@ -19,13 +19,13 @@ pub(super) struct TimedCache {
     cache: Disks,
     pub(super) watch: DiskWatch,
     /// Whether lookups count in the hit statistics and mark objects as recently used.
-    pub(super) counts: bool,
+    pub(super) counts_lookups: bool,
 }
 
 /// These methods wrap the corresponding methods of [`Disks`] and [`RawDiskCache`].
 impl TimedCache {
     pub(super) fn new(cache: Disks) -> Self {
-        Self { watch: cache.watch().clone(), cache, counts: true }
+        Self { watch: cache.watch().clone(), cache, counts_lookups: true }
     }
 
     /// Returns the underlying cache, which has no timeouts. Use it only for calls that never wait for the disk, or on threads that may
@@ -39,18 +39,21 @@ impl TimedCache {
         key: &'a str,
     ) -> impl Future<Output = Result<Option<Object>, CacheError>> + 'a {
         self.watch.limit(DISK_TIMEOUT, || {
-            let disk =
-                if self.counts { self.cache.disk_to_read(key) } else { self.cache.disk_of(key) };
-            disk.find_expired(key, self.counts)
+            let disk = if self.counts_lookups {
+                self.cache.disk_to_read(key)
+            } else {
+                self.cache.disk_of(key)
+            };
+            disk.find_expired(key, self.counts_lookups)
         })
     }
 
     pub(super) async fn open_slice(
         &self,
         key: &str,
-        whole_len: u64,
+        body_len: u64,
     ) -> Result<Option<Object>, CacheError> {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.disk_of(key).open_slice(key, whole_len)).await
+        self.watch.limit(DISK_TIMEOUT, || self.cache.disk_of(key).open_slice(key, body_len)).await
     }
 
     pub(super) async fn writer(
@@ -91,8 +94,8 @@ impl TimedCache {
 
     /// Starts a purge, even if the disk is stalled. The attempt is worthwhile because even a failed purge hides the matching objects from
     /// lookups.
-    pub(super) async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
-        self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(what)).await
+    pub(super) async fn start_purge(&self, purge: Purge) -> Result<(), CacheError> {
+        self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(purge)).await
     }
 
     /// Retries the failed purges to make them durable. Has no timeout, because no request waits for it.
@@ -107,12 +110,12 @@ impl TimedCache {
         let begin = || async { Ok(self.cache.walk_prefix(prefix, 0).await) };
         let mut walk = self.watch.limit(DISK_TIMEOUT, begin).await?;
         let mut keys = Vec::new();
-        let mut removed = 0;
+        let mut removed_count = 0;
         while let Some(meta) =
             self.watch.limit(DISK_TIMEOUT, || async { walk.next().await.transpose() }).await?
         {
             if meta.key.starts_with(prefix) {
-                removed += 1;
+                removed_count += 1;
                 keys.push(meta.key);
             }
             if keys.len() == TOGETHER {
@@ -120,22 +123,22 @@ impl TimedCache {
             }
         }
         self.discard(&keys).await?;
-        Ok(removed)
+        Ok(removed_count)
     }
 
-    /// Returns the first `at_most` keys with `prefix`, in order. The list is empty if the disk fails, or while the key list is being
+    /// Returns the first `max_keys` keys with `prefix`, in order. The list is empty if the disk fails, or while the key list is being
     /// rebuilt after a crash.
-    pub(super) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
-        self.try_sorted_keys(prefix, at_most).await.unwrap_or_default()
+    pub(super) async fn sorted_keys(&self, prefix: &str, max_keys: usize) -> Vec<String> {
+        self.try_sorted_keys(prefix, max_keys).await.unwrap_or_default()
     }
 
-    /// Returns the first `at_most` keys with `prefix`, in order. Fails if the disk is stalled or the key list is incomplete.
+    /// Returns the first `max_keys` keys with `prefix`, in order. Fails if the disk is stalled or the key list is incomplete.
     pub(super) async fn try_sorted_keys(
         &self,
         prefix: &str,
-        at_most: usize,
+        max_keys: usize,
     ) -> Result<Vec<String>, StoreError> {
-        let list = || async { Ok(self.cache.sorted_keys(prefix, None, at_most).await) };
+        let list = || async { Ok(self.cache.sorted_keys(prefix, None, max_keys).await) };
         self.watch.limit(DISK_TIMEOUT, list).await?.ok_or(StoreError::KeysIncomplete)
     }
 
@@ -185,8 +188,8 @@ impl TimedCache {
         self.cache.stats().bytes
     }
 
-    pub(super) fn bytes_hit_within(&self, time: Duration) -> u64 {
-        self.cache.bytes_hit_within(time)
+    pub(super) fn bytes_hit_within(&self, window: Duration) -> u64 {
+        self.cache.bytes_hit_within(window)
     }
 
     /// Returns the bytes reserved for kept (eviction-protected) content, or `None` if `key` itself is kept.

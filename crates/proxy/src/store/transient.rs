@@ -13,26 +13,26 @@ pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 /// A guard that marks a sliced body as temporary. While it exists, imports and replication neither add slices to the body nor rely on it.
 #[derive(Debug)]
 pub(crate) struct TransientBody {
-    all: TransientBodies,
-    number: u64,
+    registry: TransientBodies,
+    body_id: u64,
 }
 
 impl TransientBodies {
     pub(crate) fn add(&self, slices: SliceLayout) -> TransientBody {
-        self.0.lock().push(slices.number);
-        TransientBody { all: self.clone(), number: slices.number }
+        self.0.lock().push(slices.body_id);
+        TransientBody { registry: self.clone(), body_id: slices.body_id }
     }
 
     pub(super) fn contains(&self, slices: Option<SliceLayout>) -> bool {
-        slices.is_some_and(|slices| self.0.lock().contains(&slices.number))
+        slices.is_some_and(|slices| self.0.lock().contains(&slices.body_id))
     }
 }
 
 impl Drop for TransientBody {
     fn drop(&mut self) {
-        let mut numbers = self.all.0.lock();
-        if let Some(place) = numbers.iter().position(|number| *number == self.number) {
-            numbers.swap_remove(place);
+        let mut body_ids = self.registry.0.lock();
+        if let Some(index) = body_ids.iter().position(|body_id| *body_id == self.body_id) {
+            body_ids.swap_remove(index);
         }
     }
 }

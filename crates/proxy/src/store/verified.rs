@@ -47,19 +47,17 @@ impl SummedObject {
         sum: u32,
     ) {
         let len = writer.written();
-        let field = match self {
+        let header = match self {
             Self::Whole => {
                 RightSums::format(&(0..len), len, &[sum]).map(|sums| (VERIFIED_HEADER, sums))
             }
             Self::Slice => Some((CHECKSUM_HEADER, sum.into())),
             Self::RightSlice => Some((VERIFIED_CHECKSUM_HEADER, sum.into())),
         };
-        drop(
-            writer.set_attributes(attributes::encode_response(
-                &rebuild_head(policy, head, field),
-                None,
-            )),
-        );
+        drop(writer.set_attributes(attributes::encode_response(
+            &rebuild_head(policy, head, header),
+            None,
+        )));
     }
 }
 
@@ -78,9 +76,10 @@ pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
 impl ResponseStore {
     /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
-        let Ok(Some(current)) = self.head_of(body).await else { return };
-        let marked = rebuild_head(policy, &current.head, Some((VERIFIED_HEADER, newest_ms.into())));
-        self.renew(&current, &marked).await;
+        let Ok(Some(entry)) = self.head_of(body).await else { return };
+        let verified_head =
+            rebuild_head(policy, &entry.head, Some((VERIFIED_HEADER, newest_ms.into())));
+        self.renew(&entry, &verified_head).await;
     }
 
     /// The checksum of a slice, if it is stored and verified.
@@ -97,8 +96,8 @@ impl ResponseStore {
     /// The index and the checksum of each verified slice.
     pub(crate) async fn verified_sums(&self, body: &SlicedBody) -> Vec<(usize, u32)> {
         let mut sums = Vec::new();
-        for (place, index) in (0..body.slice_count().min(MAX_SLICES)).enumerate() {
-            sums.extend(self.verified_sum(body, index).await.map(|sum| (place, sum)));
+        for (position, index) in (0..body.slice_count().min(MAX_SLICES)).enumerate() {
+            sums.extend(self.verified_sum(body, index).await.map(|sum| (position, sum)));
         }
         sums
     }
@@ -135,21 +134,21 @@ impl ResponseStore {
         let store = self.clone();
         let body = body.clone();
         let listing = tokio::task::spawn_blocking(move || {
-            let mut found = Vec::new();
-            for index in
-                (0..body.slice_count().min(MAX_SLICES)).filter(|at| store.has_slice(&body, *at))
+            let mut slices = Vec::new();
+            for index in (0..body.slice_count().min(MAX_SLICES))
+                .filter(|candidate| store.has_slice(&body, *candidate))
             {
                 let key = body.slice_key(index);
                 let Some((entry, _)) = store.inspect(&key, 0) else {
                     return Err(StoreError::Unreadable(key));
                 };
                 let slice = entry.object;
-                found.extend(
+                slices.extend(
                     (!is_slice_verified(&body, &slice)).then(|| (slice.meta().stored_ms, index)),
                 );
             }
-            found.sort_unstable();
-            Ok(found)
+            slices.sort_unstable();
+            Ok(slices)
         });
         listing.await?
     }
@@ -168,20 +167,20 @@ impl ResponseStore {
     }
 }
 
-/// Returns a copy of `head` with `field` set and the slice checksum headers removed.
+/// Returns a copy of `head` with `header` set and the slice checksum headers removed.
 pub(super) fn rebuild_head(
     policy: &Policy,
     head: &Stored,
-    field: Option<(HeaderName, HeaderValue)>,
+    header: Option<(HeaderName, HeaderValue)>,
 ) -> Stored {
-    let mut fields = head.headers().clone();
+    let mut headers = head.headers().clone();
     // Remove the checksums, because the new headers may be stored with a different object than the one they cover.
-    fields.remove(CHECKSUM_HEADER);
-    fields.remove(VERIFIED_CHECKSUM_HEADER);
-    if let Some((name, value)) = field {
-        fields.insert(name, value);
+    headers.remove(CHECKSUM_HEADER);
+    headers.remove(VERIFIED_CHECKSUM_HEADER);
+    if let Some((name, value)) = header {
+        headers.insert(name, value);
     }
-    Stored::restore(policy, head.status(), fields, &head.selecting(), head.times())
+    Stored::restore(policy, head.status(), headers, &head.selecting(), head.times())
 }
 
 fn sum_in(slice: &Object, names: &[HeaderName]) -> Option<u32> {

@@ -28,18 +28,20 @@ impl ResponseStore {
         if body.len > self.capacity() {
             return false;
         }
-        let mut is_whole = true;
+        let mut has_all_slices = true;
         for key in (0..body.slice_count()).map(|index| body.slice_key(index)) {
             self.favor(&key);
-            is_whole = is_whole && self.cache.contains_expired(&key).await.unwrap_or(false);
+            has_all_slices =
+                has_all_slices && self.cache.contains_expired(&key).await.unwrap_or(false);
         }
-        is_whole
+        has_all_slices
     }
 
-    /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in `held`.
-    pub(crate) fn favor_slices(&self, body: &SlicedBody, held: &HeldSlices) {
+    /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in `held_slices`.
+    pub(crate) fn favor_slices(&self, body: &SlicedBody, held_slices: &HeldSlices) {
         self.favor(&body.head_key);
-        for index in (0..body.slice_count().min(MAX_SLICES)).filter(|index| held.has(*index)) {
+        for index in (0..body.slice_count().min(MAX_SLICES)).filter(|index| held_slices.has(*index))
+        {
             self.favor(&body.slice_key(index));
         }
     }
@@ -50,15 +52,15 @@ impl ResponseStore {
     /// The error of the disk, which is also logged as a warning.
     pub fn flush(&self) -> BoxFuture<'_, Result<(), CacheError>> {
         Box::pin(async move {
-            let asked = Instant::now();
-            let mut last = self.last_flush.lock().await;
-            if last.is_none_or(|began| began <= asked) {
-                let began = Instant::now();
+            let requested_at = Instant::now();
+            let mut last_flush = self.last_flush.lock().await;
+            if last_flush.is_none_or(|started_at| started_at <= requested_at) {
+                let started_at = Instant::now();
                 if let Err(error) = self.cache.flush().await {
                     tracing::warn!(%error, "warmed files may not survive a power failure; check the disk");
                     return Err(error);
                 }
-                *last = Some(began);
+                *last_flush = Some(started_at);
             }
             Ok(())
         })

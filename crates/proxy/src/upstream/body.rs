@@ -44,30 +44,30 @@ pub(super) struct ServerBody {
     has_certain_end: bool,
     /// The pooled connection. `None` once the body has been fully received or has failed.
     lease: Option<ConnectionLease>,
-    stall: StallTimer,
+    stall_timer: StallTimer,
     /// The number of body bytes still expected. Set only if the length is known from `Content-Range` alone.
-    pub(super) owed: Option<u64>,
+    pub(super) remaining: Option<u64>,
     /// The final chunk of a body whose length is known only from `Content-Range`. It is held back until the body really ends, because
     /// readers stop after this chunk and would miss an error.
-    withheld: Option<Bytes>,
+    last_chunk: Option<Bytes>,
 }
 
 /// A response body that is read directly from the socket, after the socket was taken over from hyper.
 pub(super) struct UnframedBody {
     /// The bytes that hyper has read from the socket after the head.
-    pub(super) read: VecDeque<Bytes>,
-    /// The total body length, including the bytes in `read`.
+    pub(super) buffered_chunks: VecDeque<Bytes>,
+    /// The total body length, including the bytes in `buffered_chunks`.
     pub(super) len: u64,
     pub(super) socket: TakenSocket,
     pub(super) lease: ConnectionLease,
-    pub(super) stall: StallTimer,
+    pub(super) stall_timer: StallTimer,
     pub(super) counter: Arc<OriginCounter>,
 }
 
 /// The idle timeout for reading a body from an origin.
 #[derive(Debug)]
 pub(super) struct StallTimer {
-    limit: Duration,
+    timeout: Duration,
     /// The timer, made when the body is awaited for the first time.
     timer: Option<Pin<Box<Sleep>>>,
     /// Whether the timer has been started for the chunk currently awaited.
@@ -105,17 +105,24 @@ impl OriginBody {
         let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
         let lease = body.lease.as_ref().filter(|lease| !lease.is_upload)?;
         let connection = lease.sender.take_connection()?;
-        let mut read = VecDeque::new();
+        let mut buffered_chunks = VecDeque::new();
         // Drain the frames that hyper has buffered. An error can be ignored here, because reading the socket will then end early too.
         let mut cx = Context::from_waker(Waker::noop());
         while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body.incoming).poll_frame(&mut cx) {
-            read.extend(frame.into_data());
+            buffered_chunks.extend(frame.into_data());
         }
         let (socket, buffered) = connection.into_socket();
-        read.push_back(buffered);
-        let stall = StallTimer::new(body.stall.limit);
+        buffered_chunks.push_back(buffered);
+        let stall_timer = StallTimer::new(body.stall_timer.timeout);
         let counter = self.counter.clone();
-        Some(UnframedBody { read, len, socket, lease: body.lease.take()?, stall, counter })
+        Some(UnframedBody {
+            buffered_chunks,
+            len,
+            socket,
+            lease: body.lease.take()?,
+            stall_timer,
+            counter,
+        })
     }
 }
 
@@ -126,14 +133,14 @@ impl ServerBody {
         lease: ConnectionLease,
         stall_timeout: Duration,
     ) -> Self {
-        let stall = StallTimer::new(stall_timeout);
+        let stall_timer = StallTimer::new(stall_timeout);
         let mut body = Self {
             incoming,
             has_certain_end,
             lease: Some(lease),
-            stall,
-            owed: None,
-            withheld: None,
+            stall_timer,
+            remaining: None,
+            last_chunk: None,
         };
         if body.incoming.is_end_stream() {
             body.release();
@@ -153,22 +160,23 @@ impl ServerBody {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
-        while let Some(owed) = self.owed {
+        while let Some(remaining) = self.remaining {
             let Some(frame) = ready!(self.poll_frame(cx)?) else {
-                self.owed = None;
-                let last = self.withheld.take().map(Frame::data);
-                let short = || OriginError::Broken("it is shorter than its Content-Range".into());
-                return Poll::Ready(Some(last.ok_or_else(short)));
+                self.remaining = None;
+                let last_frame = self.last_chunk.take().map(Frame::data);
+                let too_short =
+                    || OriginError::Broken("it is shorter than its Content-Range".into());
+                return Poll::Ready(Some(last_frame.ok_or_else(too_short)));
             };
             let Some(bytes) = frame.into_data().ok().filter(|data| !data.is_empty()) else {
                 continue;
             };
-            let long = || OriginError::Refused("it is longer than its Content-Range".into());
-            self.owed = Some(owed.checked_sub(bytes.len() as u64).ok_or_else(long)?);
-            if self.owed != Some(0) {
+            let too_long = || OriginError::Refused("it is longer than its Content-Range".into());
+            self.remaining = Some(remaining.checked_sub(bytes.len() as u64).ok_or_else(too_long)?);
+            if self.remaining != Some(0) {
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
             }
-            self.withheld = Some(bytes);
+            self.last_chunk = Some(bytes);
         }
         self.poll_frame(cx)
     }
@@ -179,7 +187,7 @@ impl ServerBody {
     ) -> Poll<Option<Result<Frame<Bytes>, OriginError>>> {
         let error = match Pin::new(&mut self.incoming).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
-                self.stall.note_progress();
+                self.stall_timer.note_progress();
                 if self.incoming.is_end_stream() {
                     self.release();
                 }
@@ -190,7 +198,7 @@ impl ServerBody {
                 return Poll::Ready(None);
             }
             Poll::Ready(Some(Err(error))) => OriginError::Broken(error.into()),
-            Poll::Pending if self.stall.poll(cx).is_pending() => return Poll::Pending,
+            Poll::Pending if self.stall_timer.poll(cx).is_pending() => return Poll::Pending,
             Poll::Pending => OriginError::TimedOut,
         };
         self.abandon();
@@ -212,8 +220,8 @@ impl Drop for ServerBody {
 }
 
 impl StallTimer {
-    fn new(limit: Duration) -> Self {
-        Self { limit, timer: None, is_running: false }
+    fn new(timeout: Duration) -> Self {
+        Self { timeout, timer: None, is_running: false }
     }
 
     /// Records that a chunk has arrived, so that the next wait gets a fresh timeout.
@@ -223,9 +231,9 @@ impl StallTimer {
 
     /// Returns `Ready` once the wait for the next chunk has timed out. The timer starts only when the chunk is first awaited.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.limit)));
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.timeout)));
         if !self.is_running {
-            timer.as_mut().reset(Instant::now() + self.limit);
+            timer.as_mut().reset(Instant::now() + self.timeout);
             self.is_running = true;
         }
         timer.as_mut().poll(cx)

@@ -93,13 +93,14 @@ impl OriginClient {
         server: &Arc<PooledServer>,
         (route, index): (&Route, usize),
     ) -> Result<Response<BodySource>, ServerFailure> {
-        let refused = |why| ServerFailure { error: OriginError::Refused(why), is_final: true };
+        let refusal =
+            |reason| ServerFailure { error: OriginError::Refused(reason), is_final: true };
         let head = &outgoing.head;
-        let only_reads =
-            fields::is_read_only(&head.method, &head.headers) && outgoing.is_repeatable;
-        let target = head.uri.path_and_query().filter(|_| only_reads);
-        let target = target.ok_or_else(|| refused("a bucket is only read".into()))?;
-        let target = route.object_at(index, target).map_err(|why| refused(why.into()))?;
+        let is_read_only =
+            fields::is_read_only(&head.method, &head.headers) && outgoing.is_retryable;
+        let target = head.uri.path_and_query().filter(|_| is_read_only);
+        let target = target.ok_or_else(|| refusal("a bucket is only read".into()))?;
+        let target = route.object_at(index, target).map_err(|reason| refusal(reason.into()))?;
         self.send_signed(outgoing, target, server, route).await
     }
 
@@ -113,8 +114,8 @@ impl OriginClient {
     ) -> Result<Response<BodySource>, ServerFailure> {
         outgoing.head.uri = target.into();
         outgoing.signature = Some(Box::new(self.signature(route).await.ok_or_else(|| {
-            let why = "the node has no key for the bucket; its log says why";
-            ServerFailure { error: OriginError::Bucket(why.to_owned()), is_final: true }
+            let message = "the node has no key for the bucket; its log says why";
+            ServerFailure { error: OriginError::Bucket(message.to_owned()), is_final: true }
         })?));
         let settings = &route.settings;
         // Drop the client's `Accept-Encoding`, so that one cached response suits all clients.
@@ -123,7 +124,7 @@ impl OriginClient {
         }
         let mut response = send_and_read_error_code(outgoing, server, settings).await?;
         let region = settings.bucket.as_ref().map_or("", |bucket| &bucket.region);
-        let why = match BucketAnswer::classify(response.status(), response.headers(), region) {
+        let message = match BucketAnswer::classify(response.status(), response.headers(), region) {
             BucketAnswer::Object => {
                 make_shareable(response.status(), response.headers_mut());
                 return Ok(response);
@@ -133,14 +134,14 @@ impl OriginClient {
                 *response.status_mut() = status;
                 return Ok(response);
             }
-            BucketAnswer::Outage(BucketOutage::Key(why)) => {
+            BucketAnswer::Outage(BucketOutage::Key(message)) => {
                 route.bucket_key.note_refusal();
-                why
+                message
             }
-            BucketAnswer::Outage(BucketOutage::Endpoint(why)) => why,
+            BucketAnswer::Outage(BucketOutage::Endpoint(message)) => message,
         };
-        route.bucket_key.warn(&format!("route {}: {why}", route.name()));
-        Err(ServerFailure::retryable(OriginError::Bucket(why)))
+        route.bucket_key.warn(&format!("route {}: {message}", route.name()));
+        Err(ServerFailure::retryable(OriginError::Bucket(message)))
     }
 
     /// Fetches one page of a bucket listing from the route's first origin. `folder` is the client's request path, from which `query` was
@@ -152,8 +153,8 @@ impl OriginClient {
         query: FolderQuery,
     ) -> Result<BucketPage, OriginError> {
         let settings = &route.settings;
-        let first = settings.origins.first().filter(|_| !settings.offline);
-        let Some(OriginAddress::Server { scheme, authority, .. }) = first else {
+        let first_origin = settings.origins.first().filter(|_| !settings.offline);
+        let Some(OriginAddress::Server { scheme, authority, .. }) = first_origin else {
             return Err(OriginError::Offline);
         };
         let mut request = Request::new(no_body());
@@ -162,30 +163,34 @@ impl OriginClient {
         fields::apply_request_headers(&Method::GET, headers, settings);
         let server = self.pool.server(scheme, authority, settings, ServerTrust::Origin);
         let mut outgoing = OutgoingRequest::new(request);
-        let began = Instant::now();
+        let started_at = Instant::now();
         let response = self.send_signed(&mut outgoing, query.target, &server, route).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
-        server.counter.answered(head.status, began.elapsed());
+        server.counter.answered(head.status, started_at.elapsed());
         if StatusClass::from_status(head.status) == StatusClass::Outage {
-            let pause =
+            let retry_after_s =
                 head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
             return Err(OriginError::BucketBusy {
                 status: head.status,
-                pause_s: pause.unwrap_or(1),
+                pause_s: retry_after_s.unwrap_or(1),
             });
         }
-        let unusable = |what: String| {
+        let listing_error = |description: String| {
             OriginError::Bucket(format!(
-                "the bucket answers {what} when it is asked for a list; check s3_addressing, and that the key has s3:ListBucket"
+                "the bucket answers {description} when it is asked for a list; check s3_addressing, and that the key has s3:ListBucket"
             ))
         };
         if head.status != StatusCode::OK {
             let code = head.headers.get(ERROR_CODE).and_then(|code| code.to_str().ok());
-            return Err(unusable(format!("{} {}", head.status.as_u16(), code.unwrap_or("Error"))));
+            return Err(listing_error(format!(
+                "{} {}",
+                head.status.as_u16(),
+                code.unwrap_or("Error")
+            )));
         }
         let bytes = read_body(body, &server, MAX_PAGE_BYTES, settings.response_timeout).await?;
         parse_page(&bytes, &query.prefix, folder.path())
-            .ok_or_else(|| unusable("something else".into()))
+            .ok_or_else(|| listing_error("something else".into()))
     }
 
     async fn signature(&self, route: &Route) -> Option<RequestSignature> {
@@ -251,12 +256,18 @@ async fn send_and_read_error_code(
         return Ok(response);
     }
     // Repeat the `HEAD` as a one-byte `GET`, because the S3 error code is only in the response body.
-    let mut get = OutgoingRequest::new(Request::from_parts(outgoing.head.clone(), no_body()));
-    get.head.method = Method::GET;
-    get.signature = outgoing.signature.take();
-    ask_for_first_byte(&mut get.head.headers);
-    let second = strip_error_body(get.send_with_retry(server, settings).await?, server).await?;
-    Ok(if matches!(second.status().as_u16(), 0..=399 | 416) { response } else { second })
+    let mut get_request =
+        OutgoingRequest::new(Request::from_parts(outgoing.head.clone(), no_body()));
+    get_request.head.method = Method::GET;
+    get_request.signature = outgoing.signature.take();
+    ask_for_first_byte(&mut get_request.head.headers);
+    let get_response =
+        strip_error_body(get_request.send_with_retry(server, settings).await?, server).await?;
+    Ok(if matches!(get_response.status().as_u16(), 0..=399 | 416) {
+        response
+    } else {
+        get_response
+    })
 }
 
 /// Drops the body of an error response and puts its S3 error code in a header. The body must not reach clients, because S3 echoes the key
@@ -275,12 +286,13 @@ async fn strip_error_body(
         Err(error) if depends_on_code(head.status) => return Err(ServerFailure::retryable(error)),
         body => body.unwrap_or_default(),
     };
-    let is_word =
+    let is_valid_code =
         |code: &String| code.len() <= MAX_CODE_BYTES && code.chars().all(char::is_alphanumeric);
     let error = quick_xml::de::from_reader::<_, BucketError>(&*body).ok();
-    let code = error.map(|error| error.code).filter(is_word);
-    let details = head.headers.keys().filter(|name| name.as_str().starts_with("x-amz-error-"));
-    for name in details.cloned().chain([CONTENT_TYPE, CONTENT_ENCODING]).collect::<Vec<_>>() {
+    let code = error.map(|error| error.code).filter(is_valid_code);
+    let error_headers =
+        head.headers.keys().filter(|name| name.as_str().starts_with("x-amz-error-"));
+    for name in error_headers.cloned().chain([CONTENT_TYPE, CONTENT_ENCODING]).collect::<Vec<_>>() {
         head.headers.remove(name);
     }
     head.headers.remove(http::header::TRANSFER_ENCODING);
@@ -294,24 +306,24 @@ async fn read_body(
     body: BodySource,
     server: &PooledServer,
     max_bytes: usize,
-    limit: Duration,
+    max_wait: Duration,
 ) -> Result<Bytes, OriginError> {
     let body = Limited::new(OriginBody::new(body, server.counter.clone()), max_bytes).collect();
-    let body = timeout(limit, body).await.map_err(|_| OriginError::TimedOut)?;
+    let body = timeout(max_wait, body).await.map_err(|_| OriginError::TimedOut)?;
     Ok(body.map_err(OriginError::Broken)?.to_bytes())
 }
 
 /// Parses a page of an S3 listing, replacing `prefix` with `folder` in each key. Returns `None` if the XML is invalid, or if a truncated
 /// listing has no continuation token.
 fn parse_page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
-    let listed: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
-    let next = listed.next_continuation_token.filter(|next| !next.is_empty());
-    let next = if listed.is_truncated { Some(next?) } else { None };
-    let objects = listed.contents.iter().filter_map(|object| {
+    let listing: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
+    let next_token = listing.next_continuation_token.filter(|next_token| !next_token.is_empty());
+    let next_token = if listing.is_truncated { Some(next_token?) } else { None };
+    let objects = listing.contents.iter().filter_map(|object| {
         let name = encode_object_name(object.key.strip_prefix(prefix)?);
         Some(BucketObject { path: format!("{folder}{name}"), bytes: object.size })
     });
-    Some(BucketPage { objects: objects.collect(), next })
+    Some(BucketPage { objects: objects.collect(), next: next_token })
 }
 
 #[cfg(test)]

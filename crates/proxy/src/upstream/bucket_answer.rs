@@ -54,36 +54,40 @@ pub(super) enum BucketOutage {
 }
 
 impl BucketAnswer {
-    /// Classifies a bucket's response. For an error, `fields` must have the S3 error code in [`ERROR_CODE`]. `own_region` is the region
+    /// Classifies a bucket's response. For an error, `headers` must have the S3 error code in [`ERROR_CODE`]. `signed_region` is the region
     /// that the request was signed for.
-    pub(super) fn classify(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
-        let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
-        let number = status.as_u16();
-        let code = text(ERROR_CODE);
-        let region = text(REGION).filter(|region| region.len() <= MAX_REGION_BYTES);
+    pub(super) fn classify(status: StatusCode, headers: &HeaderMap, signed_region: &str) -> Self {
+        let header_text =
+            |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let status_code = status.as_u16();
+        let error_code = header_text(ERROR_CODE);
+        let region = header_text(REGION).filter(|region| region.len() <= MAX_REGION_BYTES);
         // Treat a redirect without `Location` as an error, because clients would mistake its body for the object.
-        let leads_nowhere =
-            status.is_redirection() && number != 304 && !fields.contains_key(LOCATION);
-        if leads_nowhere
-            || matches!(number, 301 | 400) && region.is_some_and(|region| region != own_region)
+        let lacks_location =
+            status.is_redirection() && status_code != 304 && !headers.contains_key(LOCATION);
+        if lacks_location
+            || matches!(status_code, 301 | 400)
+                && region.is_some_and(|region| region != signed_region)
         {
-            let place = region
+            let location = region
                 .map_or("at another endpoint".into(), |region| format!("in the region {region}"));
             return Self::Outage(BucketOutage::Endpoint(format!(
-                "the bucket answers {number} because it is {place}; correct origin and s3_region"
+                "the bucket answers {status_code} because it is {location}; correct origin and s3_region"
             )));
         }
         match StatusClass::from_status(status) {
             StatusClass::Found => Self::Object,
-            _ if number == 401 || code.is_some_and(|code| NODE_ERROR_CODES.contains(&code)) => {
+            _ if status_code == 401
+                || error_code.is_some_and(|error_code| NODE_ERROR_CODES.contains(&error_code)) =>
+            {
                 Self::Outage(BucketOutage::Key(format!(
                     "the bucket refuses the node's signature with {}; check the key, s3_region and the clock",
-                    code.unwrap_or("401")
+                    error_code.unwrap_or("401")
                 )))
             }
             StatusClass::Outage => Self::Outage(BucketOutage::Passing(status)),
             // S3 reports `RequestTimeout` with status 400. The error is temporary, so turn it into a 503.
-            _ if code == Some("RequestTimeout") => {
+            _ if error_code == Some("RequestTimeout") => {
                 Self::Outage(BucketOutage::Passing(StatusCode::SERVICE_UNAVAILABLE))
             }
             _ => Self::Refusal,
@@ -98,29 +102,30 @@ pub(super) fn depends_on_code(status: StatusCode) -> bool {
 }
 
 /// Removes the response headers that apply only between the bucket and the node, so that the object can be cached for all clients.
-pub(super) fn make_shareable(status: StatusCode, fields: &mut HeaderMap) {
-    if sorted_header_values(fields, &VARY)
+pub(super) fn make_shareable(status: StatusCode, headers: &mut HeaderMap) {
+    if sorted_header_values(headers, &VARY)
         .iter()
         .all(|name| IGNORED_VARY_HEADERS.contains(&name.as_str()))
     {
-        fields.remove(VARY);
+        headers.remove(VARY);
     }
     // Google Cloud Storage sends `private, max-age=0` for every non-public object that has no lifetime of its own. Ignore that, because the
     // node is the only user the bucket sees.
-    if sorted_header_values(fields, &CACHE_CONTROL) == ["max-age=0", "private"] {
-        fields.remove(CACHE_CONTROL);
-        fields.remove(EXPIRES);
+    if sorted_header_values(headers, &CACHE_CONTROL) == ["max-age=0", "private"] {
+        headers.remove(CACHE_CONTROL);
+        headers.remove(EXPIRES);
     }
     // Remove checksum headers from a partial response, because its headers may be cached as the headers of the whole object.
     if status == StatusCode::PARTIAL_CONTENT {
-        remove_checksums(fields);
+        remove_checksums(headers);
     }
 }
 
 /// Returns the comma-separated values of the header `name`, sorted and in lower case.
-fn sorted_header_values(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
-    let all = fields.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
-    let mut all: Vec<_> = all.map(|name| String::from_utf8_lossy(name).to_lowercase()).collect();
-    all.sort_unstable();
-    all
+fn sorted_header_values(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
+    let values = headers.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
+    let mut values: Vec<_> =
+        values.map(|name| String::from_utf8_lossy(name).to_lowercase()).collect();
+    values.sort_unstable();
+    values
 }

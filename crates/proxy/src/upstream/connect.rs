@@ -40,28 +40,28 @@ pub(super) struct ServerAddress {
     /// The name that the server's certificate must match. If this is `None`, `host` is used.
     tls_name: Option<ServerName<'static>>,
     /// The pinned certificate, if the server is a cluster member that is reached over TLS.
-    pub(super) pin: Option<MemberPin>,
+    pub(super) certificate_pin: Option<MemberPin>,
     proxy: Option<Arc<OutgoingProxy>>,
     must_be_public: bool,
 }
 
 impl ServerAddress {
-    /// Builds a server's address with the route's proxy and TLS settings. `reach` says whether the server is the route's origin, a host in
+    /// Builds a server's address with the route's proxy and TLS settings. `trust` says whether the server is the route's origin, a host in
     /// `allow_hosts` or another public host. The client certificate is sent only to an origin. `tls` is the default for routes without TLS
     /// settings.
     pub(super) fn new(
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: ServerTrust,
+        trust: ServerTrust,
         tls: &Arc<ClientConfig>,
     ) -> Self {
         let is_encrypted = *scheme == Scheme::HTTPS;
         let (tls, tls_name) = match &settings.tls {
-            Some(route_tls) if reach == ServerTrust::Origin => {
-                (&route_tls.for_origins, route_tls.name.clone())
+            Some(route_tls) if trust == ServerTrust::Origin => {
+                (&route_tls.origin_config, route_tls.server_name.clone())
             }
-            Some(route_tls) => (&route_tls.for_others, None),
+            Some(route_tls) => (&route_tls.non_origin_config, None),
             None => (tls, None),
         };
         Self {
@@ -70,9 +70,9 @@ impl ServerAddress {
             authority: authority.clone(),
             tls: is_encrypted.then(|| tls.clone()),
             tls_name,
-            pin: None,
+            certificate_pin: None,
             proxy: settings.proxy_for(authority).cloned(),
-            must_be_public: reach == ServerTrust::Public,
+            must_be_public: trust == ServerTrust::Public,
         }
     }
 
@@ -109,7 +109,7 @@ impl ServerAddress {
             let server = format!("{}:{}", self.authority.host(), self.port);
             tunnel::open(&mut stream, proxy, &server).await?;
         }
-        let stream = match &self.pin {
+        let stream = match &self.certificate_pin {
             Some(pin) => Box::pin(self.tls_handshake_with_member(stream, pin, tls)).await?,
             None => {
                 self.tls_handshake(stream, tls.clone()).await.map_err(OriginError::unreachable)?
@@ -143,22 +143,22 @@ impl ServerAddress {
         pin: &MemberPin,
         tls: &Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, OriginError> {
-        let trusting = |certificate: Option<Bytes>| {
+        let config_for = |certificate: Option<Bytes>| {
             certificate
                 .map_or_else(|| tls.clone(), |certificate| pinned_tls_config(tls, certificate))
         };
         // tokio-rustls reports TLS errors, such as a rejected certificate, as `InvalidData`.
-        let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
-        let known = pin.certificate(PIN_LIFETIME).await;
-        let mut result = self.tls_handshake(stream, trusting(known.clone())).await;
-        if result.as_ref().is_err_and(is_refused) {
-            let renewed = pin.certificate(Duration::ZERO).await;
-            if renewed != known {
+        let is_tls_error = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        let pinned_cert = pin.certificate(PIN_LIFETIME).await;
+        let mut result = self.tls_handshake(stream, config_for(pinned_cert.clone())).await;
+        if result.as_ref().is_err_and(is_tls_error) {
+            let fresh_cert = pin.certificate(Duration::ZERO).await;
+            if fresh_cert != pinned_cert {
                 let stream = self.dial().await?;
-                result = self.tls_handshake(stream, trusting(renewed)).await;
+                result = self.tls_handshake(stream, config_for(fresh_cert)).await;
             }
         }
-        if known.is_some() && result.as_ref().is_err_and(is_refused) {
+        if pinned_cert.is_some() && result.as_ref().is_err_and(is_tls_error) {
             let stream = self.dial().await?;
             result = self.tls_handshake(stream, tls.clone()).await;
         }
@@ -172,18 +172,18 @@ impl ServerAddress {
             if self.must_be_public && !self.seems_public().await {
                 return Err(forbidden());
             }
-            let found = lookup_host((proxy.host.as_str(), proxy.port)).await;
-            return Ok(found.map_err(|error| self.connect_error(error))?.collect());
+            let addresses = lookup_host((proxy.host.as_str(), proxy.port)).await;
+            return Ok(addresses.map_err(|error| self.connect_error(error))?.collect());
         }
-        let found = lookup_host((self.host.as_str(), self.port)).await;
-        let mut found: Vec<_> = found.map_err(OriginError::unreachable)?.collect();
+        let addresses = lookup_host((self.host.as_str(), self.port)).await;
+        let mut addresses: Vec<_> = addresses.map_err(OriginError::unreachable)?.collect();
         if self.must_be_public {
-            found.retain(|address| is_public(address.ip()));
-            if found.is_empty() {
+            addresses.retain(|address| is_public(address.ip()));
+            if addresses.is_empty() {
                 return Err(forbidden());
             }
         }
-        Ok(found)
+        Ok(addresses)
     }
 
     /// Whether the host appears to be on the public internet. Returns `false` for a local name, or if any resolved address is private,
@@ -192,9 +192,9 @@ impl ServerAddress {
         if is_local_name(&self.host) {
             return false;
         }
-        let found = lookup_host((self.host.as_str(), self.port));
-        let found = tokio::time::timeout(DNS_CHECK_TIMEOUT, found).await;
-        found.into_iter().flatten().flatten().all(|address| is_public(address.ip()))
+        let lookup = lookup_host((self.host.as_str(), self.port));
+        let lookup = tokio::time::timeout(DNS_CHECK_TIMEOUT, lookup).await;
+        lookup.into_iter().flatten().flatten().all(|address| is_public(address.ip()))
     }
 
     fn connect_error(&self, error: io::Error) -> OriginError {
@@ -209,10 +209,10 @@ impl ServerAddress {
 
 /// Whether `host` is a local name: it has no dot, or ends in `.localhost`, `.local` or `.internal`.
 fn is_local_name(host: &str) -> bool {
-    let is_local = |last: &str| {
-        ["localhost", "local", "internal"].iter().any(|name| last.eq_ignore_ascii_case(name))
+    let is_local = |label: &str| {
+        ["localhost", "local", "internal"].iter().any(|name| label.eq_ignore_ascii_case(name))
     };
-    let last_label = host.trim_end_matches('.').rsplit_once('.').map(|(_, last)| last);
+    let last_label = host.trim_end_matches('.').rsplit_once('.').map(|(_, label)| label);
     !host.contains(':') && last_label.is_none_or(is_local)
 }
 
@@ -230,23 +230,25 @@ impl fmt::Display for ServerAddress {
 /// Connects to the first address that answers. Each one gets a head start before the next one is tried as well, so that a host with
 /// one dead address is reached quickly.
 async fn connect_to_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
-    let mut waiting = addresses.map(TcpStream::connect).peekable();
-    let mut trying = FuturesUnordered::new();
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+    let mut pending_attempts = addresses.map(TcpStream::connect).peekable();
+    let mut running_attempts = FuturesUnordered::new();
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     loop {
-        match waiting.next() {
-            Some(attempt) => trying.push(attempt),
-            None if trying.is_empty() => return Err(failure),
+        match pending_attempts.next() {
+            Some(attempt) => running_attempts.push(attempt),
+            None if running_attempts.is_empty() => return Err(last_error),
             None => {}
         }
-        let answer = if waiting.peek().is_none() {
-            trying.next().await
+        let result = if pending_attempts.peek().is_none() {
+            running_attempts.next().await
         } else {
-            tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, trying.next()).await.unwrap_or_default()
+            tokio::time::timeout(CONNECTION_ATTEMPT_DELAY, running_attempts.next())
+                .await
+                .unwrap_or_default()
         };
-        match answer {
+        match result {
             Some(Ok(stream)) => return Ok(stream),
-            Some(Err(error)) => failure = error,
+            Some(Err(error)) => last_error = error,
             None => {}
         }
     }

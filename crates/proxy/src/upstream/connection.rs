@@ -81,8 +81,8 @@ impl DerefMut for RequestSender {
 impl RequestSender {
     /// Shuts down the socket's write half, so that the server closes the connection after the current response.
     pub(super) fn shutdown_write(&self) {
-        self.ending.wanted.store(true, Ordering::Release);
-        self.ending.reader.wake();
+        self.ending.is_requested.store(true, Ordering::Release);
+        self.ending.read_waker.wake();
     }
 
     /// Takes the connection from its background task and stops that task. Returns `None` if the connection has ended or
@@ -110,20 +110,20 @@ impl RequestSender {
 /// The shared signal that asks the socket to shut down its write half.
 #[derive(Debug, Default)]
 struct Ending {
-    wanted: AtomicBool,
-    reader: AtomicWaker,
+    is_requested: AtomicBool,
+    read_waker: AtomicWaker,
 }
 
 /// A socket wrapper that adds two things hyper lacks. It can shut down the write half while a response is being read. It also keeps reading
 /// after a write error, because the server may already have responded.
 struct Socket {
     io: Box<dyn TransportStream>,
-    ending: Arc<Ending>,
-    is_closed: bool,
+    shutdown: Arc<Ending>,
+    is_write_closed: bool,
     /// Whether the system has accepted all bytes that hyper has tried to write.
     is_flushed: bool,
     /// The saved write error. It is returned when reading ends, because the OS reports a connection reset only once.
-    refused: Option<io::Error>,
+    write_error: Option<io::Error>,
 }
 
 impl Socket {
@@ -135,9 +135,9 @@ impl Socket {
     ) -> Poll<io::Result<R>> {
         self.is_flushed = false;
         let Poll::Ready(Err(error)) = result else { return result };
-        if self.refused.is_none() && !self.is_closed {
+        if self.write_error.is_none() && !self.is_write_closed {
             tracing::debug!(%error, "an origin takes no more of a request");
-            self.refused = Some(error);
+            self.write_error = Some(error);
             // Wake the task once, so that hyper tries to read before it writes again. After that, incoming data wakes the task.
             cx.waker().wake_by_ref();
         }
@@ -152,16 +152,16 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if !this.is_closed {
-            this.ending.reader.register(cx.waker());
-            if this.ending.wanted.load(Ordering::Acquire) {
-                this.is_closed = Pin::new(&mut this.io).poll_shutdown(cx)?.is_ready();
+        if !this.is_write_closed {
+            this.shutdown.read_waker.register(cx.waker());
+            if this.shutdown.is_requested.load(Ordering::Acquire) {
+                this.is_write_closed = Pin::new(&mut this.io).poll_shutdown(cx)?.is_ready();
             }
         }
-        let before = buffer.filled().len();
+        let filled_before = buffer.filled().len();
         ready!(Pin::new(&mut this.io).poll_read(cx, buffer))?;
-        let has_ended = buffer.filled().len() == before && buffer.remaining() > 0;
-        Poll::Ready(this.refused.take_if(|_| has_ended).map_or(Ok(()), Err))
+        let is_eof = buffer.filled().len() == filled_before && buffer.remaining() > 0;
+        Poll::Ready(this.write_error.take_if(|_| is_eof).map_or(Ok(()), Err))
     }
 }
 
@@ -204,12 +204,17 @@ impl AsyncWrite for Socket {
 /// server closes it.
 pub(super) fn start_http1(
     io: Box<dyn TransportStream>,
-    opened: Instant,
+    opened_at: Instant,
 ) -> Result<RequestSender, ErrorCause> {
-    let ending = Arc::new(Ending::default());
-    let io =
-        Socket { io, ending: ending.clone(), is_closed: false, is_flushed: true, refused: None };
-    let (requests, connection) = Builder::new()
+    let shutdown = Arc::new(Ending::default());
+    let io = Socket {
+        io,
+        shutdown: shutdown.clone(),
+        is_write_closed: false,
+        is_flushed: true,
+        write_error: None,
+    };
+    let (inner, connection) = Builder::new()
         .max_headers(MAX_FIELDS)
         .max_buf_size(MAX_BUFFER_BYTES)
         .max_header_size(MAX_HEAD_BYTES)
@@ -222,7 +227,7 @@ pub(super) fn start_http1(
         .ok_or("HTTP/1.1 has no handshake, but hyper waits for one")??;
     let slot = Arc::new(Mutex::new(Some(Connection(connection))));
     let connection = Arc::downgrade(&slot);
-    let mut running = poll_fn(move |cx| {
+    let mut driver = poll_fn(move |cx| {
         let mut slot = slot.lock();
         let Some(Connection(connection)) = &mut *slot else { return Poll::Ready(Ok(())) };
         let result = ready!(Pin::new(connection).poll(cx));
@@ -231,8 +236,14 @@ pub(super) fn start_http1(
     });
     // Poll the connection once now. hyper reports it as ready only after the first poll, and a request may arrive before the spawned task
     // has run.
-    (&mut running).now_or_never().transpose()?;
-    Ok(RequestSender { requests, ending, connection, task: spawn(running), opened })
+    (&mut driver).now_or_never().transpose()?;
+    Ok(RequestSender {
+        requests: inner,
+        ending: shutdown,
+        connection,
+        task: spawn(driver),
+        opened: opened_at,
+    })
 }
 
 fn spawn(connection: impl Future<Output = hyper::Result<()>> + Send + 'static) -> AbortHandle {

@@ -25,11 +25,11 @@ pub const ORIGIN_BOUNDS_US: [u64; 14] = [
 /// One network thread's counters for all origins that it has contacted.
 #[derive(Debug, Default)]
 pub struct OriginCounters {
-    known: Mutex<Vec<Arc<OriginCounter>>>,
+    per_origin: Mutex<Vec<Arc<OriginCounter>>>,
     /// The recent failures of each origin, shared by all threads.
     streaks: Arc<Mutex<HashMap<String, Arc<FailureStreak>>>>,
     /// True if the servers are cluster members, whose error statuses often are normal replies rather than signs of an outage.
-    is_of_members: bool,
+    is_for_members: bool,
 }
 
 /// One network thread's counters for one origin. Only that thread writes them.
@@ -50,14 +50,14 @@ impl OriginCounters {
     /// Creates empty counters for another network thread. The record of each origin's recent failures is shared with `self`.
     pub(super) fn for_another_thread(&self) -> Self {
         Self {
-            known: Mutex::default(),
+            per_origin: Mutex::default(),
             streaks: self.streaks.clone(),
-            is_of_members: self.is_of_members,
+            is_for_members: self.is_for_members,
         }
     }
 
     pub(super) fn for_members() -> Self {
-        Self { is_of_members: true, ..Self::default() }
+        Self { is_for_members: true, ..Self::default() }
     }
 
     /// Returns the counter for `origin` (`scheme://host:port`), creating it if needed. This takes a lock, so callers should reuse the
@@ -75,50 +75,53 @@ impl OriginCounters {
     }
 
     fn get_or_create(&self, max_origins: usize, origin: &str) -> Arc<OriginCounter> {
-        let mut known = self.known.lock();
-        let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
+        let mut per_origin = self.per_origin.lock();
+        let find =
+            |origin: &str| per_origin.iter().find(|counter| counter.origin == origin).cloned();
         if let Some(counter) = find(origin) {
             return counter;
         }
-        let is_full = known.len() >= max_origins;
+        let is_full = per_origin.len() >= max_origins;
         if let Some(counter) = find(OVERFLOW_COUNTER_NAME).filter(|_| is_full) {
             return counter;
         }
         let origin = if is_full { OVERFLOW_COUNTER_NAME } else { origin };
-        let new = || Arc::new(FailureStreak::new((!self.is_of_members).then(|| origin.to_owned())));
-        let streak = (!is_full)
-            .then(|| self.streaks.lock().entry(origin.to_owned()).or_insert_with(new).clone());
+        let new_streak =
+            || Arc::new(FailureStreak::new((!self.is_for_members).then(|| origin.to_owned())));
+        let streak = (!is_full).then(|| {
+            self.streaks.lock().entry(origin.to_owned()).or_insert_with(new_streak).clone()
+        });
         let counter =
             OriginCounter { origin: origin.to_owned(), streak, ..OriginCounter::default() };
         let counter = Arc::new(counter);
-        known.push(counter.clone());
+        per_origin.push(counter.clone());
         counter
     }
 
     /// Adds this thread's counters to `totals`, which stays sorted by origin name.
     pub fn add_to(&self, totals: &mut Vec<OriginStats>) {
-        for counter in self.known.lock().iter() {
-            let at = match totals.binary_search_by(|total| total.origin.cmp(&counter.origin)) {
-                Ok(at) => at,
-                Err(at) => {
+        for counter in self.per_origin.lock().iter() {
+            let index = match totals.binary_search_by(|total| total.origin.cmp(&counter.origin)) {
+                Ok(index) => index,
+                Err(index) => {
                     let origin = counter.origin.clone();
-                    totals.insert(at, OriginStats { origin, ..OriginStats::default() });
-                    at
+                    totals.insert(index, OriginStats { origin, ..OriginStats::default() });
+                    index
                 }
             };
-            counter.add_to(&mut totals[at]);
+            counter.add_to(&mut totals[index]);
         }
     }
 }
 
 impl OriginCounter {
-    /// Counts a request that got a response. `took` is the time until the response headers arrived.
-    pub fn answered(&self, status: StatusCode, took: Duration) {
-        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    /// Counts a request that got a response. `latency` is the time until the response headers arrived.
+    pub fn answered(&self, status: StatusCode, latency: Duration) {
+        let latency_ns = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         bump(&self.requests, 1);
-        let bucket = ORIGIN_BOUNDS_US.partition_point(|bound| bound * 1000 < ns);
+        let bucket = ORIGIN_BOUNDS_US.partition_point(|bound| bound * 1000 < latency_ns);
         bump(&self.latency[bucket], 1);
-        bump(&self.latency_sum_ns, ns);
+        bump(&self.latency_sum_ns, latency_ns);
         if status.is_server_error() {
             self.record_bad_status(status);
         } else if let Some(streak) = &self.streak {
@@ -215,15 +218,15 @@ impl OriginStats {
     /// The increase of the counters since an earlier snapshot.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
-        let mut grown = self.clone();
-        grown.requests = grown.requests.saturating_sub(earlier.requests);
-        grown.received_bytes = grown.received_bytes.saturating_sub(earlier.received_bytes);
-        grown.latency_sum_ns = grown.latency_sum_ns.saturating_sub(earlier.latency_sum_ns);
-        let counts = grown.faults.iter_mut().chain(&mut grown.latency);
-        for (count, before) in counts.zip(earlier.faults.iter().chain(&earlier.latency)) {
-            *count = count.saturating_sub(*before);
+        let mut delta = self.clone();
+        delta.requests = delta.requests.saturating_sub(earlier.requests);
+        delta.received_bytes = delta.received_bytes.saturating_sub(earlier.received_bytes);
+        delta.latency_sum_ns = delta.latency_sum_ns.saturating_sub(earlier.latency_sum_ns);
+        let counts = delta.faults.iter_mut().chain(&mut delta.latency);
+        for (count, earlier_count) in counts.zip(earlier.faults.iter().chain(&earlier.latency)) {
+            *count = count.saturating_sub(*earlier_count);
         }
-        grown
+        delta
     }
 }
 

@@ -72,23 +72,24 @@ struct Failures {
     /// The kind, stage and time of the last failure. Reset to `None` when the headers of a good response arrive.
     last: Option<(OriginFault, FailureStage, Instant)>,
     /// When the start of the current outage was logged.
-    logged: Option<Instant>,
+    logged_at: Option<Instant>,
     /// The start of the current log rate-limiting period, and the number of outages logged in it.
-    period: Option<(Instant, u32)>,
+    log_period: Option<(Instant, u32)>,
 }
 
 impl Failures {
     /// Returns true if the outage should be logged now, and marks it as logged. False if it was already logged or the log rate limit is
     /// reached.
     fn try_mark_logged(&mut self, now: Instant) -> bool {
-        let period = self.period.filter(|(start, _)| now.duration_since(*start) < LOG_PERIOD);
-        let (start, count) = period.unwrap_or((now, 0));
-        let is_news = self.logged.is_none() && count < MAX_LOGGED_OUTAGES;
-        if is_news {
-            self.logged = Some(now);
-            self.period = Some((start, count + 1));
+        let log_period =
+            self.log_period.filter(|(start, _)| now.duration_since(*start) < LOG_PERIOD);
+        let (start, count) = log_period.unwrap_or((now, 0));
+        let should_log = self.logged_at.is_none() && count < MAX_LOGGED_OUTAGES;
+        if should_log {
+            self.logged_at = Some(now);
+            self.log_period = Some((start, count + 1));
         }
-        is_news
+        should_log
     }
 }
 
@@ -114,18 +115,22 @@ impl FailureStreak {
 
     #[cfg(test)]
     pub(super) fn is_announced(&self) -> bool {
-        self.failures.lock().logged.is_some()
+        self.failures.lock().logged_at.is_some()
     }
 
     /// Logs the start of an outage, unless it was already logged or the log rate limit is reached.
-    pub(super) fn log_outage(&self, what: &str, error: Option<&(dyn std::error::Error + 'static)>) {
+    pub(super) fn log_outage(
+        &self,
+        symptom: &str,
+        error: Option<&(dyn std::error::Error + 'static)>,
+    ) {
         let Some(origin) = self.name.as_deref() else { return };
         if self.failures.lock().try_mark_logged(Instant::now()) {
             self.has_failures.store(true, Ordering::Relaxed);
             tracing::warn!(
                 origin,
                 error,
-                "an outage begins: the origin {what}; stored responses are served as far as their routes allow"
+                "an outage begins: the origin {symptom}; stored responses are served as far as their routes allow"
             );
         }
     }
@@ -146,9 +151,9 @@ impl FailureStreak {
         if !matches!(failures.last.take(), Some((_, FailureStage::Body, _))) {
             failures.count = 0;
             self.has_failures.store(false, Ordering::Relaxed);
-            let logged = failures.logged.take();
+            let logged_at = failures.logged_at.take();
             drop(failures);
-            if let Some(seconds) = logged.map(|start| start.elapsed().as_secs()) {
+            if let Some(seconds) = logged_at.map(|start| start.elapsed().as_secs()) {
                 let origin = self.name.as_deref();
                 tracing::info!(origin, seconds, "an outage ends: the origin answers again");
             }
@@ -166,22 +171,23 @@ impl FailureStreak {
         if is_throttling {
             self.log_outage("answers with 429 or 408", None);
         } else if self.outage().is_some() {
-            let what = match fault {
+            let symptom = match fault {
                 OriginFault::Unreachable => "cannot be reached",
                 OriginFault::TimedOut => "does not answer in time",
                 OriginFault::Broken => "sends broken responses",
                 OriginFault::Status => "answers with 5xx",
             };
-            self.log_outage(what, None);
+            self.log_outage(symptom, None);
         }
     }
 
     /// Returns the origin's current outage, or `None` if the origin is not failing.
     pub(super) fn outage(&self) -> Option<Outage> {
         let failures = self.failures.lock();
-        let (fault, stage, at) = failures.last.filter(|last| last.1 != FailureStage::Throttled)?;
+        let (fault, stage, failed_at) =
+            failures.last.filter(|last| last.1 != FailureStage::Throttled)?;
         let requests = failures.count;
-        let age = at.elapsed();
+        let age = failed_at.elapsed();
         let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
         (stage == FailureStage::Silent || requests >= BAD_RESPONSE_THRESHOLD).then_some(outage)
     }
@@ -199,7 +205,7 @@ mod tests {
             for outage in 0..2 * MAX_LOGGED_OUTAGES {
                 assert_eq!(failures.try_mark_logged(now), outage < MAX_LOGGED_OUTAGES);
                 assert!(!failures.try_mark_logged(now));
-                failures.logged = None;
+                failures.logged_at = None;
             }
         }
     }

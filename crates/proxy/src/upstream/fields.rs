@@ -39,8 +39,8 @@ pub(crate) struct ForwardedFor {
 
 /// Generates this node's `Via` entry. It includes a random ID, so that the node can detect forwarding loops.
 pub(super) fn generate_via() -> HeaderValue {
-    let number = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
-    HeaderValue::try_from(format!("1.1 straightway-{number:016x}"))
+    let node_id = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
+    HeaderValue::try_from(format!("1.1 straightway-{node_id:016x}"))
         .unwrap_or_else(|_| HeaderValue::from_static("1.1 straightway"))
 }
 
@@ -50,16 +50,17 @@ pub(super) fn generate_via() -> HeaderValue {
 pub(crate) fn remove_untrusted(headers: &mut HeaderMap, is_signed: bool) {
     // Also remove `Expect`, because hyper sends the body without waiting for `100 Continue`, and `Proxy-Authorization`, which is meant for
     // this node.
-    let is_unreliable = |name: &&HeaderName| {
+    let is_untrusted = |name: &&HeaderName| {
         let name = name.as_str();
         name.starts_with("x-forwarded")
             || matches!(name, "forwarded" | "expect" | "proxy-authorization")
             || name.bytes().any(|byte| byte == b'_')
-                && !(is_signed && OBJECT_STORE_PREFIXES.iter().any(|start| name.starts_with(start)))
+                && !(is_signed
+                    && OBJECT_STORE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))
             || OVERRIDE_HEADERS.contains(&name)
     };
-    let unreliable: Vec<HeaderName> = headers.keys().filter(is_unreliable).cloned().collect();
-    for name in unreliable {
+    let untrusted_names: Vec<HeaderName> = headers.keys().filter(is_untrusted).cloned().collect();
+    for name in untrusted_names {
         headers.remove(name);
     }
 }
@@ -68,17 +69,17 @@ pub(crate) fn remove_untrusted(headers: &mut HeaderMap, is_signed: bool) {
 /// Otherwise a client could poison cached links by sending an arbitrary host.
 pub(crate) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
     settings.host_header == HostHeader::Client
-        || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
+        || matches!(&settings.host, Some(HostPattern::Exact(route_host)) if host.as_bytes().eq_ignore_ascii_case(route_host.as_bytes()))
 }
 
 /// Whether `Via` names this node.
 pub(super) fn has_via(headers: &HeaderMap, own_via: &HeaderValue) -> bool {
     let own_name = own_via.as_bytes().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
-    let mut passed = headers
+    let mut via_tokens = headers
         .get_all(VIA)
         .iter()
         .flat_map(|line| line.as_bytes().split(|byte| b", \t".contains(byte)));
-    passed.any(|word| word == own_name)
+    via_tokens.any(|token| token == own_name)
 }
 
 /// Appends this node to `Via`. Fails with [`OriginError::Loop`] if the node is already listed.
@@ -133,24 +134,24 @@ pub(crate) fn apply_response_headers(
     let sets_lifetime = |(name, value): &(HeaderName, HeaderValue)| {
         let directives =
             ResponseDirectives::of(&HeaderMap::from_iter([(CACHE_CONTROL, value.clone())]), &[]);
-        let grants =
+        let has_lifetime =
             directives.s_maxage.or(directives.max_age).is_some_and(|lifetime| !lifetime.is_zero());
-        name == EXPIRES || name.as_str().ends_with("cache-control") && grants
+        name == EXPIRES || name.as_str().ends_with("cache-control") && has_lifetime
     };
     let set = changes.set.iter().filter(|change| !sets_lifetime(change)).cloned().collect();
     FieldChanges { remove: changes.remove.clone(), set }.apply(headers);
 }
 
 /// Adds the `Forwarded` and `X-Forwarded-*` headers. Call this after [`remove_untrusted`].
-pub(crate) fn add_forwarded(headers: &mut HeaderMap, from: &ForwardedFor) {
+pub(crate) fn add_forwarded(headers: &mut HeaderMap, client: &ForwardedFor) {
     // Build `Forwarded` first and slice the `X-Forwarded-*` values out of it, so that all these headers share one allocation.
-    let mut all = String::with_capacity(128);
-    let mut push = |before: &str, value: &str, after: &str| {
-        let start = all.len() + before.len();
-        all.extend([before, value, after]);
+    let mut buffer = String::with_capacity(128);
+    let mut push = |prefix: &str, value: &str, suffix: &str| {
+        let start = buffer.len() + prefix.len();
+        buffer.extend([prefix, value, suffix]);
         start..start + value.len()
     };
-    let peer = from.peer.map(|peer| match peer.to_canonical() {
+    let peer = client.peer.map(|peer| match peer.to_canonical() {
         IpAddr::V4(peer) => push("for=", &format_ipv4(peer), ";"),
         IpAddr::V6(peer) => push("for=\"[", &peer.to_string(), "]\";"),
     });
@@ -158,17 +159,18 @@ pub(crate) fn add_forwarded(headers: &mut HeaderMap, from: &ForwardedFor) {
     let is_host = |host: &&str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
     };
-    let host = from.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host);
+    let host = client.host.as_ref().and_then(|host| host.to_str().ok()).filter(is_host);
     let host = host.map(|host| push("host=\"", host, "\";"));
-    let scheme = push("proto=", from.scheme.as_str(), "");
-    let all = Bytes::from(all);
+    let scheme = push("proto=", client.scheme.as_str(), "");
+    let buffer = Bytes::from(buffer);
     for (name, range) in [
         (X_FORWARDED_FOR, peer),
         (X_FORWARDED_HOST, host),
         (X_FORWARDED_PROTO, Some(scheme)),
-        (FORWARDED, Some(0..all.len())),
+        (FORWARDED, Some(0..buffer.len())),
     ] {
-        if let Some(Ok(value)) = range.map(|range| HeaderValue::from_maybe_shared(all.slice(range)))
+        if let Some(Ok(value)) =
+            range.map(|range| HeaderValue::from_maybe_shared(buffer.slice(range)))
         {
             headers.insert(name, value);
         }

@@ -14,12 +14,12 @@ pub(super) struct FilteredBody<B> {
     pub(super) body: B,
     /// The filter, or `None` once the input has ended.
     filter: Option<DocumentFilter>,
-    unread: Bytes,
+    pending_input: Bytes,
 }
 
 impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
     pub(super) fn new(body: B, filter: DocumentFilter) -> Self {
-        Self { body, filter: Some(filter), unread: Bytes::new() }
+        Self { body, filter: Some(filter), pending_input: Bytes::new() }
     }
 
     /// Polls for the next filtered chunk. Chunks stay small however much the input expands.
@@ -27,16 +27,17 @@ impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, OriginError>> {
-        let refused = |error| OriginError::Refused(Box::new(error));
+        let to_origin_error = |error| OriginError::Refused(Box::new(error));
         let mut out = Vec::new();
         while let Some(filter) = self.filter.as_mut().filter(|_| out.is_empty()) {
-            if !self.unread.is_empty() {
-                let taken = filter.step(&self.unread, &mut out).map_err(refused)?;
-                self.unread.advance(taken);
+            if !self.pending_input.is_empty() {
+                let consumed =
+                    filter.step(&self.pending_input, &mut out).map_err(to_origin_error)?;
+                self.pending_input.advance(consumed);
             } else if let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-                self.unread = frame?.into_data().unwrap_or_default();
+                self.pending_input = frame?.into_data().unwrap_or_default();
             } else if let Some(filter) = self.filter.take() {
-                filter.finish(&mut out).map_err(refused)?;
+                filter.finish(&mut out).map_err(to_origin_error)?;
             }
         }
         Poll::Ready(Ok((!out.is_empty()).then(|| out.into())))

@@ -51,7 +51,7 @@ pub(crate) struct FollowedResponse {
     /// The headers of each redirect received after leaving the first server.
     later_redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
-    pub(crate) has_left: bool,
+    pub(crate) is_cross_server: bool,
     /// The final request of the redirect chain, which later range requests can reuse. Set if a redirected `GET` returned a body.
     pub(super) target: Option<Arc<RedirectTarget>>,
 }
@@ -59,8 +59,8 @@ pub(crate) struct FollowedResponse {
 /// The final request of a redirect chain, saved so that later range requests can skip the redirects.
 pub(super) struct RedirectTarget {
     pub(super) url: Uri,
-    pub(super) fields: HeaderMap,
-    pub(super) has_left: bool,
+    pub(super) headers: HeaderMap,
+    pub(super) is_cross_server: bool,
     redirects: Vec<HeaderMap>,
     later_redirects: Vec<HeaderMap>,
 }
@@ -83,14 +83,14 @@ pub(crate) trait ChallengeHandler: Sync {
     /// Returns the `Authorization` value to send on the first attempt, before any challenge.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
 
-    /// Tries to authenticate after a 401. `challenge` holds the response headers, and `sent` is the `Authorization` value that was
+    /// Tries to authenticate after a 401. `challenge` holds the response headers, and `rejected_auth` is the `Authorization` value that was
     /// rejected.
     fn answer<'a>(
         &'a self,
         via: (&'a OriginClient, &'a Route),
         elsewhere: Option<&'a Uri>,
         challenge: &'a HeaderMap,
-        sent: Option<&'a HeaderValue>,
+        rejected_auth: Option<&'a HeaderValue>,
     ) -> BoxFuture<'a, Result<LoginOutcome, OriginError>>;
 }
 
@@ -120,32 +120,39 @@ impl RedirectTarget {
         let url = without_query(&self.url);
         let redirects = self.redirects.clone();
         let later_redirects = self.later_redirects.clone();
-        let has_left = self.has_left;
-        FollowedResponse { response, url, redirects, later_redirects, has_left, target: None }
+        let is_cross_server = self.is_cross_server;
+        FollowedResponse {
+            response,
+            url,
+            redirects,
+            later_redirects,
+            is_cross_server,
+            target: None,
+        }
     }
 }
 
 impl FollowedResponse {
     /// Returns the headers of each response from the first server, including redirects.
     pub(crate) fn first_server_headers(&self) -> impl Iterator<Item = &HeaderMap> {
-        self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
+        self.redirects.iter().chain((!self.is_cross_server).then(|| self.response.headers()))
     }
 
     /// Returns the headers of each response received after leaving the first server.
     pub(crate) fn other_server_headers(&self) -> impl Iterator<Item = &HeaderMap> {
-        self.later_redirects.iter().chain(self.has_left.then(|| self.response.headers()))
+        self.later_redirects.iter().chain(self.is_cross_server.then(|| self.response.headers()))
     }
 }
 
 /// Copies the header values into new allocations, so that they do not keep the connection's whole read buffer alive.
-fn deep_copy_headers(mut fields: HeaderMap) -> HeaderMap {
-    for value in fields.values_mut() {
+fn deep_copy_headers(mut headers: HeaderMap) -> HeaderMap {
+    for value in headers.values_mut() {
         if let Ok(mut copy) = HeaderValue::from_bytes(value.as_bytes()) {
             copy.set_sensitive(value.is_sensitive());
             *value = copy;
         }
     }
-    fields
+    headers
 }
 
 impl OriginClient {
@@ -160,7 +167,7 @@ impl OriginClient {
         is_for_origin: bool,
     ) -> Result<Response<OriginBody>, OriginError> {
         let settings = &route.settings;
-        let (Some(reach), Some(scheme), Some(authority), Some(target)) =
+        let (Some(trust), Some(scheme), Some(authority), Some(target)) =
             (settings.trust_for(url), url.scheme(), url.authority(), url.path_and_query())
         else {
             let error = OriginError::forbidden(url);
@@ -173,7 +180,7 @@ impl OriginClient {
         fields::add_via(&mut headers, &self.pool.via)?;
         let mut host = None;
         let mut object = None;
-        if is_for_origin && reach == ServerTrust::Origin {
+        if is_for_origin && trust == ServerTrust::Origin {
             host = sent_host(settings, &headers).cloned();
             fields::apply_request_headers(&method, &mut headers, settings);
             object = route.object_of_url(url);
@@ -186,16 +193,16 @@ impl OriginClient {
         *request.uri_mut() = target.clone().into();
         *request.headers_mut() = headers;
         let authority = configured_authority(settings, url).unwrap_or(authority);
-        let server = self.pool.server(scheme, authority, settings, reach);
-        let began = Instant::now();
+        let server = self.pool.server(scheme, authority, settings, trust);
+        let started_at = Instant::now();
         let mut outgoing = OutgoingRequest::new(request);
-        let answer = match object {
+        let result = match object {
             Some(object) => Box::pin(self.send_signed(&mut outgoing, object, &server, route)).await,
             None => outgoing.send_with_retry(&server, settings).await,
         };
-        match answer {
+        match result {
             Ok(mut response) => {
-                server.counter.answered(response.status(), began.elapsed());
+                server.counter.answered(response.status(), started_at.elapsed());
                 response.extensions_mut().insert(AskedUrl(url.clone()));
                 Ok(response.map(|body| OriginBody::new(body, server.counter.clone())))
             }
@@ -227,11 +234,11 @@ impl OriginClient {
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
         let mut redirects = Vec::new();
         let mut later_redirects = Vec::new();
-        let mut has_left = false;
+        let mut is_cross_server = false;
         let from_backup = response.extensions().get::<FromBackup>().copied();
         for followed in 0.. {
-            let Some(mut next) = redirect_target(&url, &response)? else {
-                if has_left && method == Method::HEAD {
+            let Some(mut next_url) = redirect_target(&url, &response)? else {
+                if is_cross_server && method == Method::HEAD {
                     response = into_head_response(response).await;
                 }
                 if redirects.is_empty() {
@@ -241,18 +248,18 @@ impl OriginClient {
                         url,
                         redirects,
                         later_redirects,
-                        has_left,
+                        is_cross_server,
                         target,
                     });
                 }
-                if let Some(mark) = from_backup {
-                    response.extensions_mut().insert(mark);
+                if let Some(backup_marker) = from_backup {
+                    response.extensions_mut().insert(backup_marker);
                 }
                 let has_body = method == Method::GET && response.status().is_success();
                 let target = RedirectTarget {
                     url,
-                    fields: deep_copy_headers(headers),
-                    has_left,
+                    headers: deep_copy_headers(headers),
+                    is_cross_server,
                     redirects,
                     later_redirects,
                 };
@@ -262,8 +269,8 @@ impl OriginClient {
                     ..followed
                 });
             };
-            next = route.with_configured_address(next);
-            if let Some(refusal) = route.refusal_of_redirect(&next) {
+            next_url = route.with_configured_address(next_url);
+            if let Some(refusal) = route.refusal_of_redirect(&next_url) {
                 response = refusal.map(|()| OriginBody::empty());
                 continue;
             }
@@ -272,31 +279,40 @@ impl OriginClient {
             }
             let (head, body) = response.into_parts();
             drain(body).await;
-            if has_left {
+            if is_cross_server {
                 later_redirects.push(deep_copy_headers(head.headers));
             } else {
                 redirects.push(deep_copy_headers(head.headers));
-                next = rewrite_to_origin(&route.settings, &headers, &url, &next).unwrap_or(next);
-                has_left = !is_same_server(&url, &next);
+                next_url = rewrite_to_origin(&route.settings, &headers, &url, &next_url)
+                    .unwrap_or(next_url);
+                is_cross_server = !is_same_server(&url, &next_url);
             }
-            if has_left {
-                let kept = headers
+            if is_cross_server {
+                let allowed_headers = headers
                     .iter()
                     .filter(|(name, _)| CROSS_SERVER_HEADERS.contains(&name.as_str()));
-                headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
+                headers =
+                    allowed_headers.map(|(name, value)| (name.clone(), value.clone())).collect();
             }
-            if has_client_certificate(route) && !route.is_origin(&url) && route.is_origin(&next) {
-                let why =
+            if has_client_certificate(route) && !route.is_origin(&url) && route.is_origin(&next_url)
+            {
+                let reason =
                     "another server redirects back to the origin, which would get client_cert";
-                return Err(OriginError::Refused(why.into()));
+                return Err(OriginError::Refused(reason.into()));
             }
-            url = next;
-            let is_for_origin = !has_left && !matches!(rights, RedirectRights::Given);
-            let send = |fields| {
-                self.send_redirected(route, &url, method, fields, (has_left, is_for_origin))
+            url = next_url;
+            let is_for_origin = !is_cross_server && !matches!(rights, RedirectRights::Given);
+            let send = |request_headers| {
+                self.send_redirected(
+                    route,
+                    &url,
+                    method,
+                    request_headers,
+                    (is_cross_server, is_for_origin),
+                )
             };
             response = if let RedirectRights::Login(login) = rights {
-                let elsewhere = Some(&url).filter(|url| has_left || !route.is_origin(url));
+                let elsewhere = Some(&url).filter(|url| is_cross_server || !route.is_origin(url));
                 self.send_with_login(route, (login, elsewhere), &mut headers, send).await?
             } else {
                 send(headers.clone()).await?
@@ -306,32 +322,32 @@ impl OriginClient {
     }
 
     /// Sends a request through `send`, and retries once if `login` can answer a 401 challenge. `elsewhere` is the server's URL if that
-    /// server must not receive the origin's credentials. Afterwards, `fields` holds the last `Authorization` sent.
+    /// server must not receive the origin's credentials. Afterwards, `headers` holds the last `Authorization` sent.
     pub(crate) async fn send_with_login<F>(
         &self,
         route: &Route,
         (login, elsewhere): (&dyn ChallengeHandler, Option<&Uri>),
-        fields: &mut HeaderMap,
+        headers: &mut HeaderMap,
         send: impl Fn(HeaderMap) -> F,
     ) -> Result<Response<OriginBody>, OriginError>
     where
         F: Future<Output = Result<Response<OriginBody>, OriginError>>,
     {
-        if let Some(known) = login.known(elsewhere) {
-            fields.insert(AUTHORIZATION, known);
+        if let Some(cached_auth) = login.known(elsewhere) {
+            headers.insert(AUTHORIZATION, cached_auth);
         }
-        let response = send(fields.clone()).await?;
+        let response = send(headers.clone()).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
-        let sent = fields.get(AUTHORIZATION);
-        match login.answer((self, route), elsewhere, &head.headers, sent).await? {
+        let rejected_auth = headers.get(AUTHORIZATION);
+        match login.answer((self, route), elsewhere, &head.headers, rejected_auth).await? {
             LoginOutcome::Denied => Ok(Response::from_parts(head, body)),
             LoginOutcome::Repeat(value) => {
                 drain(body).await;
-                fields.insert(AUTHORIZATION, value);
-                send(fields.clone()).await
+                headers.insert(AUTHORIZATION, value);
+                send(headers.clone()).await
             }
             LoginOutcome::NoToken(mut refusal) => {
                 drain(body).await;
@@ -341,28 +357,28 @@ impl OriginClient {
         }
     }
 
-    /// Sends the request for the redirect target `url`. If the redirects have left the first server (`has_left`), a `HEAD` is sent as a
+    /// Sends the request for the redirect target `url`. If the redirects have left the first server (`is_cross_server`), a `HEAD` is sent as a
     /// one-byte `GET`, because signed URLs often allow only `GET`. `is_for_origin` allows the route's headers and credentials to be added.
     async fn send_redirected(
         &self,
         route: &Route,
         url: &Uri,
         method: &Method,
-        fields: HeaderMap,
-        (has_left, is_for_origin): (bool, bool),
+        headers: HeaderMap,
+        (is_cross_server, is_for_origin): (bool, bool),
     ) -> Result<Response<OriginBody>, OriginError> {
-        if !has_left || method != Method::HEAD {
-            return self.send_to(route, url, method.clone(), fields, is_for_origin).await;
+        if !is_cross_server || method != Method::HEAD {
+            return self.send_to(route, url, method.clone(), headers, is_for_origin).await;
         }
         // Send a one-byte `GET` instead of the `HEAD`, because a signed URL is often valid only for `GET`.
-        let mut ranged = fields.clone();
-        ask_for_first_byte(&mut ranged);
-        let response = self.send_to(route, url, Method::GET, ranged, false).await?;
+        let mut range_headers = headers.clone();
+        ask_for_first_byte(&mut range_headers);
+        let response = self.send_to(route, url, Method::GET, range_headers, false).await?;
         if !refuses_first_byte(&response) {
             return Ok(response);
         }
         drain(response.into_body()).await;
-        self.send_to(route, url, Method::GET, fields, false).await
+        self.send_to(route, url, Method::GET, headers, false).await
     }
 }
 
@@ -426,33 +442,35 @@ fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<
 /// spelling.
 fn configured_authority<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
     let scheme = url.scheme()?;
-    let named = url.authority()?;
-    match settings.origins.iter().find(|origin| origin.is_at(scheme, named))? {
+    let url_authority = url.authority()?;
+    match settings.origins.iter().find(|origin| origin.is_at(scheme, url_authority))? {
         OriginAddress::Server { authority, .. } => Some(authority),
         OriginAddress::Folder(_) => None,
     }
 }
 
-/// Rewrites the redirect target `next` to the origin's real address, taken from the requested `url`. This is needed when the route
+/// Rewrites the redirect target `next_url` to the origin's real address, taken from the requested `url`. This is needed when the route
 /// overrides `Host` and the origin redirects to that host name. Returns `None` for any other redirect.
 fn rewrite_to_origin(
     settings: &RouteSettings,
     headers: &HeaderMap,
     url: &Uri,
-    next: &Uri,
+    next_url: &Uri,
 ) -> Option<Uri> {
     let host = sent_host(settings, headers)?.to_str().ok()?;
-    let scheme = next.scheme_str()?;
+    let scheme = next_url.scheme_str()?;
     let authority = configured_authority(settings, url)?;
     // Also accept the scheme that was sent in `X-Forwarded-Proto`, because applications build their redirects from that header.
-    let is_told =
+    let is_forwarded_scheme =
         headers.get(fields::X_FORWARDED_PROTO).is_some_and(|forwarded| forwarded == scheme);
-    let named = format!("{scheme}://{host}/").parse().ok()?;
-    if !is_same_server(&named, next) || !is_told && url.scheme() != next.scheme() {
+    let host_url = format!("{scheme}://{host}/").parse().ok()?;
+    if !is_same_server(&host_url, next_url)
+        || !is_forwarded_scheme && url.scheme() != next_url.scheme()
+    {
         return None;
     }
-    let at = Uri::builder().scheme(url.scheme()?.clone()).authority(authority.clone());
-    at.path_and_query(next.path_and_query()?.clone()).build().ok()
+    let builder = Uri::builder().scheme(url.scheme()?.clone()).authority(authority.clone());
+    builder.path_and_query(next_url.path_and_query()?.clone()).build().ok()
 }
 
 /// Returns the redirect target of `response`, resolved against `url`, or `None` if there is no redirect to follow.
@@ -463,8 +481,9 @@ fn redirect_target(url: &Uri, response: &Response<OriginBody>) -> Result<Option<
     else {
         return Ok(None);
     };
-    let next = resolve_reference(url, location.as_bytes());
-    next.map(Some)
+    let next_url = resolve_reference(url, location.as_bytes());
+    next_url
+        .map(Some)
         .ok_or_else(|| OriginError::Refused("it redirects to something that is no URL".into()))
 }
 

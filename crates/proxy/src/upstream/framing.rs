@@ -22,30 +22,30 @@ pub(super) enum ChunkedCoding {
 pub(super) fn parse_transfer_encoding(
     headers: &mut HeaderMap,
 ) -> Result<ChunkedCoding, OriginError> {
-    let mut chunked = 0;
-    let mut others = 0;
+    let mut chunked_count = 0;
+    let mut other_count = 0;
     let mut ends_chunked = false;
     let lines = headers.get_all(TRANSFER_ENCODING).iter();
     for coding in lines.flat_map(|line| members(line.as_bytes())) {
-        let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
-        if let Some(name) = COMPRESSING_CODINGS.into_iter().find(|name| is(name)) {
+        let is_coding = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());
+        if let Some(name) = COMPRESSING_CODINGS.into_iter().find(|name| is_coding(name)) {
             return Err(framing_error(format!(
                 "its bytes are coded with {name}, which was not asked for"
             )));
         }
-        ends_chunked = is("chunked");
-        if ends_chunked { chunked += 1 } else { others += 1 }
+        ends_chunked = is_coding("chunked");
+        if ends_chunked { chunked_count += 1 } else { other_count += 1 }
     }
-    // hyper decodes `chunked` only once, and only if it is the last coding. Reject any other use of it.
-    if chunked > 1 || chunked == 1 && !ends_chunked {
+    // hyper decodes `chunked_count` only once, and only if it is the last coding. Reject any other use of it.
+    if chunked_count > 1 || chunked_count == 1 && !ends_chunked {
         return Err(framing_error(
             "its bytes are coded after they were cut into chunks".to_owned(),
         ));
     }
-    if chunked + others > 0 {
+    if chunked_count + other_count > 0 {
         headers.remove(CONTENT_LENGTH);
     }
-    if others > 0 {
+    if other_count > 0 {
         headers.remove(TRANSFER_ENCODING);
     }
     Ok(if ends_chunked { ChunkedCoding::Used } else { ChunkedCoding::Unused })
@@ -53,13 +53,13 @@ pub(super) fn parse_transfer_encoding(
 
 /// Whether the server closes the connection after this response (RFC 9112 §9.3).
 pub(super) fn closes_connection(version: Version, headers: &HeaderMap) -> bool {
-    let has = |name: &[u8]| {
+    let has_option = |name: &[u8]| {
         let lines = headers.get_all(CONNECTION).iter();
         lines
             .flat_map(|line| members(line.as_bytes()))
             .any(|option| option.eq_ignore_ascii_case(name))
     };
-    has(b"close") || version == Version::HTTP_10 && !has(b"keep-alive")
+    has_option(b"close") || version == Version::HTTP_10 && !has_option(b"keep-alive")
 }
 
 fn framing_error(reason: String) -> OriginError {

@@ -32,47 +32,47 @@ impl std::fmt::Debug for LastRedirect {
 }
 
 impl LastRedirect {
-    /// Sends a range request directly to the remembered redirect target. Any other request awaits `ask`, which sends it to the origin and
-    /// follows the redirects. If the remembered target rejects a request, one caller uses `ask` to get a new target while the other callers
+    /// Sends a range request directly to the remembered redirect target. Any other request awaits `origin_request`, which sends it to the origin and
+    /// follows the redirects. If the remembered target rejects a request, one caller uses `origin_request` to get a new target while the other callers
     /// wait.
     pub(crate) async fn send(
         &self,
         client: &OriginClient,
         route: &Route,
-        (method, fields): (&Method, &HeaderMap),
-        ask: impl Future<Output = Result<FollowedResponse, OriginError>>,
+        (method, headers): (&Method, &HeaderMap),
+        origin_request: impl Future<Output = Result<FollowedResponse, OriginError>>,
     ) -> Result<FollowedResponse, OriginError> {
-        let mut held = None;
-        let mut refused: Option<Arc<RedirectTarget>> = None;
-        let tries = if method == Method::GET && fields.contains_key(RANGE) { 3 } else { 0 };
-        for _ in 0..tries {
-            let last = self.0.lock().await;
-            let target = match &*last {
+        let mut refresh_guard = None;
+        let mut failed_target: Option<Arc<RedirectTarget>> = None;
+        let max_attempts = if method == Method::GET && headers.contains_key(RANGE) { 3 } else { 0 };
+        for _ in 0..max_attempts {
+            let state = self.0.lock().await;
+            let target = match &*state {
                 RedirectState::Origin => break,
                 RedirectState::Target(target)
-                    if !refused.as_ref().is_some_and(|old| Arc::ptr_eq(old, target)) =>
+                    if !failed_target.as_ref().is_some_and(|old| Arc::ptr_eq(old, target)) =>
                 {
                     target.clone()
                 }
                 _ => {
-                    held = Some(last);
+                    refresh_guard = Some(state);
                     break;
                 }
             };
-            drop(last);
-            if let Some(followed) = Box::pin(ask_target(client, route, &target, fields))
+            drop(state);
+            if let Some(followed) = Box::pin(ask_target(client, route, &target, headers))
                 .await
                 .ok_or_log("the target of the last redirect has failed")
             {
                 return Ok(followed);
             }
-            refused = Some(target);
+            failed_target = Some(target);
         }
-        let mut followed = ask.await;
+        let mut followed = origin_request.await;
         let target = followed.as_mut().ok().and_then(|followed| followed.target.take());
-        let next = target.map_or(RedirectState::Origin, RedirectState::Target);
-        if let Some(mut last) = held.or_else(|| self.0.try_lock().ok()) {
-            *last = next;
+        let new_state = target.map_or(RedirectState::Origin, RedirectState::Target);
+        if let Some(mut state) = refresh_guard.or_else(|| self.0.try_lock().ok()) {
+            *state = new_state;
         }
         followed
     }
@@ -85,32 +85,33 @@ impl OriginClient {
         &self,
         route: &Route,
         request: Request<RequestBody>,
-        last: &LastRedirect,
+        last_redirect: &LastRedirect,
         had_credentials: bool,
         now: Timestamp,
     ) -> Result<Response<OriginBody>, OriginError> {
         let method = request.method().clone();
         let headers = request.headers().clone();
-        let ask = async {
-            let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
-            let signed_in = first.extensions().get::<SignedIn>().copied();
-            let mut followed =
-                self.follow(route, &method, headers.clone(), first, RedirectRights::Route).await?;
+        let origin_request = async {
+            let first_response = self.ask_origins(route, request, &FieldChanges::default()).await?;
+            let signed_in = first_response.extensions().get::<SignedIn>().copied();
+            let mut followed = self
+                .follow(route, &method, headers.clone(), first_response, RedirectRights::Route)
+                .await?;
             if let Some(signed_in) = signed_in {
                 followed.response.extensions_mut().insert(signed_in);
                 followed.target = None;
             }
             Ok(followed)
         };
-        let FollowedResponse { mut response, redirects, has_left, .. } =
-            last.send(self, route, (&method, &headers), ask).await?;
+        let FollowedResponse { mut response, redirects, is_cross_server, .. } =
+            last_redirect.send(self, route, (&method, &headers), origin_request).await?;
         let status = response.status();
         let settings = &route.settings;
         if !redirects.is_empty() {
             // Remove hop-by-hop headers first. Otherwise `Connection` could name the caching headers that are set below, and they would be
             // stripped later.
             straightway_caching::remove_hop_by_hop(response.headers_mut());
-            let redirects = RedirectChain { fields: &redirects, has_left, had_credentials };
+            let redirects = RedirectChain { headers: &redirects, is_cross_server, had_credentials };
             redirects.restrict_caching(&settings.policy, status, response.headers_mut(), now);
         }
         fields::apply_response_headers(status, response.headers_mut(), &settings.response_headers);
@@ -123,15 +124,19 @@ async fn ask_target(
     client: &OriginClient,
     route: &Route,
     target: &RedirectTarget,
-    fields: &HeaderMap,
+    headers: &HeaderMap,
 ) -> Result<FollowedResponse, OriginError> {
-    let mut sent = target.fields.clone();
-    let selecting = ["if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
-    for name in selecting.map(http::HeaderName::from_static).into_iter().chain([RANGE, IF_RANGE]) {
-        sent.remove(&name);
-        sent.extend(fields.get(&name).cloned().map(|value| (name, value)));
+    let mut target_headers = target.headers.clone();
+    let preconditions = ["if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
+    for name in
+        preconditions.map(http::HeaderName::from_static).into_iter().chain([RANGE, IF_RANGE])
+    {
+        target_headers.remove(&name);
+        target_headers.extend(headers.get(&name).cloned().map(|value| (name, value)));
     }
-    let response = client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await?;
+    let response = client
+        .send_to(route, &target.url, Method::GET, target_headers, !target.is_cross_server)
+        .await?;
     let status = response.status();
     // Pass a 429 on, because a new URL would be throttled too. After other errors, ask the origin again, because it may redirect to a
     // healthy server. Reject a 200 as well, because it may be a login page.

@@ -20,9 +20,9 @@ const DEFAULT_REDIRECT_LIFETIME: Duration = Duration::from_mins(1);
 /// The redirects of an origin that have led to a response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RedirectChain<'a> {
-    pub(super) fields: &'a [HeaderMap],
+    pub(super) headers: &'a [HeaderMap],
     /// True if the final response came from a server other than the origin.
-    pub(super) has_left: bool,
+    pub(super) is_cross_server: bool,
     /// Whether the client's credentials were sent to the origin.
     pub(super) had_credentials: bool,
 }
@@ -34,69 +34,70 @@ impl RedirectChain<'_> {
         self,
         policy: &Policy,
         status: StatusCode,
-        fields: &mut HeaderMap,
+        headers: &mut HeaderMap,
         now: Timestamp,
     ) {
-        if self.has_left {
-            fields.remove(SET_COOKIE);
+        if self.is_cross_server {
+            headers.remove(SET_COOKIE);
         }
-        let mut cap = Duration::MAX;
+        let mut max_lifetime = Duration::MAX;
         let mut is_private = false;
         let mut must_revalidate = false;
-        for redirect in self.fields {
+        for redirect in self.headers {
             for name in [SET_COOKIE, VARY] {
                 for value in redirect.get_all(&name) {
-                    fields.append(&name, value.clone());
+                    headers.append(&name, value.clone());
                 }
             }
             let directives = ResponseDirectives::of(redirect, &policy.targeted);
             is_private |= directives.private == DirectiveScope::Everything
                 || self.had_credentials && !directives.public && directives.s_maxage.is_none();
             must_revalidate |= directives.must_revalidate || directives.proxy_revalidate;
-            cap = cap.min(lifetime_of_redirect(policy, redirect, &directives, now));
+            max_lifetime =
+                max_lifetime.min(lifetime_of_redirect(policy, redirect, &directives, now));
         }
         // Check whether the response or the route sets a lifetime. A heuristic lifetime must not be written into the headers, because all
         // users would then share the response.
-        let last = ResponseDirectives::of(fields, &policy.targeted);
-        let is_chosen = states_lifetime(fields, &last)
+        let final_directives = ResponseDirectives::of(headers, &policy.targeted);
+        let has_explicit_ttl = states_lifetime(headers, &final_directives)
             || policy.default_lifetime.is_some() && is_success(status);
-        if is_private || self.had_credentials && !self.has_left && !is_chosen {
-            return make_private(policy, fields);
+        if is_private || self.had_credentials && !self.is_cross_server && !has_explicit_ttl {
+            return make_private(policy, headers);
         }
         // Always cap the lifetime of a 304. It may omit the headers that give the stored response a longer lifetime.
-        let is_renewal = status == StatusCode::NOT_MODIFIED;
+        let is_not_modified = status == StatusCode::NOT_MODIFIED;
         // Leave a 304 without cache directives unchanged. The stored directives then stay in effect, and they are already capped.
-        if is_renewal
-            && !cap.is_zero()
-            && !last.targeted
-            && [CACHE_CONTROL, EXPIRES].iter().all(|name| !fields.contains_key(name))
+        if is_not_modified
+            && !max_lifetime.is_zero()
+            && !final_directives.targeted
+            && [CACHE_CONTROL, EXPIRES].iter().all(|name| !headers.contains_key(name))
         {
             return;
         }
         let status = if is_success(status) { StatusCode::OK } else { status };
-        let stated = freshness(policy, status, fields, now);
-        let left =
-            (is_renewal || stated.lifetime() > cap).then(|| time_left(&stated, now).min(cap));
+        let stated = freshness(policy, status, headers, now);
+        let remaining = (is_not_modified || stated.lifetime() > max_lifetime)
+            .then(|| time_left(&stated, now).min(max_lifetime));
         // Add `public` on behalf of the redirect's target server. That server never saw the client's credentials, so it had no reason to
         // send the directive.
-        let is_public = self.had_credentials && self.has_left && status == StatusCode::OK;
-        if left.is_none() && !is_public && !must_revalidate {
+        let is_public = self.had_credentials && self.is_cross_server && status == StatusCode::OK;
+        if remaining.is_none() && !is_public && !must_revalidate {
             return;
         }
-        if left.is_some() {
-            fields.remove(AGE);
-            fields.remove(EXPIRES);
+        if remaining.is_some() {
+            headers.remove(AGE);
+            headers.remove(EXPIRES);
         }
-        edit_directives(policy, fields, |directives| {
+        edit_directives(policy, headers, |directives| {
             directives.public |= is_public && directives.private != DirectiveScope::Everything;
             // Do not add `must-revalidate` if the final server saw the credentials. That directive also permits sharing despite
             // `Authorization`, and only the redirects have permitted that, with `public`.
             directives.must_revalidate |=
-                must_revalidate && (self.has_left || !self.had_credentials);
-            if let Some(left) = left {
+                must_revalidate && (self.is_cross_server || !self.had_credentials);
+            if let Some(remaining) = remaining {
                 directives.max_age =
-                    Some(directives.max_age.map_or(left, |stated| stated.min(left)));
-                directives.s_maxage = directives.s_maxage.map(|stated| stated.min(left));
+                    Some(directives.max_age.map_or(remaining, |stated| stated.min(remaining)));
+                directives.s_maxage = directives.s_maxage.map(|stated| stated.min(remaining));
                 directives.immutable = false;
                 directives.stale_while_revalidate = None;
             }
@@ -109,22 +110,22 @@ impl RedirectChain<'_> {
 /// route's default lifetime, if there is one.
 fn lifetime_of_redirect(
     policy: &Policy,
-    fields: &HeaderMap,
+    headers: &HeaderMap,
     directives: &ResponseDirectives,
     now: Timestamp,
 ) -> Duration {
     if directives.no_store || directives.no_cache == DirectiveScope::Everything {
         return policy.default_lifetime.unwrap_or_default();
     }
-    if !states_lifetime(fields, directives) {
+    if !states_lifetime(headers, directives) {
         return policy.default_lifetime.unwrap_or(DEFAULT_REDIRECT_LIFETIME);
     }
-    time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
+    time_left(&freshness(policy, StatusCode::FOUND, headers, now), now)
 }
 
-fn states_lifetime(fields: &HeaderMap, directives: &ResponseDirectives) -> bool {
+fn states_lifetime(headers: &HeaderMap, directives: &ResponseDirectives) -> bool {
     directives.s_maxage.or(directives.max_age).is_some()
-        || !directives.targeted && fields.contains_key(EXPIRES)
+        || !directives.targeted && headers.contains_key(EXPIRES)
 }
 
 /// Makes a successful response cacheable indefinitely, unless it is private to one client. `request` must be a `GET`, even if the response
@@ -133,20 +134,21 @@ pub(crate) fn make_immutable(
     policy: &Policy,
     request: &RequestHead<'_>,
     status: StatusCode,
-    fields: &mut HeaderMap,
+    headers: &mut HeaderMap,
     now: Timestamp,
 ) {
     let has_credentials = request.has_credentials();
-    if !is_success(status) || has_credentials && !is_shareable(policy, request, status, fields, now)
+    if !is_success(status)
+        || has_credentials && !is_shareable(policy, request, status, headers, now)
     {
         return;
     }
-    if ResponseDirectives::of(fields, &policy.targeted).private == DirectiveScope::Everything {
+    if ResponseDirectives::of(headers, &policy.targeted).private == DirectiveScope::Everything {
         return;
     }
-    fields.remove(AGE);
-    fields.remove(EXPIRES);
-    edit_directives(policy, fields, |directives| {
+    headers.remove(AGE);
+    headers.remove(EXPIRES);
+    edit_directives(policy, headers, |directives| {
         if directives.no_cache == DirectiveScope::Everything {
             directives.no_cache = DirectiveScope::Nothing;
         }
@@ -173,14 +175,14 @@ fn is_shareable(
 
 /// Marks an unsuccessful response as private. The error may be caused by one client's URL signature. The cache key omits that signature, so
 /// a cached error would reach other clients too.
-pub(crate) fn make_error_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
+pub(crate) fn make_error_private(policy: &Policy, status: StatusCode, headers: &mut HeaderMap) {
     if !is_success(status) {
-        make_private(policy, fields);
+        make_private(policy, headers);
     }
 }
 
-fn make_private(policy: &Policy, fields: &mut HeaderMap) {
-    edit_directives(policy, fields, |directives| {
+fn make_private(policy: &Policy, headers: &mut HeaderMap) {
+    edit_directives(policy, headers, |directives| {
         directives.private = DirectiveScope::Everything;
         directives.public = false;
         directives.s_maxage = None;
@@ -191,9 +193,14 @@ fn is_success(status: StatusCode) -> bool {
     matches!(status.as_u16(), 200 | 203 | 204 | 206 | 304)
 }
 
-fn freshness(policy: &Policy, status: StatusCode, fields: &HeaderMap, now: Timestamp) -> Freshness {
+fn freshness(
+    policy: &Policy,
+    status: StatusCode,
+    headers: &HeaderMap,
+    now: Timestamp,
+) -> Freshness {
     let times = Times::new(now, now);
-    *Stored::restore(policy, status, fields.clone(), &HeaderMap::new(), times).freshness()
+    *Stored::restore(policy, status, headers.clone(), &HeaderMap::new(), times).freshness()
 }
 
 fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
@@ -203,21 +210,21 @@ fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
 /// Applies `change` to the directives in `Cache-Control`, and in each targeted header that overrides it, such as `CDN-Cache-Control`.
 fn edit_directives(
     policy: &Policy,
-    fields: &mut HeaderMap,
+    headers: &mut HeaderMap,
     change: impl Fn(&mut ResponseDirectives),
 ) {
     let targeted = policy.targeted.iter().filter_map(|name| {
-        let directives = ResponseDirectives::of(fields, std::slice::from_ref(name));
+        let directives = ResponseDirectives::of(headers, std::slice::from_ref(name));
         directives.targeted.then(|| (name.clone(), directives))
     });
-    let all: Vec<_> =
-        targeted.chain([(CACHE_CONTROL, ResponseDirectives::of(fields, &[]))]).collect();
-    for (name, mut directives) in all {
+    let cache_headers: Vec<_> =
+        targeted.chain([(CACHE_CONTROL, ResponseDirectives::of(headers, &[]))]).collect();
+    for (name, mut directives) in cache_headers {
         change(&mut directives);
-        let mut lines = fields.get_all(&name).iter().filter_map(|line| line.to_str().ok());
+        let mut lines = headers.get_all(&name).iter().filter_map(|line| line.to_str().ok());
         let no_transform = lines.any(|line| line.to_ascii_lowercase().contains("no-transform"));
         let value = HeaderValue::try_from(format_directives(&directives, no_transform));
-        fields.insert(name, value.unwrap_or(HeaderValue::from_static("private")));
+        headers.insert(name, value.unwrap_or(HeaderValue::from_static("private")));
     }
 }
 
@@ -231,14 +238,15 @@ fn format_directives(directives: &ResponseDirectives, no_transform: bool) -> Str
             Some(format!("{name}=\"{}\"", names.join(", ")))
         }
     });
-    let times = [
+    let durations = [
         ("max-age", directives.max_age),
         ("s-maxage", directives.s_maxage),
         ("stale-while-revalidate", directives.stale_while_revalidate),
         ("stale-if-error", directives.stale_if_error),
     ];
-    let times =
-        times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?.as_secs())));
+    let durations = durations
+        .into_iter()
+        .filter_map(|(name, duration)| Some(format!("{name}={}", duration?.as_secs())));
     let flags = [
         ("public", directives.public),
         ("no-store", directives.no_store),
@@ -249,7 +257,7 @@ fn format_directives(directives: &ResponseDirectives, no_transform: bool) -> Str
         ("no-transform", no_transform),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
-    scopes.chain(times).chain(flags).collect::<Vec<_>>().join(", ")
+    scopes.chain(durations).chain(flags).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -300,8 +308,11 @@ mod tests {
             let mut policy = Policy::default();
             policy.default_lifetime = ttl.map(Duration::from_secs);
             let mut result = fields(last);
-            let redirects =
-                RedirectChain { fields: &[fields(redirect)], has_left: true, had_credentials };
+            let redirects = RedirectChain {
+                headers: &[fields(redirect)],
+                is_cross_server: true,
+                had_credentials,
+            };
             redirects.restrict_caching(&policy, StatusCode::OK, &mut result, NOW);
             assert_eq!(result, fields(expected), "{redirect} -> {last}");
         }

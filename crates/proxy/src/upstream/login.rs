@@ -31,8 +31,8 @@ impl LoginHandshake {
 
     /// Takes the saved connection, if it is connected to `server` and ready for a request.
     pub(super) fn take_connection(&self, server: &str) -> Option<RequestSender> {
-        let kept = self.0.lock().take_if(|kept| kept.server == server)?;
-        kept.sender.is_ready().then_some(kept.sender)
+        let connection = self.0.lock().take_if(|connection| connection.server == server)?;
+        connection.sender.is_ready().then_some(connection.sender)
     }
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn uses_connection_auth(headers: &HeaderMap) -> bool {
     values.any(|value| {
         // Match the scheme as a prefix, because some servers accept it without the space that should follow.
         ["NTLM", "Negotiate", "Kerberos"].iter().any(|scheme| {
-            let start = value.trim_ascii_start().get(..scheme.len());
-            start.is_some_and(|start| start.eq_ignore_ascii_case(scheme.as_bytes()))
+            let prefix = value.trim_ascii_start().get(..scheme.len());
+            prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(scheme.as_bytes()))
         })
     })
 }

@@ -34,31 +34,33 @@ pub(crate) trait MemberIdentity: Debug + Send + Sync {
 pub(super) struct MemberPin {
     member: Arc<dyn MemberIdentity>,
     /// The last certificate received from the member. The lock is held during a refresh, so that concurrent connections share one request.
-    last: Mutex<LastAnswer>,
+    last_response: Mutex<LastAnswer>,
 }
 
 #[derive(Debug, Default)]
 struct LastAnswer {
-    asked: Option<Instant>,
+    requested_at: Option<Instant>,
     certificate: Option<Bytes>,
 }
 
 impl MemberPin {
     pub(super) fn new(member: Arc<dyn MemberIdentity>) -> Self {
-        Self { member, last: Mutex::default() }
+        Self { member, last_response: Mutex::default() }
     }
 
     /// Returns the member's certificate, requesting it again if the last request is older than `max_age`.
     pub(super) async fn certificate(&self, max_age: Duration) -> Option<Bytes> {
-        let called = Instant::now();
-        let mut last = self.last.lock().await;
-        if last.asked.is_none_or(|asked| asked + max_age <= called) {
-            let asked = Some(Instant::now());
+        let called_at = Instant::now();
+        let mut last_response = self.last_response.lock().await;
+        if last_response.requested_at.is_none_or(|requested_at| requested_at + max_age <= called_at)
+        {
+            let requested_at = Some(Instant::now());
             // Keep the previous certificate if the member does not answer, because it may just be busy.
-            let certificate = self.member.certificate().await.or_else(|| last.certificate.take());
-            *last = LastAnswer { asked, certificate };
+            let certificate =
+                self.member.certificate().await.or_else(|| last_response.certificate.take());
+            *last_response = LastAnswer { requested_at, certificate };
         }
-        last.certificate.clone()
+        last_response.certificate.clone()
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) struct SignedIn;
 pub struct OriginClient {
     pool: Arc<ServerPool>,
     /// The connection pool for other cluster members. It is separate so that their traffic stays out of the origin statistics.
-    members: Arc<ServerPool>,
+    member_pool: Arc<ServerPool>,
     /// The cluster member that this client sends requests to, or `None` if it sends them to origins.
     member: Option<Arc<dyn MemberIdentity>>,
 }
@@ -96,19 +96,23 @@ impl OriginClient {
     }
 
     fn with_pool(pool: ServerPool) -> Self {
-        Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool), member: None }
+        Self { member_pool: Arc::new(pool.for_members()), pool: Arc::new(pool), member: None }
     }
 
     /// Returns a client that sends requests to the cluster member `member`. These requests are not counted in the origin statistics.
     pub(crate) fn to_member(&self, member: Arc<dyn MemberIdentity>) -> Self {
-        Self { pool: self.members.clone(), members: self.members.clone(), member: Some(member) }
+        Self {
+            pool: self.member_pool.clone(),
+            member_pool: self.member_pool.clone(),
+            member: Some(member),
+        }
     }
 
     /// Applies a new configuration, with `tls` as the default TLS settings. A pooled connection stays open only if it is plain HTTP, has
     /// default settings, and leads to an origin that `routes` still use.
     pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         self.pool.reconfigure(routes, tls);
-        self.members.reconfigure(&[], tls);
+        self.member_pool.reconfigure(&[], tls);
     }
 
     /// Whether the request's `Via` header lists this node, which indicates a forwarding loop.
@@ -156,52 +160,52 @@ impl OriginClient {
         fields::add_via(&mut head.headers, &self.pool.via)?;
         fields::apply_request_headers(&head.method, &mut head.headers, &route.settings);
         head.version = Version::HTTP_11;
-        let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
+        let first_target = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
-        // `tried` holds the indices of the origins that were asked. `failed` holds the indices of origins that failed or were skipped.
-        let mut tried = Vec::new();
-        let mut failed = Vec::new();
-        let mut last = OriginError::Unreachable("the route has no origin".into());
-        let mut passed_over: Option<Box<Response<OriginBody>>> = None;
-        for skips in [true, false] {
+        // `tried_origins` holds the indices of the origins that were asked. `failed_origins` holds the indices of origins that failed or were skipped.
+        let mut tried_origins = Vec::new();
+        let mut failed_origins = Vec::new();
+        let mut last_error = OriginError::Unreachable("the route has no origin".into());
+        let mut fallback_response: Option<Box<Response<OriginBody>>> = None;
+        for skip_unreachable in [true, false] {
             for (index, origin) in origins.iter().enumerate() {
-                if tried.contains(&index) {
+                if tried_origins.contains(&index) {
                     continue;
                 }
                 // On the first attempt, the path and `Host` already fit the first origin. Every other attempt must rewrite them.
-                let is_made_for = index == 0 && skips;
-                if let ((Some(path), Some(host)), false) = (&first, is_made_for) {
+                let is_first_attempt = index == 0 && skip_unreachable;
+                if let ((Some(path), Some(host)), false) = (&first_target, is_first_attempt) {
                     outgoing.set_target(route.path_at(index, path), route.host_at(index, host));
                 }
-                let began = Instant::now();
-                let (counter, answer) = match origin {
+                let started_at = Instant::now();
+                let (counter, result) = match origin {
                     OriginAddress::Server { scheme, authority, .. } => {
                         let member = self.member.as_ref();
                         let server = self.pool.origin(scheme, authority, &route.settings, member);
-                        if skips && server.is_skipped() {
-                            failed.push(index);
+                        if skip_unreachable && server.is_skipped() {
+                            failed_origins.push(index);
                             continue;
                         }
-                        let answer = if route.settings.bucket.is_some() {
+                        let result = if route.settings.bucket.is_some() {
                             Box::pin(self.request_object(&mut outgoing, &server, (route, index)))
                                 .await
                         } else {
                             outgoing.send_with_retry(&server, &route.settings).await
                         };
-                        (server.counter.clone(), answer)
+                        (server.counter.clone(), result)
                     }
                     OriginAddress::Folder(folder) => {
                         let counter = self.pool.counters.of(&folder.to_string_lossy());
                         let may_change = route.settings.policy.default_lifetime.is_none();
-                        let answer = folder::answer(folder, &outgoing.head, may_change);
-                        let answer = Box::pin(answer).await;
-                        let answer = answer.map(|response| response.map(BodySource::Folder));
-                        (counter, answer.map_err(ServerFailure::retryable))
+                        let result = folder::answer(folder, &outgoing.head, may_change);
+                        let result = Box::pin(result).await;
+                        let result = result.map(|response| response.map(BodySource::Folder));
+                        (counter, result.map_err(ServerFailure::retryable))
                     }
                 };
-                let ServerFailure { error, is_final } = match answer {
+                let ServerFailure { error, is_final } = match result {
                     Ok(mut response) => {
-                        counter.answered(response.status(), began.elapsed());
+                        counter.answered(response.status(), started_at.elapsed());
                         if route.settings.follow_redirects || route.settings.mirror.is_some() {
                             let url = origin.url_of(&outgoing.head.uri);
                             response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
@@ -212,21 +216,22 @@ impl OriginClient {
                         if StatusClass::from_status(status) == StatusClass::Outage
                             && origins.len() > 1
                         {
-                            failed.push(index);
+                            failed_origins.push(index);
                         } else {
-                            failed.retain(|other| *other != index);
+                            failed_origins.retain(|other| *other != index);
                         }
-                        let goes_on = origins.len() > 1
-                            && outgoing.is_repeatable
+                        let should_fail_over = origins.len() > 1
+                            && outgoing.is_retryable
                             && route.settings.next_origin.is_tried_after(status);
-                        if supersedes(status, passed_over.as_deref().map(Response::status)) {
-                            if !goes_on {
-                                let is_from_backup = failed.iter().any(|other| *other < index);
+                        if supersedes(status, fallback_response.as_deref().map(Response::status)) {
+                            if !should_fail_over {
+                                let is_from_backup =
+                                    failed_origins.iter().any(|other| *other < index);
                                 return Ok(mark_if_from_backup(response, is_from_backup));
                             }
-                            passed_over = Some(Box::new(response));
+                            fallback_response = Some(Box::new(response));
                         }
-                        tried.push(index);
+                        tried_origins.push(index);
                         continue;
                     }
                     Err(failure) => failure,
@@ -235,21 +240,21 @@ impl OriginClient {
                     counter.failed(fault);
                 }
                 if is_final {
-                    return passed_over
+                    return fallback_response
                         .map(|response| mark_if_from_backup(*response, true))
                         .ok_or(error);
                 }
-                last = error;
-                failed.push(index);
-                tried.push(index);
+                last_error = error;
+                failed_origins.push(index);
+                tried_origins.push(index);
             }
             // If any origin has responded, return that response. The client should not wait for skipped origins, which were unreachable a
             // moment ago.
-            if let Some(response) = passed_over {
-                return Ok(mark_if_from_backup(*response, !failed.is_empty()));
+            if let Some(response) = fallback_response {
+                return Ok(mark_if_from_backup(*response, !failed_origins.is_empty()));
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) struct ServerPool {
     /// of its last request.
     others: Mutex<HashMap<String, (Arc<PooledServer>, Instant)>>,
     /// When a warning about a forbidden server was last logged, for rate limiting.
-    forbidden: Mutex<Option<Instant>>,
+    forbidden_warned_at: Mutex<Option<Instant>>,
 }
 
 /// One server and the connections to it.
@@ -69,13 +69,13 @@ pub(super) struct PooledServer {
     /// The pool key: the server's address, trust level, TLS settings and proxy. Only requests with the same key share connections.
     key: String,
     pub(super) counter: Arc<OriginCounter>,
-    slots: Arc<Semaphore>,
-    turns: Semaphore,
+    connection_permits: Arc<Semaphore>,
+    start_permits: Semaphore,
     idle: Mutex<Idle>,
     /// Until when the server is skipped because it could not be reached.
     skipped_until: Mutex<Option<Instant>>,
     /// When a warning about reaching the connection limits was last logged, for rate limiting.
-    crowded: Mutex<Option<Instant>>,
+    limit_warned_at: Mutex<Option<Instant>>,
 }
 
 /// The connections that are kept for later requests.
@@ -84,13 +84,13 @@ struct Idle {
     /// The idle connections, the most recently used last.
     connections: Vec<IdleConnection>,
     /// Whether the background task that closes expired idle connections is running.
-    is_watched: bool,
+    has_reaper: bool,
 }
 
 #[derive(Debug)]
 struct IdleConnection {
     sender: RequestSender,
-    since: Instant,
+    idle_since: Instant,
 }
 
 /// A connection checked out of the pool for one request. It is reused only if it is explicitly given back.
@@ -100,12 +100,12 @@ pub(super) struct ConnectionLease {
     /// Whether the connection was used for an earlier request. The server may close such a connection just as a new request is sent.
     pub(super) is_reused: bool,
     /// Whether the server closes the connection after this response.
-    pub(super) is_last: bool,
+    pub(super) will_close: bool,
     /// Whether the request has a body, which hyper may still be sending during the response.
     pub(super) is_upload: bool,
     /// Which request may use the connection next.
     pub(super) next_user: NextUser,
-    slot: ConnectionPermit,
+    permit: ConnectionPermit,
 }
 
 /// Who may use a connection after its response.
@@ -168,7 +168,7 @@ impl ServerPool {
             counters: OriginCounters::default(),
             servers: Mutex::default(),
             others: Mutex::default(),
-            forbidden: Mutex::default(),
+            forbidden_warned_at: Mutex::default(),
         }
     }
 
@@ -176,36 +176,36 @@ impl ServerPool {
     /// [`super::OriginClient::prepare`].
     pub(super) fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         *self.tls.lock() = tls.clone();
-        let is_named = |authority: &str| {
+        let is_configured = |authority: &str| {
             routes.iter().flat_map(|route| &route.origins).any(|origin| {
-                matches!(origin, OriginAddress::Server { scheme, authority: named, .. }
-                    if *scheme != Scheme::HTTPS && named == authority)
+                matches!(origin, OriginAddress::Server { scheme, authority: origin_authority, .. }
+                    if *scheme != Scheme::HTTPS && origin_authority == authority)
             })
         };
-        let [plain, encrypted] = &mut *self.servers.lock();
-        plain.retain(|authority, _| is_named(authority));
+        let [http_servers, https_servers] = &mut *self.servers.lock();
+        http_servers.retain(|authority, _| is_configured(authority));
         // Drop all TLS servers, because their settings and open connections rely on the previously trusted certificates.
-        encrypted.clear();
+        https_servers.clear();
         self.others.lock().clear();
     }
 
-    /// Returns the pool entry for a server with the route's TLS and proxy settings, creating the entry if needed. `reach` says why the
+    /// Returns the pool entry for a server with the route's TLS and proxy settings, creating the entry if needed. `trust` says why the
     /// route may contact the server, and each reason gets separate connections.
     pub(super) fn server(
         &self,
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: ServerTrust,
+        trust: ServerTrust,
     ) -> Arc<PooledServer> {
-        if reach != ServerTrust::Origin || settings.tls.is_some() || settings.proxy.is_some() {
-            return self.other_server(scheme, authority, settings, reach, None);
+        if trust != ServerTrust::Origin || settings.tls.is_some() || settings.proxy.is_some() {
+            return self.other_server(scheme, authority, settings, trust, None);
         }
         let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
         if let Some(server) = servers.get(authority.as_str()) {
             return server.clone();
         }
-        let address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
+        let address = ServerAddress::new(scheme, authority, settings, trust, &self.tls.lock());
         let key = address.to_string();
         let server = PooledServer::new(self.counters.of(&key), address, key);
         servers.insert(authority.to_string(), server.clone());
@@ -233,27 +233,34 @@ impl ServerPool {
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: ServerTrust,
+        trust: ServerTrust,
         member: Option<&Arc<dyn MemberIdentity>>,
     ) -> Arc<PooledServer> {
-        let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
-        let proxy = settings.proxy_for(authority).map_or("", |proxy| &proxy.fingerprint);
+        let tls_fingerprint =
+            settings.tls.as_ref().map_or("", |tls_fingerprint| &tls_fingerprint.fingerprint);
+        let proxy_fingerprint = settings
+            .proxy_for(authority)
+            .map_or("", |proxy_fingerprint| &proxy_fingerprint.fingerprint);
         // Include the member ID in the pool key, because another member may later take over the same address.
-        let id = member.map(|member| member.id());
-        let key = format!("{scheme}://{authority} {reach:?} {tls} {proxy} {id:?}");
+        let member_id = member.map(|member| member.id());
+        let key = format!(
+            "{scheme}://{authority} {trust:?} {tls_fingerprint} {proxy_fingerprint} {member_id:?}"
+        );
         let mut others = self.others.lock();
-        if let Some((server, used)) = others.get_mut(&key) {
-            *used = Instant::now();
+        if let Some((server, last_used)) = others.get_mut(&key) {
+            *last_used = Instant::now();
             return server.clone();
         }
         while others.len() >= MAX_OTHER_SERVERS {
             let idle = others.values().filter(|(server, _)| Arc::strong_count(server) == 1);
-            let Some((oldest, _)) = idle.min_by_key(|(_, used)| *used).cloned() else { break };
+            let Some((oldest, _)) = idle.min_by_key(|(_, last_used)| *last_used).cloned() else {
+                break;
+            };
             others.remove(&oldest.key);
         }
-        let mut address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
-        address.pin = member.cloned().map(MemberPin::new);
-        let counter = match reach {
+        let mut address = ServerAddress::new(scheme, authority, settings, trust, &self.tls.lock());
+        address.certificate_pin = member.cloned().map(MemberPin::new);
+        let counter = match trust {
             ServerTrust::Origin => self.counters.of(&address.to_string()),
             ServerTrust::Named | ServerTrust::Public => {
                 self.counters.for_other_server(&address.to_string())
@@ -266,9 +273,9 @@ impl ServerPool {
 
     /// Logs a rate-limited warning that an origin linked or redirected to a server that the route may not contact.
     pub(super) fn warn_forbidden(&self, error: &OriginError) {
-        let mut noted = self.forbidden.lock();
-        if noted.is_none_or(|noted| noted.elapsed() >= WARNING_INTERVAL) {
-            *noted = Some(Instant::now());
+        let mut warned_at = self.forbidden_warned_at.lock();
+        if warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
             tracing::warn!("{error}");
         }
     }
@@ -280,11 +287,11 @@ impl PooledServer {
             address,
             key,
             counter,
-            slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            turns: Semaphore::new(MAX_STARTING_REQUESTS),
+            connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            start_permits: Semaphore::new(MAX_STARTING_REQUESTS),
             idle: Mutex::default(),
             skipped_until: Mutex::default(),
-            crowded: Mutex::default(),
+            limit_warned_at: Mutex::default(),
         })
     }
 
@@ -308,32 +315,42 @@ impl PooledServer {
         *self.skipped_until.lock() = None;
     }
 
-    /// Acquires permits under [`MAX_CONNECTIONS`] and [`MAX_STARTING_REQUESTS`], waiting at most `limit`.
+    /// Acquires permits under [`MAX_CONNECTIONS`] and [`MAX_STARTING_REQUESTS`], waiting at most `timeout`.
     pub(super) async fn acquire_permits(
         self: &Arc<Self>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(ConnectionPermit, StartPermit<'_>), OriginError> {
-        let free = self.slots.clone().try_acquire_owned().ok().zip(self.turns.try_acquire().ok());
-        let (slot, turn) = if let Some(free) = free {
-            free
+        let permits = self
+            .connection_permits
+            .clone()
+            .try_acquire_owned()
+            .ok()
+            .zip(self.start_permits.try_acquire().ok());
+        let (connection_permit, start_permit) = if let Some(permits) = permits {
+            permits
         } else {
             self.warn_saturated();
-            let both = async {
-                let slot = self.slots.clone().acquire_owned().await.ok()?;
-                Some((slot, self.turns.acquire().await.ok()?))
+            let acquire_both = async {
+                let connection_permit =
+                    self.connection_permits.clone().acquire_owned().await.ok()?;
+                Some((connection_permit, self.start_permits.acquire().await.ok()?))
             };
-            tokio::time::timeout(limit, both).await.ok().flatten().ok_or(OriginError::Crowded)?
+            tokio::time::timeout(timeout, acquire_both)
+                .await
+                .ok()
+                .flatten()
+                .ok_or(OriginError::Crowded)?
         };
         Ok((
-            ConnectionPermit { server: self.clone(), _permit: slot },
-            StartPermit { _permit: turn },
+            ConnectionPermit { server: self.clone(), _permit: connection_permit },
+            StartPermit { _permit: start_permit },
         ))
     }
 
     fn warn_saturated(&self) {
-        let mut crowded = self.crowded.lock();
-        if crowded.is_none_or(|noted| noted.elapsed() >= WARNING_INTERVAL) {
-            *crowded = Some(Instant::now());
+        let mut limit_warned_at = self.limit_warned_at.lock();
+        if limit_warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL) {
+            *limit_warned_at = Some(Instant::now());
             tracing::warn!(
                 origin = %self.address,
                 "requests wait, because a network thread may have {MAX_STARTING_REQUESTS} new requests and {MAX_CONNECTIONS} connections to an origin"
@@ -353,8 +370,8 @@ impl PooledServer {
         if idle.connections.len() >= MAX_IDLE {
             idle.connections.remove(0);
         }
-        idle.connections.push(IdleConnection { sender, since: Instant::now() });
-        if !std::mem::replace(&mut idle.is_watched, true) {
+        idle.connections.push(IdleConnection { sender, idle_since: Instant::now() });
+        if !std::mem::replace(&mut idle.has_reaper, true) {
             tokio::spawn(reap_idle_connections(Arc::downgrade(self)));
         }
     }
@@ -362,10 +379,11 @@ impl PooledServer {
     /// Closes expired idle connections. Returns the time at which the oldest remaining connection became idle.
     fn close_expired(&self) -> Option<Instant> {
         let mut idle = self.idle.lock();
-        idle.connections
-            .retain(|kept| !kept.sender.is_closed() && kept.since.elapsed() < IDLE_TIMEOUT);
-        let oldest = idle.connections.first().map(|kept| kept.since);
-        idle.is_watched = oldest.is_some();
+        idle.connections.retain(|connection| {
+            !connection.sender.is_closed() && connection.idle_since.elapsed() < IDLE_TIMEOUT
+        });
+        let oldest = idle.connections.first().map(|connection| connection.idle_since);
+        idle.has_reaper = oldest.is_some();
         oldest
     }
 }
@@ -388,18 +406,18 @@ impl ConnectionPermit {
         self,
         reuse: ConnectionReuse,
         handshake: Option<&LoginHandshake>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<ConnectionLease, OriginError> {
-        let of_handshake =
+        let handshake_sender =
             handshake.and_then(|handshake| handshake.take_connection(&self.server.key));
-        if let Some(sender) = of_handshake.or_else(|| self.take_idle(reuse)) {
+        if let Some(sender) = handshake_sender.or_else(|| self.take_idle(reuse)) {
             return Ok(self.lease(sender, true));
         }
         // Box the future. Connections are rarely opened, and this state is larger than all the rest of a request's future.
-        let opened = Box::pin(self.server.address.open());
-        let opened = tokio::time::timeout(limit, opened).await;
+        let attempt = Box::pin(self.server.address.open());
+        let attempt = tokio::time::timeout(timeout, attempt).await;
         let mut skipped_until = self.server.skipped_until.lock();
-        let error = match opened {
+        let error = match attempt {
             Ok(Ok(sender)) => {
                 *skipped_until = None;
                 drop(skipped_until);
@@ -421,24 +439,26 @@ impl ConnectionPermit {
         ConnectionLease {
             sender,
             is_reused,
-            is_last: false,
+            will_close: false,
             is_upload: false,
             next_user: NextUser::Any,
-            slot: self,
+            permit: self,
         }
     }
 
     fn take_idle(&self, reuse: ConnectionReuse) -> Option<RequestSender> {
-        let oldest = match reuse {
+        let max_idle_time = match reuse {
             ConnectionReuse::Any => IDLE_TIMEOUT,
             ConnectionReuse::SurelyOpen => MAX_SAFE_IDLE_TIME,
             ConnectionReuse::Never => return None,
         };
         let mut idle = self.server.idle.lock();
         let now = Instant::now();
-        while let Some(kept) = idle.connections.pop_if(|kept| now - kept.since < oldest) {
-            if kept.sender.is_ready() && now - kept.sender.opened < MAX_AGE {
-                return Some(kept.sender);
+        while let Some(connection) =
+            idle.connections.pop_if(|connection| now - connection.idle_since < max_idle_time)
+        {
+            if connection.sender.is_ready() && now - connection.sender.opened < MAX_AGE {
+                return Some(connection.sender);
             }
         }
         None
@@ -447,32 +467,32 @@ impl ConnectionPermit {
 
 impl ConnectionLease {
     pub(super) fn address(&self) -> &ServerAddress {
-        &self.slot.server.address
+        &self.permit.server.address
     }
 
     /// Returns a socket to the pool after its response body was read directly, bypassing hyper. Closes the socket if it cannot be reused.
     pub(super) fn release_socket(self, socket: TakenSocket) {
-        if !self.is_last
+        if !self.will_close
             && socket.is_flushed
             && let Ok(sender) = start_http1(socket.io, self.sender.opened)
         {
-            self.slot.server.store_for_reuse(sender, self.next_user);
+            self.permit.server.store_for_reuse(sender, self.next_user);
         }
     }
 
     /// Returns the connection to the pool if it can be reused. Call this only after the whole response has arrived.
     pub(super) fn release(self) {
-        let Self { mut sender, slot, is_last, next_user, .. } = self;
+        let Self { mut sender, permit, will_close, next_user, .. } = self;
         if sender.is_ready() {
-            slot.server.store_for_reuse(sender, next_user);
-        } else if is_last {
+            permit.server.store_for_reuse(sender, next_user);
+        } else if will_close {
             sender.abort();
         } else if !sender.is_closed() {
             // The server responded before it had received the whole request. Let the upload finish in the background before reusing the
             // connection.
             tokio::spawn(async move {
                 match tokio::time::timeout(UPLOAD_FINISH_TIMEOUT, sender.ready()).await {
-                    Ok(Ok(())) => slot.server.store_for_reuse(sender, next_user),
+                    Ok(Ok(())) => permit.server.store_for_reuse(sender, next_user),
                     Ok(Err(_)) => {}
                     Err(_) => sender.abort(),
                 }

@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 768 * 1024;
 pub(crate) struct BodyReader {
     /// Bytes that have been received but not yet returned to the caller.
     unread: VecDeque<Bytes>,
-    rest: Rest,
+    source: Rest,
 }
 
 /// Where a [`BodyReader`] gets more data once its buffered bytes are consumed.
@@ -48,70 +48,82 @@ enum Rest {
 struct Direct {
     socket: TakenSocket,
     /// Bytes of the body that the socket has not delivered yet.
-    left: u64,
+    remaining: u64,
     /// The buffer from which chunks are split off. Its memory is reused once earlier chunks have been dropped.
-    chunks: BytesMut,
+    buffer: BytesMut,
     lease: ConnectionLease,
-    stall: StallTimer,
+    stall_timer: StallTimer,
     counter: Arc<OriginCounter>,
 }
 
 impl BodyReader {
     pub(crate) fn new(mut body: OriginBody) -> Self {
-        let Some(UnframedBody { mut read, len, socket, mut lease, stall, counter }) =
-            body.take_socket(MIN_DIRECT_BYTES)
+        let Some(UnframedBody {
+            mut buffered_chunks,
+            len,
+            socket,
+            mut lease,
+            stall_timer,
+            counter,
+        }) = body.take_socket(MIN_DIRECT_BYTES)
         else {
             return Self::framed(body);
         };
-        let mut left = len;
-        for bytes in &mut read {
-            let body_bytes = clamp_len(bytes.len(), left);
+        let mut remaining = len;
+        for bytes in &mut buffered_chunks {
+            let body_bytes = clamp_len(bytes.len(), remaining);
             // If the server sent bytes beyond the body, do not reuse the connection. They could be mistaken for the next response.
-            lease.is_last |= body_bytes < bytes.len();
+            lease.will_close |= body_bytes < bytes.len();
             bytes.truncate(body_bytes);
             counter.received(body_bytes);
-            left -= body_bytes as u64;
+            remaining -= body_bytes as u64;
         }
-        read.retain(|bytes| !bytes.is_empty());
-        let direct =
-            Box::new(Direct { socket, left, chunks: BytesMut::new(), lease, stall, counter });
-        let mut reader = Self { unread: read, rest: Rest::Socket(direct) };
+        buffered_chunks.retain(|bytes| !bytes.is_empty());
+        let direct = Box::new(Direct {
+            socket,
+            remaining,
+            buffer: BytesMut::new(),
+            lease,
+            stall_timer,
+            counter,
+        });
+        let mut reader = Self { unread: buffered_chunks, source: Rest::Socket(direct) };
         reader.release_if_complete();
         reader
     }
 
     /// Creates a reader that reads through hyper rather than directly from the socket, for callers that use [`Self::poll_chunk`].
     pub(crate) fn framed(body: OriginBody) -> Self {
-        Self { unread: VecDeque::new(), rest: Rest::Frames(body) }
+        Self { unread: VecDeque::new(), source: Rest::Frames(body) }
     }
 
     /// Whether the body is known to be fully read. `false` does not guarantee that more bytes follow.
     pub(crate) fn is_at_end(&self) -> bool {
         self.unread.is_empty()
-            && match &self.rest {
+            && match &self.source {
                 Rest::Frames(body) => body.is_end_stream(),
                 Rest::Socket(_) | Rest::Broken => false,
                 Rest::Nothing => true,
             }
     }
 
-    /// Reads the next bytes into `room`, which must not be empty, and returns their number. Zero means that the body is complete.
+    /// Reads the next bytes into `buffer`, which must not be empty, and returns their number. Zero means that the body is complete.
     pub(crate) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<Result<usize, OriginError>> {
-        let mut bytes = match (self.unread.pop_front(), &mut self.rest) {
+        let mut bytes = match (self.unread.pop_front(), &mut self.source) {
             (Some(bytes), _) => bytes,
             (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
             (None, Rest::Socket(direct)) => {
-                let read = ready!(direct.poll_read(cx, room));
-                return Poll::Ready(self.after_read(read));
+                let result = ready!(direct.poll_read(cx, buffer));
+                return Poll::Ready(self.after_read(result));
             }
             (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
             (None, Rest::Nothing) => return Poll::Ready(Ok(0)),
         };
-        let copied = copy_counted(room, &bytes, Reason::Ingest);
+        let copied = copy_counted(buffer, &bytes, Reason::Ingest);
         bytes.advance(copied);
         if !bytes.is_empty() {
             self.unread.push_front(bytes);
@@ -125,12 +137,12 @@ impl BodyReader {
         cx: &mut Context<'_>,
         max_len: u64,
     ) -> Poll<Result<Option<Bytes>, OriginError>> {
-        let mut bytes = match (self.unread.pop_front(), &mut self.rest) {
+        let mut bytes = match (self.unread.pop_front(), &mut self.source) {
             (Some(bytes), _) => bytes,
             (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
             (None, Rest::Socket(direct)) => {
-                let read = ready!(direct.poll_chunk(cx, max_len));
-                self.after_read(read)?
+                let result = ready!(direct.poll_chunk(cx, max_len));
+                self.after_read(result)?
             }
             (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
             (None, Rest::Nothing) => Bytes::new(),
@@ -150,18 +162,18 @@ impl BodyReader {
         Poll::Ready(Ok(bytes.map(|bytes| self.unread.push_front(bytes))))
     }
 
-    fn after_read<T>(&mut self, read: Result<T, OriginError>) -> Result<T, OriginError> {
-        match read {
+    fn after_read<T>(&mut self, result: Result<T, OriginError>) -> Result<T, OriginError> {
+        match result {
             Ok(_) => self.release_if_complete(),
-            Err(_) => self.rest = Rest::Broken,
+            Err(_) => self.source = Rest::Broken,
         }
-        read
+        result
     }
 
     /// Returns the connection to the pool if the whole body has been read from the socket.
     fn release_if_complete(&mut self) {
-        if matches!(&self.rest, Rest::Socket(direct) if direct.left == 0)
-            && let Rest::Socket(direct) = std::mem::replace(&mut self.rest, Rest::Nothing)
+        if matches!(&self.source, Rest::Socket(direct) if direct.remaining == 0)
+            && let Rest::Socket(direct) = std::mem::replace(&mut self.source, Rest::Nothing)
         {
             direct.lease.release_socket(direct.socket);
         }
@@ -174,36 +186,36 @@ impl Direct {
         cx: &mut Context<'_>,
         max_len: u64,
     ) -> Poll<Result<Bytes, OriginError>> {
-        let wanted = clamp_len(CHUNK_BYTES, max_len.min(self.left));
-        let mut chunks = take(&mut self.chunks);
+        let chunk_len = clamp_len(CHUNK_BYTES, max_len.min(self.remaining));
+        let mut buffer = take(&mut self.buffer);
         // Allocate only if the current buffer has little room left. Short chunks then share one buffer, instead of each keeping a whole
         // buffer alive.
-        if !chunks.try_reclaim(wanted) && chunks.capacity() <= wanted / 4 {
-            chunks = BytesMut::with_capacity(wanted);
+        if !buffer.try_reclaim(chunk_len) && buffer.capacity() <= chunk_len / 4 {
+            buffer = BytesMut::with_capacity(chunk_len);
         }
-        let read = self.poll_read(cx, (&mut chunks).limit(wanted));
-        self.chunks = chunks;
-        read.map_ok(|_| self.chunks.split().freeze())
+        let result = self.poll_read(cx, (&mut buffer).limit(chunk_len));
+        self.buffer = buffer;
+        result.map_ok(|_| self.buffer.split().freeze())
     }
 
     fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
-        room: impl BufMut,
+        buffer: impl BufMut,
     ) -> Poll<Result<usize, OriginError>> {
-        let mut room = room.limit(clamp_len(usize::MAX, self.left));
-        let read = pin!(self.socket.io.read_buf(&mut room)).poll(cx);
+        let mut buffer = buffer.limit(clamp_len(usize::MAX, self.remaining));
+        let read = pin!(self.socket.io.read_buf(&mut buffer)).poll(cx);
         let error = match read {
             Poll::Ready(Ok(0)) => early_eof_error(),
             Poll::Ready(Ok(read)) => {
-                self.left -= read as u64;
-                self.stall.note_progress();
+                self.remaining -= read as u64;
+                self.stall_timer.note_progress();
                 self.counter.received(read);
                 return Poll::Ready(Ok(read));
             }
             Poll::Ready(Err(error)) => OriginError::Broken(error.into()),
             Poll::Pending => {
-                ready!(self.stall.poll(cx));
+                ready!(self.stall_timer.poll(cx));
                 OriginError::TimedOut
             }
         };

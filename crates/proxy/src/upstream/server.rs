@@ -26,7 +26,7 @@ pub(super) struct OutgoingRequest {
     /// The request body. Becomes `None` once a request that is not safe to retry may have reached a server.
     body: Option<UploadBody>,
     /// Whether the request is safe to retry, because it has a safe method and no body.
-    pub(super) is_repeatable: bool,
+    pub(super) is_retryable: bool,
     /// The signer for a request to an S3 bucket. Only the copy that is sent gets signed. `head` stays unsigned, because it may be sent to
     /// another server later.
     pub(super) signature: Option<Box<RequestSignature>>,
@@ -52,8 +52,8 @@ impl OutgoingRequest {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         let body = UploadBody::new(body);
-        let is_repeatable = head.method.is_safe() && body.progress().is_none();
-        Self { head, body: Some(body), is_repeatable, signature: None }
+        let is_retryable = head.method.is_safe() && body.progress().is_none();
+        Self { head, body: Some(body), is_retryable, signature: None }
     }
 
     pub(super) fn host(&self) -> Option<&HeaderValue> {
@@ -73,28 +73,31 @@ impl OutgoingRequest {
         settings: &RouteSettings,
     ) -> Result<Response<BodySource>, ServerFailure> {
         let mut reuse =
-            if self.is_repeatable { ConnectionReuse::Any } else { ConnectionReuse::SurelyOpen };
-        let signs_in = login::uses_connection_auth(&self.head.headers);
-        let handshake = self.head.extensions.get::<LoginHandshake>().filter(|_| signs_in).cloned();
+            if self.is_retryable { ConnectionReuse::Any } else { ConnectionReuse::SurelyOpen };
+        let has_connection_auth = login::uses_connection_auth(&self.head.headers);
+        let handshake =
+            self.head.extensions.get::<LoginHandshake>().filter(|_| has_connection_auth).cloned();
         loop {
-            let (slot, turn) = server
+            let (connection_permit, start_permit) = server
                 .acquire_permits(settings.response_timeout)
                 .await
                 .map_err(ServerFailure::retryable)?;
-            let lease = slot.connect(reuse, handshake.as_ref(), settings.connect_timeout).await;
+            let lease = connection_permit
+                .connect(reuse, handshake.as_ref(), settings.connect_timeout)
+                .await;
             let mut lease = lease.map_err(ServerFailure::retryable)?;
-            let answer = turn.hold_until(pin!(self.send(&mut lease, settings))).await;
-            let error = match answer {
+            let result = start_permit.hold_until(pin!(self.send(&mut lease, settings))).await;
+            let error = match result {
                 Ok(mut response) => {
                     let status = response.status();
                     if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
                         && server.address.forwarding_proxy().is_some()
                     {
                         let error = OriginError::ProxyRefused(status);
-                        return Err(ServerFailure { error, is_final: !self.is_repeatable });
+                        return Err(ServerFailure { error, is_final: !self.is_retryable });
                     }
                     server.mark_reachable();
-                    if signs_in {
+                    if has_connection_auth {
                         response.extensions_mut().insert(SignedIn);
                         let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
                         let handshake = handshake.filter(|_| is_challenge);
@@ -111,8 +114,8 @@ impl OutgoingRequest {
                 Err(error) => error,
             };
             let has_closed = matches!(error, OriginError::Unreachable(_));
-            let may_ask_others = has_closed || matches!(error, OriginError::TimedOut);
-            let is_final = self.body.is_none() || !may_ask_others;
+            let may_fail_over = has_closed || matches!(error, OriginError::TimedOut);
+            let is_final = self.body.is_none() || !may_fail_over;
             if is_final || !has_closed || !lease.is_reused {
                 return Err(ServerFailure { error, is_final });
             }
@@ -126,34 +129,36 @@ impl OutgoingRequest {
         lease: &mut ConnectionLease,
         settings: &RouteSettings,
     ) -> Result<Response<Incoming>, OriginError> {
-        let body = if self.is_repeatable { Some(UploadBody::default()) } else { self.body.take() };
+        let body = if self.is_retryable { Some(UploadBody::default()) } else { self.body.take() };
         let Some(body) = body else {
             return Err(OriginError::Unreachable("the request cannot be sent twice".into()));
         };
-        let pace = body.progress();
-        lease.is_upload = pace.is_some();
+        let upload_progress = body.progress();
+        lease.is_upload = upload_progress.is_some();
         if self.head.headers.contains_key(UPGRADE) {
             lease.sender.allow_upgrade();
         }
-        let signed = match &self.signature {
+        let signed_head = match &self.signature {
             Some(signature) => Some(Box::pin(sign_head(signature, self.head.clone())).await?),
             None => None,
         };
-        let answer = {
-            let mut head = signed.map_or_else(|| self.head.clone(), |head| *head);
+        let response = {
+            let mut head = signed_head.map_or_else(|| self.head.clone(), |head| *head);
             lease.address().rewrite_for_proxy(&mut head)?;
             lease.sender.try_send_request(Request::from_parts(head, body))
         };
-        let limit = settings.response_timeout;
-        let answer = match pace {
-            None => tokio::time::timeout(limit, answer).await.map_err(|_| OriginError::TimedOut)?,
-            Some(pace) => tokio::select! {
+        let timeout = settings.response_timeout;
+        let response = match upload_progress {
+            None => {
+                tokio::time::timeout(timeout, response).await.map_err(|_| OriginError::TimedOut)?
+            }
+            Some(upload_progress) => tokio::select! {
                 biased;
-                answer = answer => answer,
-                () = pace.wait_for_stall(limit) => return Err(OriginError::TimedOut),
+                response = response => response,
+                () = upload_progress.wait_for_stall(timeout) => return Err(OriginError::TimedOut),
             },
         };
-        answer.map_err(|mut error| {
+        response.map_err(|mut error| {
             // If the connection closed before the request was sent, take the body back so that the request can be retried.
             if let Some(unsent) = error.take_message() {
                 self.body = Some(unsent.into_body());
@@ -187,37 +192,38 @@ async fn sign_head(
     signature: &RequestSignature,
     mut head: request::Parts,
 ) -> Result<Box<request::Parts>, OriginError> {
-    let failed = |error| OriginError::Bucket(format!("the request cannot be signed: {error}"));
-    signature.add_to(&mut head).await.map_err(failed)?;
+    let signing_error =
+        |error| OriginError::Bucket(format!("the request cannot be signed: {error}"));
+    signature.add_to(&mut head).await.map_err(signing_error)?;
     Ok(Box::new(head))
 }
 
 /// Validates the response headers, and ties the body to its pooled connection.
 fn receive(
-    asked: &request::Parts,
+    request: &request::Parts,
     response: Response<Incoming>,
     mut lease: ConnectionLease,
     settings: &RouteSettings,
 ) -> Result<Response<BodySource>, OriginError> {
     let (mut head, incoming) = response.into_parts();
-    lease.is_last = framing::closes_connection(head.version, &head.headers);
-    let is_coded = head.headers.contains_key(TRANSFER_ENCODING);
-    let chunks = framing::parse_transfer_encoding(&mut head.headers)?;
-    if is_coded && chunks == ChunkedCoding::Unused {
+    lease.will_close = framing::closes_connection(head.version, &head.headers);
+    let has_transfer_coding = head.headers.contains_key(TRANSFER_ENCODING);
+    let chunked_coding = framing::parse_transfer_encoding(&mut head.headers)?;
+    if has_transfer_coding && chunked_coding == ChunkedCoding::Unused {
         // This body ends only when the connection closes, but the server may be waiting for another request. Shut down the write half to
         // make it close.
         lease.sender.shutdown_write();
     }
     let has_certain_end = incoming.is_end_stream()
-        || chunks == ChunkedCoding::Used
+        || chunked_coding == ChunkedCoding::Used
         || incoming.size_hint().exact().is_some()
         // With TLS, truncation is detectable, because closing without `close_notify` is an error.
         || lease.address().is_encrypted();
     let mut body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
-    if matches!(asked.method, Method::GET | Method::HEAD) {
-        let len = extent::normalize_range(&asked.headers, &mut head, settings.mirror.is_none());
+    if matches!(request.method, Method::GET | Method::HEAD) {
+        let len = extent::normalize_range(&request.headers, &mut head, settings.mirror.is_none());
         let len = len.map_err(|error| OriginError::Refused(error.into()))?;
-        body.owed = len.filter(|_| asked.method == Method::GET);
+        body.remaining = len.filter(|_| request.method == Method::GET);
     }
     Ok(Response::from_parts(head, BodySource::Server(Box::new(body))))
 }

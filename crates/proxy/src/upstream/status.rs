@@ -38,9 +38,9 @@ pub(crate) fn is_rate_limit(name: &HeaderName) -> bool {
     name.as_str().contains("ratelimit")
 }
 
-/// Returns the `Retry-After`, `Warning` and rate limit headers from `fields`.
-pub(crate) fn advisory_headers(fields: &HeaderMap) -> HeaderMap {
-    let is_advice = |name| is_rate_limit(name) || name == RETRY_AFTER || name == WARNING;
-    let advice = fields.iter().filter(|(name, _)| is_advice(name));
+/// Returns the `Retry-After`, `Warning` and rate limit headers from `headers`.
+pub(crate) fn advisory_headers(headers: &HeaderMap) -> HeaderMap {
+    let is_advisory = |name| is_rate_limit(name) || name == RETRY_AFTER || name == WARNING;
+    let advice = headers.iter().filter(|(name, _)| is_advisory(name));
     advice.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

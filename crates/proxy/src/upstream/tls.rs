@@ -24,33 +24,33 @@ pub struct CertificatesError(#[source] rustls::Error);
 /// Builds the default TLS configuration for origins, which trusts the system's CA certificates or those in `SSL_CERT_FILE`.
 ///
 /// If a route has an HTTPS origin and no TLS settings of its own, missing CA certificates are an error. Otherwise they are optional. If
-/// available, they are still loaded for mirrors, for routes that follow redirects, and for TLS between members (`encrypted_members`). In
+/// available, they are still loaded for mirrors, for routes that follow redirects, and for TLS between members (`members_use_tls`). In
 /// the last case, they verify members whose certificate cannot be pinned.
 pub fn tls_config(
     routes: &[RouteSettings],
-    encrypted_members: bool,
+    members_use_tls: bool,
 ) -> Result<Arc<ClientConfig>, CertificatesError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(CertificatesError)?;
-    let has_encrypted_origin = routes.iter().filter(|route| route.tls.is_none()).flat_map(|route| &route.origins).any(
+    let has_https_origin = routes.iter().filter(|route| route.tls.is_none()).flat_map(|route| &route.origins).any(
         |origin| matches!(origin, OriginAddress::Server { scheme, .. } if *scheme == http::uri::Scheme::HTTPS),
     );
-    let trust = if has_encrypted_origin {
+    let verifier = if has_https_origin {
         Some(build_verifier(&[], provider).map_err(CertificatesError)?)
     } else if routes.iter().any(|route| route.follow_redirects || route.mirror.is_some()) {
-        let missing = |error: &rustls::Error| {
+        let warn_missing = |error: &rustls::Error| {
             tracing::warn!(%error, "redirects to https servers will fail; install the package ca-certificates");
         };
-        build_verifier(&[], provider).inspect_err(missing).ok()
-    } else if encrypted_members && !routes.is_empty() {
+        build_verifier(&[], provider).inspect_err(warn_missing).ok()
+    } else if members_use_tls && !routes.is_empty() {
         build_verifier(&[], provider).ok()
     } else {
         None
     };
-    let builder = if let Some(trust) = trust {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(trust))
+    let builder = if let Some(verifier) = verifier {
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     } else {
         builder.with_root_certificates(RootCertStore::empty())
     };
@@ -71,29 +71,29 @@ pub fn route_tls(
         HEXLOWER.encode(&certificates.iter().fold(Sha256::new(), Sha256::chain_update).finalize())
     };
     let provider = Arc::new(ring::default_provider());
-    let trust = build_verifier(authorities, provider.clone()).map_err(|error| {
+    let verifier = build_verifier(authorities, provider.clone()).map_err(|error| {
         format!("the trusted certificates cannot be read ({error}); check ca_file, or install the package ca-certificates")
     })?;
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(trust));
+        .with_custom_certificate_verifier(Arc::new(verifier));
     let for_others = Arc::new(builder.clone().with_no_client_auth());
-    let shown = identity.as_ref().map(|(chain, _)| digest(chain));
+    let identity_digest = identity.as_ref().map(|(chain, _)| digest(chain));
     let for_origins = match identity {
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| {
             format!("client_cert cannot be used with client_key ({error}); name the key of this certificate")
         })?,
         None => builder.with_no_client_auth(),
     };
-    let fingerprint = format!("{} {shown:?} {name:?}", digest(authorities));
+    let fingerprint = format!("{} {identity_digest:?} {name:?}", digest(authorities));
     Ok(RouteTls {
-        has_authorities: !authorities.is_empty(),
-        for_origins: Arc::new(for_origins),
-        for_others,
-        name,
-        identity: shown,
+        has_custom_ca: !authorities.is_empty(),
+        origin_config: Arc::new(for_origins),
+        non_origin_config: for_others,
+        server_name: name,
+        identity: identity_digest,
         fingerprint,
     })
 }
@@ -101,19 +101,19 @@ pub fn route_tls(
 /// Reads the certificates in `SSL_CERT_FILE`. Errors are ignored, because the system's verifier reads the same file and reports them.
 fn read_ssl_cert_file() -> Vec<CertificateDer<'static>> {
     let file = std::env::var_os("SSL_CERT_FILE");
-    let all = file.and_then(|file| CertificateDer::pem_file_iter(file).ok());
-    all.into_iter().flatten().map_while(Result::ok).collect()
+    let certificates = file.and_then(|file| CertificateDer::pem_file_iter(file).ok());
+    certificates.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Builds a verifier that trusts the system's certificates, those in `SSL_CERT_FILE`, and those in `further`.
+/// Builds a verifier that trusts the system's certificates, those in `SSL_CERT_FILE`, and those in `extra_roots`.
 fn build_verifier(
-    further: &[CertificateDer<'static>],
+    extra_roots: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
 ) -> Result<ListedVerifier, rustls::Error> {
-    let system = match further {
+    let system_verifier = match extra_roots {
         [] => Verifier::new(provider)?,
-        _ => Verifier::new_with_extra_roots(further.to_vec(), provider)?,
+        _ => Verifier::new_with_extra_roots(extra_roots.to_vec(), provider)?,
     };
-    let listed = [read_ssl_cert_file().as_slice(), further].concat();
-    Ok(ListedVerifier::for_origins(Arc::new(system), listed))
+    let listed_certificates = [read_ssl_cert_file().as_slice(), extra_roots].concat();
+    Ok(ListedVerifier::for_origins(Arc::new(system_verifier), listed_certificates))
 }

@@ -36,19 +36,19 @@ const MAX_LOGINS: usize = 4;
 
 /// Handles registry token authentication for one request, at every server in its redirect chain.
 pub(crate) struct TokenLogin<'a> {
-    tokens: &'a TokenCache,
+    cache: &'a TokenCache,
     registry: Cow<'a, str>,
     /// The scope to request a token for. If this is `None`, the credentials are sent directly to the origin instead of being exchanged for
     /// a token.
     scope: Option<&'a str>,
     credentials: Option<&'a HeaderValue>,
-    granted: Mutex<Vec<GrantedToken>>,
+    granted_tokens: Mutex<Vec<GrantedToken>>,
 }
 
 /// The `Authorization` value obtained for an authentication challenge, with its key in the token cache.
 struct GrantedToken {
     key: [u8; 32],
-    service: Option<Uri>,
+    service_url: Option<Uri>,
     value: HeaderValue,
 }
 
@@ -66,12 +66,12 @@ struct Granted {
 
 impl<'a> TokenLogin<'a> {
     pub(crate) fn new(
-        tokens: &'a TokenCache,
+        cache: &'a TokenCache,
         registry: Cow<'a, str>,
         scope: Option<&'a str>,
         credentials: Option<&'a HeaderValue>,
     ) -> Self {
-        Self { tokens, registry, scope, credentials, granted: Mutex::default() }
+        Self { cache, registry, scope, credentials, granted_tokens: Mutex::default() }
     }
 
     /// Returns the token's cache key, a hash of the registry, server, scope and credentials. `elsewhere` is `None` for the origin, and
@@ -94,40 +94,46 @@ impl<'a> TokenLogin<'a> {
         (client, route): (&OriginClient, &Route),
         elsewhere: Option<&Uri>,
         challenge: &HeaderMap,
-        sent: Option<&HeaderValue>,
+        rejected_auth: Option<&HeaderValue>,
     ) -> Result<LoginOutcome, OriginError> {
         let key = self.key(elsewhere);
-        let service =
+        let service_url =
             token_url(challenge, self.scope).map(|url| route.with_configured_address(url));
-        let (count, earlier) = {
-            let granted = self.granted.lock();
-            let same = granted.iter().find(|token| token.key == key && token.service == service);
-            (granted.len(), same.map(|token| token.value.clone()))
+        let (login_count, earlier_token) = {
+            let granted_tokens = self.granted_tokens.lock();
+            let matching_token = granted_tokens
+                .iter()
+                .find(|token| token.key == key && token.service_url == service_url);
+            (granted_tokens.len(), matching_token.map(|token| token.value.clone()))
         };
-        if let Some(value) = earlier {
-            let is_refused = sent == Some(&value);
-            return Ok(if is_refused { LoginOutcome::Denied } else { LoginOutcome::Repeat(value) });
+        if let Some(value) = earlier_token {
+            let was_rejected = rejected_auth == Some(&value);
+            return Ok(if was_rejected {
+                LoginOutcome::Denied
+            } else {
+                LoginOutcome::Repeat(value)
+            });
         }
-        let is_barred = match elsewhere {
+        let is_forbidden = match elsewhere {
             None => self.scope.is_none(),
             Some(_) => {
                 has_client_certificate(route)
-                    && service.as_ref().is_some_and(|url| route.is_origin(url))
+                    && service_url.as_ref().is_some_and(|url| route.is_origin(url))
             }
         };
         let credentials = self.credentials.filter(|_| elsewhere.is_none());
-        let (mut value, lifetime) = match (&service, credentials) {
-            _ if is_barred || count == MAX_LOGINS => return Ok(LoginOutcome::Denied),
+        let (mut value, lifetime) = match (&service_url, credentials) {
+            _ if is_forbidden || login_count == MAX_LOGINS => return Ok(LoginOutcome::Denied),
             (Some(url), _) => match request_token(client, route, url, credentials).await? {
                 Ok(token) => token,
                 Err(refusal) => return Ok(LoginOutcome::NoToken(refusal)),
             },
-            (None, Some(login)) if sent != Some(login) => (login.clone(), MAX_LIFETIME),
+            (None, Some(login)) if rejected_auth != Some(login) => (login.clone(), MAX_LIFETIME),
             (None, _) => return Ok(LoginOutcome::Denied),
         };
         value.set_sensitive(true);
-        self.tokens.0.insert(key, (key, value.clone(), lifetime));
-        self.granted.lock().push(GrantedToken { key, service, value: value.clone() });
+        self.cache.0.insert(key, (key, value.clone(), lifetime));
+        self.granted_tokens.lock().push(GrantedToken { key, service_url, value: value.clone() });
         Ok(LoginOutcome::Repeat(value))
     }
 }
@@ -138,7 +144,7 @@ impl ChallengeHandler for TokenLogin<'_> {
             return self.credentials.cloned();
         }
         let key = self.key(elsewhere);
-        let ((stored_key, value, lifetime), age) = self.tokens.0.get(key)?;
+        let ((stored_key, value, lifetime), age) = self.cache.0.get(key)?;
         (stored_key == key && age < lifetime).then_some(value)
     }
 
@@ -147,28 +153,28 @@ impl ChallengeHandler for TokenLogin<'_> {
         via: (&'a OriginClient, &'a Route),
         elsewhere: Option<&'a Uri>,
         challenge: &'a HeaderMap,
-        sent: Option<&'a HeaderValue>,
+        rejected_auth: Option<&'a HeaderValue>,
     ) -> BoxFuture<'a, Result<LoginOutcome, OriginError>> {
-        Box::pin(self.log_in(via, elsewhere, challenge, sent))
+        Box::pin(self.log_in(via, elsewhere, challenge, rejected_auth))
     }
 }
 
-/// Builds the token request URL from the `Bearer` challenge in `fields`. `scope` is used if the challenge specifies no scope.
-fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
-    let lines = fields.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
+/// Builds the token request URL from the `Bearer` challenge in `headers`. `scope` is used if the challenge specifies no scope.
+fn token_url(headers: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
+    let lines = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
     let mut challenges = lines.flat_map(ChallengeParser::new).flatten();
     let ChallengeRef { params, .. } =
         challenges.find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
-    let named = |name: &str| {
+    let param_value = |name: &str| {
         params
             .iter()
             .find(|(parameter, _)| parameter.eq_ignore_ascii_case(name))
             .map(|(_, value)| value.to_unescaped())
     };
-    let mut url = named("realm")?;
+    let mut url = param_value("realm")?;
     // Prefer the scope in the registry's challenge. For example, it has the full name of a repository that was requested by an alias.
-    let scope = named("scope").or_else(|| scope.map(str::to_owned));
-    for (name, value) in [("service", named("service")), ("scope", scope)] {
+    let scope = param_value("scope").or_else(|| scope.map(str::to_owned));
+    for (name, value) in [("service", param_value("service")), ("scope", scope)] {
         let Some(value) = value else { continue };
         let separator = if url.contains('?') { '&' } else { '?' };
         url = format!("{url}{separator}{name}={}", utf8_percent_encode(&value, NON_ALPHANUMERIC));
@@ -184,25 +190,28 @@ async fn request_token(
     url: &Uri,
     credentials: Option<&HeaderValue>,
 ) -> Result<Result<(HeaderValue, Duration), Response<()>>, OriginError> {
-    let mut fields = HeaderMap::from_iter([(USER_AGENT, NODE_USER_AGENT)]);
-    fields.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
-    let first = client.send_to(route, url, Method::GET, fields.clone(), false).await?;
-    let response =
-        client.follow(route, &Method::GET, fields, first, RedirectRights::Given).await?.response;
+    let mut headers = HeaderMap::from_iter([(USER_AGENT, NODE_USER_AGENT)]);
+    headers.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
+    let first_response = client.send_to(route, url, Method::GET, headers.clone(), false).await?;
+    let response = client
+        .follow(route, &Method::GET, headers, first_response, RedirectRights::Given)
+        .await?
+        .response;
     let status = response.status();
     let class = StatusClass::from_status(response.status());
     if class != StatusClass::Found {
-        let is_kept = class == StatusClass::Outage || status == StatusCode::FORBIDDEN;
+        let forwards_status = class == StatusClass::Outage || status == StatusCode::FORBIDDEN;
         let mut refusal = Response::new(());
-        *refusal.status_mut() = if is_kept { status } else { StatusCode::UNAUTHORIZED };
+        *refusal.status_mut() = if forwards_status { status } else { StatusCode::UNAUTHORIZED };
         *refusal.headers_mut() = advisory_headers(response.headers());
         return Ok(Err(refusal));
     }
     let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect();
     let body =
         timeout(route.settings.response_timeout, body).await.map_err(|_| OriginError::TimedOut)?;
-    let granted = serde_json::from_slice(&body.map_err(OriginError::Broken)?.to_bytes()).ok();
-    let token = granted.and_then(|Granted { token, access_token, expires_in }| {
+    let token_response =
+        serde_json::from_slice(&body.map_err(OriginError::Broken)?.to_bytes()).ok();
+    let token = token_response.and_then(|Granted { token, access_token, expires_in }| {
         let token = token.filter(|token| !token.is_empty()).or(access_token)?;
         let lifetime = expires_in.map_or(DEFAULT_LIFETIME, Duration::from_secs).min(MAX_LIFETIME);
         Some((format!("Bearer {token}").try_into().ok()?, lifetime))

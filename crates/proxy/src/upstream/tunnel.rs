@@ -25,13 +25,13 @@ pub(super) async fn open(
     let mut head = vec![0; MAX_HEAD_BYTES];
     let mut len = 0;
     loop {
-        let read = stream.read(&mut head[len..]).await.map_err(OriginError::unreachable)?;
-        len += read;
+        let bytes_read = stream.read(&mut head[len..]).await.map_err(OriginError::unreachable)?;
+        len += bytes_read;
         let head = &head[..len];
         match parse_status(head) {
             Some(status) if !status.is_success() => return Err(OriginError::ProxyRefused(status)),
             Some(_) if head.ends_with(b"\n\r\n") || head.ends_with(b"\n\n") => return Ok(()),
-            _ if read == 0 => {
+            _ if bytes_read == 0 => {
                 return Err(OriginError::unreachable("the outgoing proxy does not answer CONNECT"));
             }
             _ => {}

@@ -27,14 +27,14 @@ pub(super) struct UploadBody(Option<Sending>);
 #[derive(Debug)]
 struct Sending {
     body: RequestBody,
-    pace: Arc<UploadProgress>,
+    progress: Arc<UploadProgress>,
 }
 
 /// The progress of an upload. The response timeout does not expire while the origin is still receiving the body.
 #[derive(Debug)]
 pub(super) struct UploadProgress {
     /// When the last body chunk was handed to the origin connection. `None` while waiting for the client's next chunk.
-    taken: Mutex<Option<Instant>>,
+    last_chunk_at: Mutex<Option<Instant>>,
 }
 
 impl UploadBody {
@@ -42,33 +42,39 @@ impl UploadBody {
         if body.is_end_stream() {
             return Self(None);
         }
-        Self(Some(Sending { body, pace: Arc::new(UploadProgress::started_at(Instant::now())) }))
+        Self(Some(Sending { body, progress: Arc::new(UploadProgress::started_at(Instant::now())) }))
     }
 
     /// The progress of the upload; `None` if there is no body.
     pub(super) fn progress(&self) -> Option<Arc<UploadProgress>> {
-        self.0.as_ref().map(|sending| sending.pace.clone())
+        self.0.as_ref().map(|sending| sending.progress.clone())
     }
 }
 
 impl UploadProgress {
-    /// Completes once the origin has accepted no body data for `limit`. Time spent waiting for the client does not count.
-    pub(super) async fn wait_for_stall(&self, limit: Duration) {
-        let sent = Instant::now();
-        while let Some(left) = self.time_until_stall(sent, Instant::now(), limit) {
-            tokio::time::sleep(left).await;
+    /// Completes once the origin has accepted no body data for `timeout`. Time spent waiting for the client does not count.
+    pub(super) async fn wait_for_stall(&self, timeout: Duration) {
+        let started_at = Instant::now();
+        while let Some(remaining) = self.time_until_stall(started_at, Instant::now(), timeout) {
+            tokio::time::sleep(remaining).await;
         }
     }
 
     fn started_at(now: Instant) -> Self {
-        Self { taken: Mutex::new(Some(now)) }
+        Self { last_chunk_at: Mutex::new(Some(now)) }
     }
 
-    /// Returns the time remaining until an upload that started at `sent` counts as stalled, or `None` if it has stalled already.
-    fn time_until_stall(&self, sent: Instant, now: Instant, limit: Duration) -> Option<Duration> {
-        let since = self.taken.lock().map_or(now, |taken| taken.max(sent));
-        let left = limit.saturating_sub(now.saturating_duration_since(since));
-        (!left.is_zero()).then_some(left)
+    /// Returns the time remaining until an upload that started at `started_at` counts as stalled, or `None` if it has stalled already.
+    fn time_until_stall(
+        &self,
+        started_at: Instant,
+        now: Instant,
+        timeout: Duration,
+    ) -> Option<Duration> {
+        let idle_since =
+            self.last_chunk_at.lock().map_or(now, |last_chunk_at| last_chunk_at.max(started_at));
+        let remaining = timeout.saturating_sub(now.saturating_duration_since(idle_since));
+        (!remaining.is_zero()).then_some(remaining)
     }
 }
 
@@ -80,9 +86,11 @@ impl Body for UploadBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ErrorCause>>> {
-        let Some(Sending { body, pace }) = &mut self.get_mut().0 else { return Poll::Ready(None) };
+        let Some(Sending { body, progress }) = &mut self.get_mut().0 else {
+            return Poll::Ready(None);
+        };
         let frame = Pin::new(body).poll_frame(cx);
-        *pace.taken.lock() = frame.is_ready().then(Instant::now);
+        *progress.last_chunk_at.lock() = frame.is_ready().then(Instant::now);
         frame
     }
 
@@ -115,7 +123,7 @@ mod tests {
             // The client does.
             (None, 0, 100, Some(10)),
         ] {
-            *pace.taken.lock() = taken.map(at);
+            *pace.last_chunk_at.lock() = taken.map(at);
             let found = pace.time_until_stall(at(sent), at(now), limit);
             assert_eq!(found, left.map(Duration::from_secs), "{taken:?} {sent} {now}");
         }

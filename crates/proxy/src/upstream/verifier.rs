@@ -13,9 +13,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 /// a server certificate.
 #[derive(Debug)]
 pub struct ListedVerifier {
-    authorities: Arc<dyn ServerCertVerifier>,
-    listed: Vec<CertificateDer<'static>>,
-    server: ServerKind,
+    inner: Arc<dyn ServerCertVerifier>,
+    certificates: Vec<CertificateDer<'static>>,
+    server_kind: ServerKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,23 +25,23 @@ enum ServerKind {
 }
 
 impl ListedVerifier {
-    /// Creates a verifier for origins. A certificate in `listed` needs no trusted issuer, but must match the host name.
+    /// Creates a verifier for origins. A certificate in `certificates` needs no trusted issuer, but must match the host name.
     pub(super) fn for_origins(
-        authorities: Arc<dyn ServerCertVerifier>,
-        listed: Vec<CertificateDer<'static>>,
+        inner: Arc<dyn ServerCertVerifier>,
+        certificates: Vec<CertificateDer<'static>>,
     ) -> Self {
-        Self { authorities, listed, server: ServerKind::Origin }
+        Self { inner, certificates, server_kind: ServerKind::Origin }
     }
 
-    /// Creates a verifier for connections to nodes. A certificate in `listed` is accepted without a trusted issuer if it is marked as a CA.
+    /// Creates a verifier for connections to nodes. A certificate in `certificates` is accepted without a trusted issuer if it is marked as a CA.
     ///
     /// If such a certificate has no `subjectAltName`, it is accepted for any host name, because the node proves that it holds a trusted
     /// CA's key.
     pub fn of_nodes(
-        authorities: Arc<dyn ServerCertVerifier>,
-        listed: Vec<CertificateDer<'static>>,
+        inner: Arc<dyn ServerCertVerifier>,
+        certificates: Vec<CertificateDer<'static>>,
     ) -> Self {
-        Self { authorities, listed, server: ServerKind::Node }
+        Self { inner, certificates, server_kind: ServerKind::Node }
     }
 }
 
@@ -54,18 +54,12 @@ impl ServerCertVerifier for ListedVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.listed.iter().any(|listed| listed == end_entity)
-            && is_valid_without_issuer(end_entity, self.server, server_name, now)?
+        if self.certificates.iter().any(|listed| listed == end_entity)
+            && is_valid_without_issuer(end_entity, self.server_kind, server_name, now)?
         {
             return Ok(ServerCertVerified::assertion());
         }
-        self.authorities.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        )
+        self.inner.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -74,7 +68,7 @@ impl ServerCertVerifier for ListedVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls12_signature(message, cert, dss)
+        self.inner.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -83,11 +77,11 @@ impl ServerCertVerifier for ListedVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls13_signature(message, cert, dss)
+        self.inner.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }
 
@@ -95,7 +89,7 @@ impl ServerCertVerifier for ListedVerifier {
 /// valid CA certificate, returns `false`. Such a certificate still needs a trusted issuer.
 fn is_valid_without_issuer(
     certificate: &CertificateDer<'_>,
-    server: ServerKind,
+    server_kind: ServerKind,
     name: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<bool, Error> {
@@ -107,7 +101,7 @@ fn is_valid_without_issuer(
     {
         Err(Error::InvalidCertificate(CertificateError::Other(other)))
             if other.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) => {}
-        _ if server == ServerKind::Node => return Ok(false),
+        _ if server_kind == ServerKind::Node => return Ok(false),
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
         result => result?,
     }
@@ -115,7 +109,7 @@ fn is_valid_without_issuer(
         Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
             presented,
             ..
-        })) if server == ServerKind::Node && presented.is_empty() => {}
+        })) if server_kind == ServerKind::Node && presented.is_empty() => {}
         result => result?,
     }
     Ok(true)

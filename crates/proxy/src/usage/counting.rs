@@ -29,14 +29,14 @@ const FIRST_ROUTE_GROUP: usize = 2;
 pub struct UsageCounter<'a> {
     routes: &'a Routes,
     owners: KeyOwners<'a>,
-    node: &'a str,
+    node_host: &'a str,
     /// The key prefixes to count. They do not overlap.
     prefixes: Vec<String>,
     /// The requested prefix, relative to each route's path. An entry is `Some` only for a mirror that matches the prefix. A mirror can
     /// fetch files from servers other than its origin. The keys of those files do not start with any of `prefixes`, so they are matched
     /// against this field instead.
-    below_mirrors: Vec<Option<String>>,
-    largest: LargestPrefixes,
+    mirror_prefixes: Vec<Option<String>>,
+    largest_prefixes: LargestPrefixes,
     /// Maps `(group, prefix)` to a label index, for each report row that blobs may be attributed to.
     labels: HashMap<(usize, String), usize>,
     label_bytes: usize,
@@ -45,20 +45,20 @@ pub struct UsageCounter<'a> {
 }
 
 impl<'a> UsageCounter<'a> {
-    /// Creates a counter for the objects under `typed`, a user-supplied prefix of a key, path or URL. `node` is the host name that the
+    /// Creates a counter for the objects under `user_prefix`, a user-supplied prefix of a key, path or URL. `node_host` is the host name that the
     /// operator uses for this node.
-    pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
-        let mut prefixes = routes.resolve_prefix(typed, node);
-        prefixes.push(typed.to_owned());
+    pub fn new(routes: &'a Routes, user_prefix: &str, node_host: &'a str) -> Self {
+        let mut prefixes = routes.resolve_prefix(user_prefix, node_host);
+        prefixes.push(user_prefix.to_owned());
         // An object that a client has `PUT` is keyed by its path without the leading slash.
-        prefixes.extend(typed.strip_prefix('/').map(str::to_owned));
+        prefixes.extend(user_prefix.strip_prefix('/').map(str::to_owned));
         Self {
             routes,
             owners: KeyOwners::new(routes),
-            node,
+            node_host,
             prefixes: remove_nested_prefixes(prefixes),
-            below_mirrors: routes.relative_to_mirrors(typed, node),
-            largest: LargestPrefixes::new(FIRST_ROUTE_GROUP + routes.iter().count()),
+            mirror_prefixes: routes.relative_to_mirrors(user_prefix, node_host),
+            largest_prefixes: LargestPrefixes::new(FIRST_ROUTE_GROUP + routes.iter().count()),
             labels: HashMap::new(),
             label_bytes: 0,
             blobs: HashMap::new(),
@@ -83,41 +83,47 @@ impl<'a> UsageCounter<'a> {
 
     /// Counts a stored object, unless it lies outside the prefix.
     pub fn add(&mut self, key: &str, bytes: u64, attributes: &[u8]) {
-        let matched = self.prefixes.iter().find(|prefix| key.starts_with(*prefix)).map(String::len);
+        let matched_len =
+            self.prefixes.iter().find(|prefix| key.starts_with(*prefix)).map(String::len);
         if !is_response(key) {
-            if let Some(matched) = matched {
-                self.largest.add(
+            if let Some(matched_len) = matched_len {
+                self.largest_prefixes.add(
                     OWN_OBJECTS_GROUP,
-                    up_to_slash(key, matched),
+                    up_to_slash(key, matched_len),
                     UsageAmount { bytes, objects: 1 },
                 );
             }
             return;
         }
-        let parsed = ResponseKey::parse(key);
-        let url = parsed.url;
+        let parsed_key = ResponseKey::parse(key);
+        let url = parsed_key.url;
         let amount = UsageAmount {
             bytes,
-            objects: u64::from(parsed.variant.is_none() && !parsed.is_slice()),
+            objects: u64::from(parsed_key.variant.is_none() && !parsed_key.is_slice()),
         };
-        let Some(owner) = self.owners.of(&parsed) else {
-            if let Some(matched) = matched {
-                let server = key.find("://").map_or(0, |end| end + "://".len());
-                self.largest.add(UNROUTED_GROUP, row_of(key, url, matched, server), amount);
+        let Some(owner) = self.owners.of(&parsed_key) else {
+            if let Some(matched_len) = matched_len {
+                let host_start = key.find("://").map_or(0, |end| end + "://".len());
+                self.largest_prefixes.add(
+                    UNROUTED_GROUP,
+                    row_of(key, url, matched_len, host_start),
+                    amount,
+                );
             }
             return;
         };
         let group = FIRST_ROUTE_GROUP + owner.place;
         let mirror = owner.route.settings.mirror.as_ref();
-        let matched = matched.or_else(|| self.match_on_other_server(owner, url));
-        if let Some(digits) =
+        let matched_len = matched_len.or_else(|| self.match_on_other_server(owner, url));
+        if let Some(hex) =
             key[url.len()..].strip_prefix(BLOB_SEPARATOR).filter(|_| mirror.is_some())
         {
-            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB_SEPARATOR.len())]);
-            self.add_blob(blob_id(url, digits), group, row, amount);
+            let row = matched_len
+                .map(|matched_len| &key[..matched_len.max(url.len() + BLOB_SEPARATOR.len())]);
+            self.add_blob(blob_id(url, hex), group, row, amount);
             return;
         }
-        let Some(matched) = matched else { return };
+        let Some(matched_len) = matched_len else { return };
         let repository = mirror.and_then(|mirror| mirror.preset.repository(&url[owner.base..]));
         // Start the search for the slash that ends the row's prefix at the last letter of the repository name, because the name itself may
         // contain slashes.
@@ -128,10 +134,10 @@ impl<'a> UsageCounter<'a> {
         // Group by package, unless the requested prefix reaches below the mirror's root. Such a prefix is broken down by path.
         let row = package
             .as_deref()
-            .filter(|_| matched <= owner.base)
-            .unwrap_or_else(|| row_of(key, url, matched, start));
-        self.largest.add(group, row, amount);
-        if parsed.form == KeyForm::Name {
+            .filter(|_| matched_len <= owner.base)
+            .unwrap_or_else(|| row_of(key, url, matched_len, start));
+        self.largest_prefixes.add(group, row, amount);
+        if parsed_key.form == KeyForm::Name {
             self.add_name(&url[..owner.base], attributes, group, row);
         }
     }
@@ -140,7 +146,7 @@ impl<'a> UsageCounter<'a> {
     pub fn finish(self) -> UsageSurvey {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
-            let Some(route) = group.checked_sub(FIRST_ROUTE_GROUP).map(|place| routes[place])
+            let Some(route) = group.checked_sub(FIRST_ROUTE_GROUP).map(|index| routes[index])
             else {
                 let kind =
                     if group == OWN_OBJECTS_GROUP { UsageKind::Own } else { UsageKind::Unrouted };
@@ -148,13 +154,13 @@ impl<'a> UsageCounter<'a> {
             };
             let kind =
                 if prefix.contains(BLOB_SEPARATOR) { UsageKind::Digests } else { UsageKind::Route };
-            let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
+            let path = route.client_path(&prefix, self.node_host).filter(|_| !prefix.contains('#'));
             let path = path
                 .or_else(|| (!prefix.is_empty() && !is_response(&prefix)).then(|| prefix.clone()));
             UsageLabel { prefix, route: Some(route.name().to_string()), kind, path }
         };
         let mut rows = Vec::new();
-        for (number, group) in self.largest.into_groups(MAX_ROWS).into_iter().enumerate() {
+        for (number, group) in self.largest_prefixes.into_groups(MAX_ROWS).into_iter().enumerate() {
             let rest = (group.rest != UsageAmount::default()).then(|| (Box::default(), group.rest));
             let row = |(prefix, amount): (Box<str>, _)| UsageRow {
                 label: label(number, prefix.into()),
@@ -163,7 +169,7 @@ impl<'a> UsageCounter<'a> {
             rows.extend(group.prefixes.into_iter().chain(rest).map(row));
         }
         let mut labels: Vec<_> = self.labels.into_iter().collect();
-        labels.sort_unstable_by_key(|(_, place)| *place);
+        labels.sort_unstable_by_key(|(_, index)| *index);
         let labels = labels.into_iter().map(|((group, prefix), _)| label(group, prefix)).collect();
         let blobs = self.blobs.into_iter();
         let blobs = blobs.map(|(number, (sum, label))| (number, sum.bytes, sum.objects, label));
@@ -173,25 +179,25 @@ impl<'a> UsageCounter<'a> {
     /// Matches the requested prefix against a `url` that a mirror fetched from a server other than its origin. Returns the length of the
     /// matched part of `url`, or `None` if it does not match.
     fn match_on_other_server(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
-        let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
-        let server = owner.route.path_for_other_server(&url[..owner.base])?;
-        match wanted.strip_prefix(&server) {
+        let prefix = self.mirror_prefixes[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
+        let server_path = owner.route.path_for_other_server(&url[..owner.base])?;
+        match prefix.strip_prefix(&server_path) {
             Some(rest) => url[owner.base..].starts_with(rest).then_some(owner.base + rest.len()),
-            None => server.starts_with(wanted).then_some(owner.base),
+            None => server_path.starts_with(prefix).then_some(owner.base),
         }
     }
 
-    /// Adds `amount` to the blob with the ID `number`. `row` is the report row to use if no cached URL refers to the blob.
-    fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
-        if let Some((sum, _)) = self.blobs.get_mut(&number) {
+    /// Adds `amount` to the blob with the ID `id`. `row` is the report row to use if no cached URL refers to the blob.
+    fn add_blob(&mut self, id: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
+        if let Some((sum, _)) = self.blobs.get_mut(&id) {
             *sum += amount;
             return;
         }
         let label = row.and_then(|row| self.intern_label(group, row));
         if self.blobs.len() < MAX_BLOBS && label.is_some() == row.is_some() {
-            self.blobs.insert(number, (amount, label));
+            self.blobs.insert(id, (amount, label));
         } else if let Some(row) = row {
-            self.largest.add(group, row, amount);
+            self.largest_prefixes.add(group, row, amount);
         }
     }
 
@@ -201,12 +207,12 @@ impl<'a> UsageCounter<'a> {
             return;
         };
         let digest = head.headers().get(DIGEST_HEADER).and_then(|digest| digest.to_str().ok());
-        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB_SEPARATOR[1..]))
+        if let Some(hex) = digest.and_then(|digest| digest.strip_prefix(&BLOB_SEPARATOR[1..]))
             && self.names.len() < MAX_BLOBS
             && let Some(label) = self.intern_label(group, row)
         {
             let len = parse_header(head.headers(), &LENGTH_HEADER).unwrap_or(0);
-            self.names.push((blob_id(root, digits), len, label));
+            self.names.push((blob_id(root, hex), len, label));
         }
     }
 
@@ -214,12 +220,13 @@ impl<'a> UsageCounter<'a> {
     /// `MAX_LABEL_BYTES`.
     fn intern_label(&mut self, group: usize, prefix: &str) -> Option<usize> {
         let label = (group, prefix.to_owned());
-        let next = self.labels.len();
-        if let Some(place) = self.labels.get(&label) {
-            return Some(*place);
+        let next_index = self.labels.len();
+        if let Some(index) = self.labels.get(&label) {
+            return Some(*index);
         }
         self.label_bytes += prefix.len();
-        (self.label_bytes <= MAX_LABEL_BYTES).then(|| *self.labels.entry(label).or_insert(next))
+        (self.label_bytes <= MAX_LABEL_BYTES)
+            .then(|| *self.labels.entry(label).or_insert(next_index))
     }
 }
 
@@ -249,20 +256,22 @@ fn up_to_slash(text: &str, start: usize) -> &str {
 }
 
 /// Returns the URL prefix under which the usage report counts a response. The URL is cut after the first slash beyond
-/// `max(matched, start)`, where `matched` is the length of the prefix that the user asked for. The query may hold secrets, so it appears
+/// `max(matched, start)`, where `matched_len` is the length of the prefix that the user asked for. The query may hold secrets, so it appears
 /// only as far as the user typed it.
-fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k str {
+fn row_of<'k>(key: &'k str, url: &'k str, matched_len: usize, start: usize) -> &'k str {
     let path = url.split('?').next().unwrap_or(url);
     let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));
-    if matched >= path.len() {
-        return &key[..matched];
+    if matched_len >= path.len() {
+        return &key[..matched_len];
     }
-    up_to_slash(path, matched.max(start).min(path.len()))
+    up_to_slash(path, matched_len.max(start).min(path.len()))
 }
 
 /// Derives a blob's ID from its key prefix `root` and its hex digest. The ID is the same on all members, and has only 48 bits to keep their
 /// JSON responses short.
-fn blob_id(root: &str, digits: &str) -> u64 {
-    let start = digits.get(..12).and_then(|start| u64::from_str_radix(start, 16).ok());
-    start.unwrap_or(0) ^ crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, root.as_bytes())
+fn blob_id(root: &str, hex: &str) -> u64 {
+    let digest_prefix =
+        hex.get(..12).and_then(|digest_prefix| u64::from_str_radix(digest_prefix, 16).ok());
+    digest_prefix.unwrap_or(0)
+        ^ crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, root.as_bytes())
 }

@@ -16,7 +16,7 @@ const ENTRY_BYTES: usize = 96;
 #[derive(Debug)]
 pub(super) struct LargestPrefixes {
     groups: Vec<PrefixGroup>,
-    held_bytes: usize,
+    memory_bytes: usize,
 }
 
 /// The usage per key prefix within one group, such as a route.
@@ -28,8 +28,8 @@ pub(super) struct PrefixGroup {
 }
 
 impl LargestPrefixes {
-    pub(super) fn new(groups: usize) -> Self {
-        Self { groups: (0..groups).map(|_| PrefixGroup::default()).collect(), held_bytes: 0 }
+    pub(super) fn new(group_count: usize) -> Self {
+        Self { groups: (0..group_count).map(|_| PrefixGroup::default()).collect(), memory_bytes: 0 }
     }
 
     pub(super) fn add(&mut self, group: usize, prefix: &str, amount: UsageAmount) {
@@ -37,12 +37,12 @@ impl LargestPrefixes {
             *sum += amount;
             return;
         }
-        if self.held_bytes > MAX_BYTES {
+        if self.memory_bytes > MAX_BYTES {
             self.retain_largest(
                 self.groups.iter().map(|group| group.prefixes.len()).sum::<usize>() / 2,
             );
         }
-        self.held_bytes += prefix.len() + ENTRY_BYTES;
+        self.memory_bytes += prefix.len() + ENTRY_BYTES;
         self.groups[group].prefixes.insert(prefix.into(), amount);
     }
 
@@ -53,20 +53,20 @@ impl LargestPrefixes {
     }
 
     fn retain_largest(&mut self, max_prefixes: usize) {
-        let all = self.groups.iter().flat_map(|group| group.prefixes.values());
-        let mut sizes: Vec<_> = all.map(|amount| Reverse(amount.bytes)).collect();
+        let amounts = self.groups.iter().flat_map(|group| group.prefixes.values());
+        let mut sizes: Vec<_> = amounts.map(|amount| Reverse(amount.bytes)).collect();
         if sizes.len() <= max_prefixes {
             return;
         }
-        let (kept, &mut Reverse(edge), _) = sizes.select_nth_unstable(max_prefixes);
-        let mut kept_at_edge = kept.iter().filter(|size| size.0 == edge).count();
+        let (largest_sizes, &mut Reverse(cutoff), _) = sizes.select_nth_unstable(max_prefixes);
+        let mut ties_to_keep = largest_sizes.iter().filter(|size| size.0 == cutoff).count();
         for PrefixGroup { prefixes, rest } in &mut self.groups {
             prefixes.retain(|prefix, amount| {
-                if amount.bytes == edge && kept_at_edge > 0 {
-                    kept_at_edge -= 1;
-                } else if amount.bytes <= edge {
+                if amount.bytes == cutoff && ties_to_keep > 0 {
+                    ties_to_keep -= 1;
+                } else if amount.bytes <= cutoff {
                     *rest += *amount;
-                    self.held_bytes -= prefix.len() + ENTRY_BYTES;
+                    self.memory_bytes -= prefix.len() + ENTRY_BYTES;
                     return false;
                 }
                 true

@@ -33,13 +33,16 @@ pub struct RouteUsage {
 }
 
 impl UsageReport {
-    /// Merges the usage data of several caches into one report with at most `limit` rows.
-    pub fn of(surveys: &[UsageSurvey], limit: usize) -> Self {
-        let mut names: HashMap<u64, &UsageLabel> = HashMap::new();
+    /// Merges the usage data of several caches into one report with at most `max_rows` rows.
+    pub fn of(surveys: &[UsageSurvey], max_rows: usize) -> Self {
+        let mut blob_labels: HashMap<u64, &UsageLabel> = HashMap::new();
         for survey in surveys {
             for (blob, _, label) in &survey.names {
                 let Some(label) = survey.labels.get(*label) else { continue };
-                names.entry(*blob).and_modify(|first| *first = label.min(*first)).or_insert(label);
+                blob_labels
+                    .entry(*blob)
+                    .and_modify(|first| *first = label.min(*first))
+                    .or_insert(label);
             }
         }
         let mut rows: BTreeMap<&UsageLabel, UsageAmount> = BTreeMap::new();
@@ -48,7 +51,8 @@ impl UsageReport {
                 *rows.entry(&row.label).or_default() += row.amount;
             }
             for &(blob, bytes, objects, label) in &survey.blobs {
-                if let Some(label) = names.get(&blob).copied().or_else(|| survey.labels.get(label?))
+                if let Some(label) =
+                    blob_labels.get(&blob).copied().or_else(|| survey.labels.get(label?))
                 {
                     *rows.entry(label).or_default() += UsageAmount { bytes, objects };
                 }
@@ -61,7 +65,7 @@ impl UsageReport {
         for (label, amount) in rows {
             usage.total += amount;
             *routes.entry(label.catch_all()).or_default() += amount;
-            if usage.rows.len() < limit && !label.prefix.is_empty() {
+            if usage.rows.len() < max_rows && !label.prefix.is_empty() {
                 usage.rows.push(UsageRow { label: label.clone(), amount });
             } else {
                 *usage.rest.get_or_insert_default() += amount;

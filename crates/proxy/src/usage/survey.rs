@@ -92,8 +92,8 @@ impl UsageSurvey {
             }
         }
         self.rows.sort_unstable_by_key(|row| Reverse(row.amount.bytes));
-        for (place, UsageRow { label, amount }) in self.rows.drain(..).enumerate() {
-            *rows.entry(if place < max_rows { label } else { label.catch_all() }).or_default() +=
+        for (index, UsageRow { label, amount }) in self.rows.drain(..).enumerate() {
+            *rows.entry(if index < max_rows { label } else { label.catch_all() }).or_default() +=
                 amount;
         }
         self.rows = rows.into_iter().map(|(label, amount)| UsageRow { label, amount }).collect();
@@ -103,12 +103,12 @@ impl UsageSurvey {
     }
 
     fn drop_unused_labels(&mut self) {
-        let all = std::mem::take(&mut self.labels);
-        let mut moved = BTreeMap::new();
-        let of_blobs = self.blobs.iter_mut().filter_map(|(.., label)| label.as_mut());
-        for label in of_blobs.chain(self.names.iter_mut().map(|(.., label)| label)) {
-            *label = *moved.entry(*label).or_insert_with_key(|old| {
-                self.labels.extend(all.get(*old).cloned());
+        let old_labels = std::mem::take(&mut self.labels);
+        let mut new_indices = BTreeMap::new();
+        let blob_labels = self.blobs.iter_mut().filter_map(|(.., label)| label.as_mut());
+        for label in blob_labels.chain(self.names.iter_mut().map(|(.., label)| label)) {
+            *label = *new_indices.entry(*label).or_insert_with_key(|old_index| {
+                self.labels.extend(old_labels.get(*old_index).cloned());
                 self.labels.len().saturating_sub(1)
             });
         }

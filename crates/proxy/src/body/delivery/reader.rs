@@ -40,12 +40,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 pub(crate) struct DeliveryReader {
     fallback: OriginFallback,
     /// The body in the cache or in flight. `None` if the body is stored in slices, or the reader has switched to the origin.
-    cached: Option<CachedBody>,
+    cached_body: Option<CachedBody>,
     source: Source,
     /// Set while the bytes come from slices.
     slices: Option<Box<SliceReader>>,
     /// The offset in the current object up to which the cache was asked to read ahead.
-    read_ahead: u64,
+    read_ahead_end: u64,
     progress: BodyProgress,
     /// Whether the checksum of the bytes already sent must still be computed before resuming from the origin. Without a reliable `ETag` or
     /// date, only that checksum shows whether the new response has the same content.
@@ -56,7 +56,7 @@ pub(crate) struct DeliveryReader {
     has_digest: bool,
     /// Whether this node has promised the client, another cluster member, that the bytes are verified. That member stores them as verified.
     /// If the reader falls back to the origin, it must therefore check the digest of the origin's bytes.
-    pub(crate) is_vouched: bool,
+    pub(crate) promised_verified: bool,
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
@@ -105,42 +105,42 @@ impl DeliveryReader {
         let len = body.len();
         let fallback = OriginFallback::new(bodies, request, head, len);
         let has_digest = range == (0..len.unwrap_or(u64::MAX)) && fallback.hasher().is_some();
-        let sliced = match &body {
+        let sliced_body = match &body {
             CachedBody::Stored(entry) => entry.sliced_body(),
             CachedBody::Arriving(_) | CachedBody::Striped(_) => None,
         };
-        let slices =
-            sliced.map(|sliced| Box::new(SliceReader::new(bodies, request, sliced, &range)));
+        let slices = sliced_body
+            .map(|sliced_body| Box::new(SliceReader::new(bodies, request, sliced_body, &range)));
         // A sliced body is read through `slices`, so drop `body` to unpin the object that stores its headers.
-        let cached = slices.is_none().then_some(body);
+        let cached_body = slices.is_none().then_some(body);
         Self {
             fallback,
-            cached,
+            cached_body,
             source: Source::None,
             slices,
-            read_ahead: 0,
+            read_ahead_end: 0,
             progress: BodyProgress::new(range),
             lacks_checksum: false,
-            is_vouched: false,
+            promised_verified: false,
             has_digest,
         }
     }
 
-    /// Creates a reader for `range` of a stored response, skipping the first `sent` bytes, which the client already has.
+    /// Creates a reader for `range` of a stored response, skipping the first `sent_bytes` bytes, which the client already has.
     pub(crate) fn resume_stored(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
         object: Object,
         range: Range<u64>,
-        sent: u64,
+        sent_bytes: u64,
     ) -> Option<Self> {
         let entry = StoredResponse::from_object(object)?;
-        let lacks_checksum = sent > 0 && !entry.head.has_safe_validator();
+        let lacks_checksum = sent_bytes > 0 && !entry.head.has_safe_validator();
         let mut reader =
             Self::new(bodies, request, entry.head.clone(), CachedBody::Stored(entry), range);
         reader.lacks_checksum = lacks_checksum;
-        reader.progress.rest.start += sent;
-        if sent == 0 {
+        reader.progress.remaining.start += sent_bytes;
+        if sent_bytes == 0 {
             reader.start_checksum();
         }
         Some(reader)
@@ -157,7 +157,7 @@ impl DeliveryReader {
     /// reliable `ETag` or date. Call this before the client gets its first byte.
     pub(crate) fn start_checksum(&mut self) {
         // Unverified bytes need a checksum even if the response has a validator, because a validator cannot show that they are corrupt.
-        if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
+        if self.has_digest && matches!(self.cached_body, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
             self.progress.start_checksum(new_damage_checksum);
@@ -167,14 +167,14 @@ impl DeliveryReader {
     }
 
     /// Opens the first slice that the range needs, for a body that is cached in slices. Returns where the range will be read from, such as
-    /// the cache or the origin. Set `has_asked` if the origin has already confirmed this version of the body during the current request.
+    /// the cache or the origin. Set `is_confirmed` if the origin has already confirmed this version of the body during the current request.
     pub(crate) fn open_first(
         &mut self,
-        has_asked: bool,
+        is_confirmed: bool,
     ) -> BoxFuture<'_, Result<SliceSource, SliceError>> {
         Box::pin(async move {
             let Some(slices) = &mut self.slices else { return Ok(SliceSource::Cache) };
-            let source = slices.prepare(&self.progress.rest, has_asked).await?;
+            let source = slices.prepare(&self.progress.remaining, is_confirmed).await?;
             if source == SliceSource::Passed {
                 self.resume(OnOutage::GiveUp).await.map_err(Box::new)?;
             } else {
@@ -192,17 +192,18 @@ impl DeliveryReader {
             }
             // Box the futures of rare steps, so that their state does not enlarge the future of every response.
             let step = match self.step().await {
-                ReadStep::Bytes(last)
-                    if self.slices.is_some() && last.len() as u64 == self.progress.remaining() =>
+                ReadStep::Bytes(last_chunk)
+                    if self.slices.is_some()
+                        && last_chunk.len() as u64 == self.progress.remaining() =>
                 {
-                    Box::pin(self.wait_for_digest_check(last)).await
+                    Box::pin(self.wait_for_digest_check(last_chunk)).await
                 }
                 step => step,
             };
             match step {
                 ReadStep::Bytes(bytes) => {
                     if let Some(slices) = &self.slices
-                        && slices.reaches_seam(self.progress.rest.start, bytes.len())
+                        && slices.reaches_seam(self.progress.remaining.start, bytes.len())
                         && Box::pin(slices.completes_wrong_body()).await
                     {
                         return Err(OriginError::WrongDigest);
@@ -231,26 +232,26 @@ impl DeliveryReader {
         }
         // Release the old sources first, so that a slow origin neither keeps the object pinned nor holds up a shared transfer.
         self.source = Source::None;
-        self.cached = None;
+        self.cached_body = None;
         self.slices = None;
         let key = self.fallback.request.key();
-        let at = self.progress.rest.start;
+        let at = self.progress.remaining.start;
         tracing::debug!(key, at, "a response goes on from the origin");
         self.resume(OnOutage::Wait).await
     }
 
-    /// Holds back `last`, the final bytes of the range, until any pending digest check of the body ends. Fails on a mismatch.
-    async fn wait_for_digest_check(&mut self, last: Bytes) -> ReadStep {
-        let Some(slices) = &self.slices else { return ReadStep::Bytes(last) };
-        let delivered_sum = || {
+    /// Holds back `last_chunk`, the final bytes of the range, until any pending digest check of the body ends. Fails on a mismatch.
+    async fn wait_for_digest_check(&mut self, last_chunk: Bytes) -> ReadStep {
+        let Some(slices) = &self.slices else { return ReadStep::Bytes(last_chunk) };
+        let delivered_checksum = || {
             let mut checksum = self.progress.checksum.clone()?;
-            checksum.update(&last);
+            checksum.update(&last_chunk);
             Some(checksum.finalize())
         };
         match slices.wait_for_digest_check(self.progress.start).await {
-            None => ReadStep::Bytes(last),
-            Some(DigestCheck::Right(checksum)) if delivered_sum() == Some(checksum) => {
-                ReadStep::Bytes(last)
+            None => ReadStep::Bytes(last_chunk),
+            Some(DigestCheck::Right(checksum)) if delivered_checksum() == Some(checksum) => {
+                ReadStep::Bytes(last_chunk)
             }
             Some(DigestCheck::Wrong) => ReadStep::Failed(OriginError::WrongDigest),
             // The check did not confirm the delivered bytes. Fall back to the origin, whose body is then hashed and compared with them.
@@ -262,19 +263,19 @@ impl DeliveryReader {
     async fn checksum_of_stored(&self) -> Result<Option<Box<Digest>>, CacheError> {
         let Source::Object { object, .. } = &self.source else { return Ok(None) };
         let mut checksum = Box::new(new_checksum());
-        let mut at = self.progress.start;
-        while at < self.progress.rest.start {
-            let read = || BodyWay::Copied.read(object, at..self.progress.rest.start);
+        let mut offset = self.progress.start;
+        while offset < self.progress.remaining.start {
+            let read = || BodyWay::Copied.read(object, offset..self.progress.remaining.start);
             let bytes = self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await?;
             checksum.update(&bytes);
-            at += bytes.len() as u64;
+            offset += bytes.len() as u64;
         }
         Ok(Some(checksum))
     }
 
     /// Switches the reader to a new origin response at the current offset. Keeps the current source if that fails.
     async fn resume(&mut self, on_outage: OnOutage) -> Result<(), OriginError> {
-        if self.fallback.request.needs_verified || self.is_vouched && !self.has_digest {
+        if self.fallback.request.needs_verified || self.promised_verified && !self.has_digest {
             return Err(OriginError::Replaced);
         }
         let fallback = self.fallback.clone();
@@ -282,26 +283,26 @@ impl DeliveryReader {
         let hasher = fallback.hasher().filter(|_| self.has_digest);
         let stream = OriginStream::resume_from(fallback, progress, hasher, on_outage).await?;
         self.source = Source::Origin(Box::new(stream));
-        self.cached = None;
+        self.cached_body = None;
         self.slices = None;
         Ok(())
     }
 
     /// Sets `source` to the cached object or running download that has the next byte.
     async fn open(&mut self) -> Result<(), SliceError> {
-        let (slice, base) = match (&mut self.slices, &self.cached) {
-            (Some(slices), _) => slices.open(self.progress.rest.start).await?,
+        let (slice, base) = match (&mut self.slices, &self.cached_body) {
+            (Some(slices), _) => slices.open(self.progress.remaining.start).await?,
             (None, Some(CachedBody::Arriving(body))) => (OpenSlice::Arriving(body.clone()), 0),
             (None, Some(CachedBody::Stored(entry))) => (OpenSlice::Stored(entry.object.clone()), 0),
             (None, None | Some(CachedBody::Striped(_))) => return Err(SliceError::Missing),
         };
-        self.read_ahead = 0;
+        self.read_ahead_end = 0;
         self.source = match slice {
             OpenSlice::Stored(object) => Source::Object { object, base, stays: false },
             OpenSlice::Arriving(body) => {
                 let reader = body.reader(
-                    self.progress.rest.start - base,
-                    body.len.map(|len| len.min(self.progress.rest.end - base)),
+                    self.progress.remaining.start - base,
+                    body.len.map(|len| len.min(self.progress.remaining.end - base)),
                 );
                 Source::shared(body, reader, base)
             }
@@ -311,9 +312,11 @@ impl DeliveryReader {
 
     async fn step(&mut self) -> ReadStep {
         // A request for verified bytes fails rather than falling back to the origin, because its caller has other sources.
-        let gives_up = self.fallback.request.needs_verified;
+        let needs_verified = self.fallback.request.needs_verified;
         match &mut self.source {
-            Source::Object { object, .. } if gives_up && object.is_revoked() => ReadStep::Lost,
+            Source::Object { object, .. } if needs_verified && object.is_revoked() => {
+                ReadStep::Lost
+            }
             Source::None => {
                 let opened = Box::pin(self.open()).await.ok_or_log("a reader has lost its source");
                 opened.map_or(ReadStep::Lost, |()| ReadStep::Again)
@@ -324,34 +327,35 @@ impl DeliveryReader {
                 ReadStep::Again
             }
             Source::Object { object, base, stays } => {
-                let wanted = self.progress.rest.start - *base
-                    ..object.len().min(self.progress.rest.end - *base);
-                if wanted.is_empty() {
+                let range = self.progress.remaining.start - *base
+                    ..object.len().min(self.progress.remaining.end - *base);
+                if range.is_empty() {
                     return ReadStep::End;
                 }
-                let way = BodyWay::choose(
+                let read_mode = BodyWay::choose(
                     object,
                     &self.fallback.request,
                     self.progress.checksum.is_some(),
                 );
-                let ready = way.try_read(object, &wanted);
-                let end = match &ready {
-                    Some(bytes) => wanted.start + bytes.len() as u64,
-                    None => object.window_at(wanted.start).end,
+                let ready_chunk = read_mode.try_read(object, &range);
+                let end = match &ready_chunk {
+                    Some(bytes) => range.start + bytes.len() as u64,
+                    None => object.window_at(range.start).end,
                 };
-                let rest = end.min(wanted.end)..wanted.end;
-                let before = self.read_ahead;
-                self.read_ahead = object.read_ahead(&rest, before, ready.is_none());
-                if before < object.len()
-                    && self.read_ahead == object.len()
+                let remaining = end.min(range.end)..range.end;
+                let old_read_ahead_end = self.read_ahead_end;
+                self.read_ahead_end =
+                    object.read_ahead(&remaining, old_read_ahead_end, ready_chunk.is_none());
+                if old_read_ahead_end < object.len()
+                    && self.read_ahead_end == object.len()
                     && let Some(next) = self.slices.as_ref().and_then(|slices| slices.next_stored())
                 {
-                    next.read_ahead(&(0..next.len()), 0, ready.is_none());
+                    next.read_ahead(&(0..next.len()), 0, ready_chunk.is_none());
                 }
-                if let Some(bytes) = ready {
+                if let Some(bytes) = ready_chunk {
                     return ReadStep::Bytes(bytes);
                 }
-                let read = || way.read(object, wanted);
+                let read = || read_mode.read(object, range);
                 let read = if *stays {
                     Box::pin(read()).await
                 } else {
@@ -359,7 +363,7 @@ impl DeliveryReader {
                         .await
                 };
                 if matches!(read, Err(CacheError::Stalled))
-                    && !gives_up
+                    && !needs_verified
                     && !std::mem::replace(stays, true)
                 {
                     // The disk has stalled, so try the origin. If that fails, keep waiting for the disk, because the stored bytes are
@@ -425,15 +429,15 @@ impl Source {
 
 /// Reads the next bytes of a shared body. `None` if waiting for slower readers has used up `wait_left`.
 async fn read_shared(reader: &mut SharedReader, wait_left: &mut Duration) -> Option<Next> {
-    let unhindered = poll_fn(|cx| match reader.poll_next(cx) {
+    let read_until_blocked = poll_fn(|cx| match reader.poll_next(cx) {
         Poll::Pending if reader.is_held_back() => Poll::Ready(None),
         next => next.map(Some),
     });
-    if let Some(next) = unhindered.await {
+    if let Some(next) = read_until_blocked.await {
         return Some(next);
     }
-    let began = Instant::now();
+    let started_at = Instant::now();
     let next = Box::pin(timeout(*wait_left, poll_fn(|cx| reader.poll_next(cx)))).await;
-    *wait_left = wait_left.saturating_sub(began.elapsed());
+    *wait_left = wait_left.saturating_sub(started_at.elapsed());
     next.ok()
 }

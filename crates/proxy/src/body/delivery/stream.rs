@@ -41,11 +41,12 @@ impl Delivery {
         Self { bytes: Box::pin(bytes), len }
     }
 
-    /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `end`. `len` is the total length.
-    pub(crate) fn multipart(parts: Vec<(Bytes, Self)>, end: Bytes, len: u64) -> Self {
+    /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `closing_boundary`. `len` is the total length.
+    pub(crate) fn multipart(parts: Vec<(Bytes, Self)>, closing_boundary: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);
-        let parts = stream::iter(parts).flat_map(move |(before, part)| framing(before).chain(part));
-        Self { bytes: Box::pin(parts.chain(framing(end))), len: Some(len) }
+        let parts = stream::iter(parts)
+            .flat_map(move |(part_header, part)| framing(part_header).chain(part));
+        Self { bytes: Box::pin(parts.chain(framing(closing_boundary))), len: Some(len) }
     }
 
     /// The total length in bytes, if it is known.

@@ -36,38 +36,38 @@ impl BodyWay {
         }
     }
 
-    /// Returns the first chunk of `wanted` if it is available without waiting or copying.
-    pub(super) fn try_read(self, object: &Object, wanted: &Range<u64>) -> Option<Bytes> {
+    /// Returns the first chunk of `range` if it is available without waiting or copying.
+    pub(super) fn try_read(self, object: &Object, range: &Range<u64>) -> Option<Bytes> {
         match self {
-            Self::Framed => object.next_bytes_now(wanted),
+            Self::Framed => object.next_bytes_now(range),
             Self::Mapped => {
-                let window = mapped_window(object, wanted);
+                let window = mapped_window(object, range);
                 object.is_ready(window.clone()).then(|| object.slice(window))?
             }
             Self::Copied => None,
         }
     }
 
-    /// Reads the first chunk of `wanted`, waiting for the disk if necessary.
+    /// Reads the first chunk of `range`, waiting for the disk if necessary.
     pub(super) async fn read(
         self,
         object: &Object,
-        wanted: Range<u64>,
+        range: Range<u64>,
     ) -> Result<Bytes, CacheError> {
         if self == Self::Framed {
-            return object.next_bytes(wanted).await;
+            return object.next_bytes(range).await;
         }
-        let window = mapped_window(object, &wanted);
+        let window = mapped_window(object, &range);
         if let Some(bytes) = (self == Self::Mapped).then(|| object.slice(window.clone())).flatten()
         {
             return object.prepare(window).await.map(|()| bytes);
         }
         let reason = if object.is_framed() { Reason::Encrypt } else { Reason::SmallRead };
-        let end = wanted.end.min((wanted.start + 1).next_multiple_of(COPY_BYTES));
-        object.read(wanted.start..end, reason).await
+        let end = range.end.min((range.start + 1).next_multiple_of(COPY_BYTES));
+        object.read(range.start..end, reason).await
     }
 }
 
-fn mapped_window(object: &Object, wanted: &Range<u64>) -> Range<u64> {
-    wanted.start..wanted.end.min(object.window_at(wanted.start).end)
+fn mapped_window(object: &Object, range: &Range<u64>) -> Range<u64> {
+    range.start..range.end.min(object.window_at(range.start).end)
 }

@@ -44,13 +44,13 @@ pub(super) fn is_due(
 ) -> bool {
     let body = &fill.body;
     let schedule = &state.schedule;
-    let is_there = |index| match schedule.known_state(index) {
+    let is_available = |index| match schedule.known_state(index) {
         Some(state) => !matches!(state, SliceState::Missing | SliceState::Failed),
         None => bodies.store.may_hold(&body.slice_key(index)),
     };
     is_expected(request, body)
-        && (schedule.interests.values().any(|interest| interest.is_whole)
-            || !state.fetched.is_empty() && (0..body.slice_count()).rev().all(is_there))
+        && (schedule.interests.values().any(|interest| interest.wants_whole_body)
+            || !state.fetched_slices.is_empty() && (0..body.slice_count()).rev().all(is_available))
 }
 
 /// Hashes the body and publishes the result to its readers. Removes the body if the digest does not match.
@@ -59,10 +59,11 @@ pub(super) async fn check(
     request: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
 ) {
-    let is_right = |hasher| bodies.verify(&request, hasher).is_ok();
-    let hashed = hash(&bodies, &request, &fill).await.ok_or_log("a sliced body stays unverified");
-    let verdict = match &hashed {
-        Some((sums, newest_ms)) if sums.0.as_deref().is_none_or(is_right) => {
+    let matches_digest = |hasher| bodies.verify(&request, hasher).is_ok();
+    let hash_result =
+        hash(&bodies, &request, &fill).await.ok_or_log("a sliced body stays unverified");
+    let verdict = match &hash_result {
+        Some((sums, newest_ms)) if sums.0.as_deref().is_none_or(matches_digest) => {
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
                 bodies.store.note_verified(request.policy(), &fill.body, newest_ms).await;
             }
@@ -74,7 +75,7 @@ pub(super) async fn check(
         }
         None => DigestCheck::GivenUp,
     };
-    fill.update(|state| state.check = verdict);
+    fill.update(|state| state.digest_check = verdict);
 }
 
 /// Hashes all slices in order. The second value is the time (Unix milliseconds) when the newest
@@ -87,28 +88,29 @@ async fn hash(
     let body = &fill.body;
     let store = bodies.store.uncounted();
     let hasher = request.hasher(body.head.headers(), Some(body.len));
-    let mut unused = Some(hasher.ok_or(SliceError::NoDigest)?);
+    let mut deferred_hasher = Some(hasher.ok_or(SliceError::NoDigest)?);
     let is_copy = bodies.origins.has_other_owner(request);
-    let mut sums = new_background_hasher(unused.take_if(|_| !is_copy));
+    let mut sums = new_background_hasher(deferred_hasher.take_if(|_| !is_copy));
     let mut newest_ms = Some(0);
     let mut index = 0;
     while index < body.slice_count() {
-        let (kept, object) =
+        let (received_body, object) =
             wait_for_slice(bodies, &store, fill, index).await.ok_or(SliceError::Missing)?;
-        if unused.is_some() && !object.as_ref().is_some_and(|slice| is_slice_verified(body, slice))
+        if deferred_hasher.is_some()
+            && !object.as_ref().is_some_and(|slice| is_slice_verified(body, slice))
         {
-            sums = new_background_hasher(unused.take());
+            sums = new_background_hasher(deferred_hasher.take());
             index = 0;
         } else {
             newest_ms =
                 newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));
-            match kept {
-                Some(kept) => add_arrived(&mut sums, &kept).await?,
+            match received_body {
+                Some(received_body) => add_arrived(&mut sums, &received_body).await?,
                 None => add_stored(bodies, &mut sums, &object.ok_or(SliceError::Missing)?).await?,
             }
             index += 1;
         }
-        fill.update(|state| state.check = DigestCheck::At(index));
+        fill.update(|state| state.digest_check = DigestCheck::At(index));
     }
     Ok((sums.finish().await?, newest_ms))
 }
@@ -131,10 +133,10 @@ async fn wait_for_slice(
     index: u64,
 ) -> Option<Held> {
     for _ in 0..2 {
-        let (kept, object) =
+        let (received_body, object) =
             fill.wait_until(|state| try_get_slice(bodies, fill, state, index)).await?;
-        if kept.is_some() || object.is_some() {
-            return Some((kept, object));
+        if received_body.is_some() || object.is_some() {
+            return Some((received_body, object));
         }
         if let Some(object) = store.open_slice(&fill.body, index).await {
             return Some((None, Some(object)));
@@ -156,11 +158,11 @@ fn try_get_slice(
     state: &FillState,
     index: u64,
 ) -> Option<Option<Held>> {
-    if let Some(slice) = state.fetched.get(&index) {
-        let is_kept = slice.kept.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
+    if let Some(slice) = state.fetched_slices.get(&index) {
+        let is_in_memory = slice.buffer.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
         // If a purge prevented the slice from being committed, `slice.body` can still read the bytes that were written.
-        let body = (is_kept || slice.object.is_none()).then(|| slice.body.clone());
-        return slice.is_settled.then(|| Some((body, slice.object.clone())));
+        let body = (is_in_memory || slice.pin.is_none()).then(|| slice.body.clone());
+        return slice.has_store_ended.then(|| Some((body, slice.pin.clone())));
     }
     let is_wanted =
         state.schedule.interests.values().any(|interest| interest.slices.contains(&index));
@@ -175,13 +177,13 @@ fn try_get_slice(
 /// Adds a downloaded slice to `sums`, reading it from memory or from its uncommitted bytes on disk.
 async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> io::Result<()> {
     let mut reader = slice.reader(0, slice.len);
-    let mut stays = false;
+    let mut reads_uncommitted = false;
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => sums.push(bytes),
             // Wait for the hasher only after reading the whole slice, because an uncommitted slice may not stay readable.
             Next::End => return sums.make_room().await,
-            Next::Elsewhere if !stays && reader.stay() => stays = true,
+            Next::Elsewhere if !reads_uncommitted && reader.stay() => reads_uncommitted = true,
             Next::Elsewhere => return Err(io::Error::other("the slice is no longer readable")),
             Next::Broken => return Err(io::Error::other("the download of the slice broke off")),
         }
@@ -193,11 +195,11 @@ async fn add_stored(
     sums: &mut BackgroundHasher<Sums>,
     slice: &Object,
 ) -> io::Result<()> {
-    let mut at = 0;
-    let mut ahead = 0;
-    while at < slice.len() {
-        let read = || slice.read(at..slice.len().min(at + STEP_BYTES), Reason::SmallRead);
-        let bytes = match slice.peek_bytes(&(at..slice.len())) {
+    let mut offset = 0;
+    let mut read_ahead_end = 0;
+    while offset < slice.len() {
+        let read = || slice.read(offset..slice.len().min(offset + STEP_BYTES), Reason::SmallRead);
+        let bytes = match slice.peek_bytes(&(offset..slice.len())) {
             Some(bytes) => bytes,
             None => bodies
                 .store
@@ -206,8 +208,8 @@ async fn add_stored(
                 .await
                 .map_err(io::Error::other)?,
         };
-        at += bytes.len() as u64;
-        ahead = slice.read_ahead(&(at..slice.len()), ahead, true);
+        offset += bytes.len() as u64;
+        read_ahead_end = slice.read_ahead(&(offset..slice.len()), read_ahead_end, true);
         sums.update(bytes).await?;
     }
     Ok(())

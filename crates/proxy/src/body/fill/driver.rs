@@ -19,27 +19,33 @@ const TICK: Duration = Duration::from_millis(50);
 struct Driver {
     bodies: Arc<BodyService>,
     /// The client request that started this download. It determines the body's expected digest.
-    cause: Arc<ProxyRequest>,
+    initial_request: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
     /// The number of active requests that this driver last reported to the node-wide `FillTable`.
-    counted: usize,
+    reported_requests: usize,
     has_fetched: bool,
 }
 
 /// Downloads missing slices until `fill` has no readers and no running requests.
 pub(super) async fn drive(
     bodies: Arc<BodyService>,
-    cause: Arc<ProxyRequest>,
+    initial_request: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
 ) {
-    let mut driver = Driver { bodies, cause, fill: fill.clone(), counted: 0, has_fetched: false };
+    let mut driver = Driver {
+        bodies,
+        initial_request,
+        fill: fill.clone(),
+        reported_requests: 0,
+        has_fetched: false,
+    };
     loop {
         let changed = fill.changed.notified();
-        let passed = driver.step(&mut fill.state.lock());
-        if fill.transient.is_some() && !passed.is_empty() {
-            driver.bodies.store.discard_slices(&fill.body, passed.iter().copied()).await;
+        let released_slices = driver.step(&mut fill.state.lock());
+        if fill.transient.is_some() && !released_slices.is_empty() {
+            driver.bodies.store.discard_slices(&fill.body, released_slices.iter().copied()).await;
             fill.update(|state| {
-                for index in passed {
+                for index in released_slices {
                     state.note_lost(index);
                 }
             });
@@ -68,20 +74,20 @@ impl Driver {
             .schedule
             .scan_stored_slices(|index| self.bodies.store.may_hold(&body.slice_key(index)));
         state.requesters.retain(|reader, _| state.schedule.interests.contains_key(reader));
-        self.has_fetched |= !state.fetched.is_empty();
+        self.has_fetched |= !state.fetched_slices.is_empty();
         self.watch_speed(state, now);
-        let share = self.bodies.fills.prefetch_limit(self.counted);
-        for (index, reader) in state.schedule.next_requests(now, share) {
+        let prefetch_limit = self.bodies.fills.prefetch_limit(self.reported_requests);
+        for (index, reader) in state.schedule.next_requests(now, prefetch_limit) {
             // Prefer the oldest client request if it is equivalent, because it already knows where the origin redirects to. A reader with a
             // signed request has no entry in `requesters`, because such a request cannot ask for a slice.
             let requester = state.requesters.get(&reader);
-            let oldest = state.requesters.values().next();
-            let is_alike = |(other, _): &&(Arc<ProxyRequest>, _)| {
-                requester.is_none_or(|(of_reader, _)| of_reader.is_equivalent_to(other))
+            let oldest_requester = state.requesters.values().next();
+            let is_equivalent = |(other, _): &&(Arc<ProxyRequest>, _)| {
+                requester.is_none_or(|(reader_request, _)| reader_request.is_equivalent_to(other))
             };
-            if let Some((request, thread)) = oldest.filter(is_alike).or(requester) {
+            if let Some((request, runtime)) = oldest_requester.filter(is_equivalent).or(requester) {
                 let job = SliceJob::new(&self.bodies, request, &self.fill);
-                thread.spawn(Box::pin(job.download_slice(index, None)));
+                runtime.spawn(Box::pin(job.download_slice(index, None)));
             } else {
                 state.schedule.end_request();
                 state.schedule.fail(index, SliceFailure::Unavailable, now);
@@ -90,15 +96,17 @@ impl Driver {
         if state.schedule.take_changed() {
             self.fill.changed.notify_waiters();
         }
-        let active = state.schedule.active_requests();
-        self.bodies
-            .fills
-            .update_request_count(std::mem::replace(&mut self.counted, active), active);
-        if state.check == DigestCheck::NotBegun
-            && digest::is_due(&self.bodies, &self.cause, &self.fill, state)
+        let active_requests = state.schedule.active_requests();
+        self.bodies.fills.update_request_count(
+            std::mem::replace(&mut self.reported_requests, active_requests),
+            active_requests,
+        );
+        if state.digest_check == DigestCheck::NotBegun
+            && digest::is_due(&self.bodies, &self.initial_request, &self.fill, state)
         {
-            state.check = DigestCheck::At(0);
-            let check = digest::check(self.bodies.clone(), self.cause.clone(), self.fill.clone());
+            state.digest_check = DigestCheck::At(0);
+            let check =
+                digest::check(self.bodies.clone(), self.initial_request.clone(), self.fill.clone());
             tokio::spawn(Box::pin(check));
         }
         self.release(state)
@@ -106,47 +114,48 @@ impl Driver {
 
     /// Adapts the number of connections to the download speed, and retries unusually slow requests.
     fn watch_speed(&self, state: &mut FillState, now: Instant) {
-        let FillState { schedule, fetched, received, .. } = state;
+        let FillState { schedule, fetched_slices: fetched, received_bytes: received, .. } = state;
         let mut received = *received;
-        let mut responses = 0;
+        let mut response_count = 0;
         for slice in fetched.values_mut() {
-            let Some(began) = slice.began else { continue };
-            let arrived = slice.body.received_bytes();
-            received += arrived;
-            responses += 1;
-            let share = arrived as f64 / slice.body.len.unwrap_or(1) as f64;
-            if let Some(repeat) =
-                slice.repeat.take_if(|_| schedule.is_straggler(now - began, share))
+            let Some(started_at) = slice.started_at else { continue };
+            let slice_bytes = slice.body.received_bytes();
+            received += slice_bytes;
+            response_count += 1;
+            let received_fraction = slice_bytes as f64 / slice.body.len.unwrap_or(1) as f64;
+            if let Some(retry_signal) = slice
+                .retry_signal
+                .take_if(|_| schedule.is_straggler(now - started_at, received_fraction))
             {
-                repeat.notify_one();
+                retry_signal.notify_one();
             }
         }
-        schedule.observe(now, received, responses, self.fill.body.slices.len);
+        schedule.observe(now, received, response_count, self.fill.body.slices.len);
     }
 
     /// Frees the buffers and cache pins of the slices that no reader needs soon. Returns the indices of those slices.
     fn release(&self, state: &mut FillState) -> BTreeSet<u64> {
-        let FillState { schedule, fetched, check, .. } = state;
+        let FillState { schedule, fetched_slices: fetched, digest_check: check, .. } = state;
         let body = &self.fill.body;
-        let reach = self.fill.reach;
+        let pin_distance = self.fill.pin_window;
         let clients = schedule.interests.values().filter(|interest| !interest.is_background);
-        let mut places: Vec<_> = clients.map(|interest| interest.slices.clone()).collect();
+        let mut needed_ranges: Vec<_> = clients.map(|interest| interest.slices.clone()).collect();
         if let DigestCheck::At(index) = *check {
-            places.push(index..body.slice_count());
+            needed_ranges.push(index..body.slice_count());
         }
-        let mut passed = BTreeSet::new();
+        let mut released_slices = BTreeSet::new();
         fetched.retain(|index, slice| {
-            let is_near =
-                places.iter().any(|place| place.contains(index) && index - place.start < reach);
-            let is_revoked =
-                slice.object.as_ref().is_some_and(straightway_cache::Object::is_revoked);
-            let stays = !slice.is_settled || is_near && !is_revoked;
-            if !stays {
-                passed.insert(*index);
+            let is_near = needed_ranges
+                .iter()
+                .any(|range| range.contains(index) && index - range.start < pin_distance);
+            let is_revoked = slice.pin.as_ref().is_some_and(straightway_cache::Object::is_revoked);
+            let should_retain = !slice.has_store_ended || is_near && !is_revoked;
+            if !should_retain {
+                released_slices.insert(*index);
             }
-            stays
+            should_retain
         });
-        passed
+        released_slices
     }
 
     /// Removes the download from the `FillTable` if it is idle, and returns whether it did. A later reader starts a new download.
@@ -155,20 +164,20 @@ impl Driver {
             state.schedule.interests.is_empty()
                 && state.schedule.running_requests() == 0
                 && !state.schedule.has_stream()
-                && state.fetched.is_empty()
-                && !matches!(state.check, DigestCheck::At(_))
+                && state.fetched_slices.is_empty()
+                && !matches!(state.digest_check, DigestCheck::At(_))
         };
         if !is_idle(&self.fill.state.lock()) {
             return false;
         }
         let mut fills = self.bodies.fills.fills.lock();
-        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.slices.number).is_some()
+        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.slices.body_id).is_some()
     }
 }
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.bodies.fills.update_request_count(self.counted, 0);
+        self.bodies.fills.update_request_count(self.reported_requests, 0);
         // Unregister the fill here too, because the task is dropped before it finishes if its thread stops.
         self.bodies.fills.fills.lock().retain(|_, fill| !Arc::ptr_eq(fill, &self.fill));
     }

@@ -33,12 +33,12 @@ const MAX_BACKGROUND_RANGES: usize = 64;
 #[derive(Debug)]
 pub(crate) struct FillEnrolment {
     pub(super) fill: Arc<SliceFill>,
-    number: u64,
+    reader_id: u64,
     /// Whether the slices are fetched even if the reader leaves.
     pub(super) outlives_reader: bool,
 }
 
-/// Starts the shared download of a sliced body for the range `bytes`. `response`, if given, is the origin's first response and contains at
+/// Starts the shared download of a sliced body for the range `range`. `response`, if given, is the origin's first response and contains at
 /// least that range.
 ///
 /// The returned registration retains the first slices until the client has a reader. `transient` is set if the body is only shared among
@@ -47,12 +47,12 @@ pub(crate) fn begin(
     bodies: &Arc<BodyService>,
     request: &Arc<ProxyRequest>,
     body: &SlicedBody,
-    bytes: Range<u64>,
+    range: Range<u64>,
     response: Option<OriginResponse>,
     transient: Option<TransientBody>,
 ) -> FillEnrolment {
-    let slices = body.slice_indices(&bytes);
-    let is_whole = slices == (0..body.slice_count()) && bytes.end - bytes.start == body.len;
+    let slices = body.slice_indices(&range);
+    let is_whole = slices == (0..body.slice_count()) && range.end - range.start == body.len;
     // Register the reader and the running response under one lock. Otherwise the driver could request a slice that the response already
     // brings.
     let mut enrolment = FillEnrolment::register_with(
@@ -106,7 +106,7 @@ impl FillEnrolment {
                 && (body.len > bodies.max_object_bytes(request, Some(body.len))
                     || is_whole && !has_room_for_rest(&bodies.store, request, body))
         };
-        let transient = || is_transient().then(|| bodies.store.transient.add(body.slices));
+        let transient = || is_transient().then(|| bodies.store.transient_bodies.add(body.slices));
         Self::register_with(bodies, request, body, slices, is_whole, transient, |_| ()).0
     }
 
@@ -120,30 +120,30 @@ impl FillEnrolment {
         prepare: impl FnOnce(&mut FillState) -> T,
     ) -> (Self, T) {
         let mut fills = bodies.fills.fills.lock();
-        let fill = fills.entry(body.slices.number).or_insert_with(|| {
+        let fill = fills.entry(body.slices.body_id).or_insert_with(|| {
             let fill = Arc::new(new_fill(bodies, request, body, transient()));
             tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
             fill
         });
-        let (number, prepared) = fill.update(|state| {
-            let number = state.next_reader;
-            state.next_reader += 1;
-            state.schedule.interests.insert(number, ReaderInterest::new(slices, is_whole));
+        let (reader_id, prepared) = fill.update(|state| {
+            let reader_id = state.next_reader_id;
+            state.next_reader_id += 1;
+            state.schedule.interests.insert(reader_id, ReaderInterest::new(slices, is_whole));
             if !request.is_signed
                 && !request.directives().only_if_cached
                 && request.may_store(&body.head)
             {
-                state.requesters.insert(number, (request.clone(), Handle::current()));
+                state.requesters.insert(reader_id, (request.clone(), Handle::current()));
             }
-            (number, prepare(state))
+            (reader_id, prepare(state))
         });
-        (Self { fill: fill.clone(), number, outlives_reader: is_whole }, prepared)
+        (Self { fill: fill.clone(), reader_id, outlives_reader: is_whole }, prepared)
     }
 
     /// Records that the reader no longer needs the slices before `index`.
     pub(super) fn move_to(&self, index: u64) {
         self.fill.update(|state| {
-            if let Some(interest) = state.schedule.interests.get_mut(&self.number) {
+            if let Some(interest) = state.schedule.interests.get_mut(&self.reader_id) {
                 interest.slices.start = index;
             }
         });
@@ -152,21 +152,22 @@ impl FillEnrolment {
 
 impl Drop for FillEnrolment {
     fn drop(&mut self) {
-        let goes_on = self.outlives_reader && self.fill.transient.is_none();
+        let keeps_downloading = self.outlives_reader && self.fill.transient.is_none();
         self.fill.update(|state| {
             let interests = &mut state.schedule.interests;
-            let Some(interest) = interests.remove(&self.number) else { return };
+            let Some(interest) = interests.remove(&self.reader_id) else { return };
             let covers = |other: &ReaderInterest| {
-                (other.is_background || other.is_whole)
+                (other.is_background || other.wants_whole_body)
                     && other.slices.start <= interest.slices.start
                     && interest.slices.end <= other.slices.end
             };
-            if goes_on
+            if keeps_downloading
                 && !interests.values().any(covers)
                 && interests.values().filter(|other| other.is_background).count()
                     < MAX_BACKGROUND_RANGES
             {
-                interests.insert(self.number, ReaderInterest { is_background: true, ..interest });
+                interests
+                    .insert(self.reader_id, ReaderInterest { is_background: true, ..interest });
             }
         });
     }
@@ -175,19 +176,21 @@ impl Drop for FillEnrolment {
 /// Whether the cache has room for the missing slices of `body`. They may be most of the body, because a response's headers can stay cached
 /// after its slices were evicted.
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
-    let missing = (0..body.slice_count()).filter(|index| !store.may_hold(&body.slice_key(*index)));
-    let bytes = missing.map(|index| body.slice_range(index)).map(|bytes| bytes.end - bytes.start);
+    let missing_slices =
+        (0..body.slice_count()).filter(|index| !store.may_hold(&body.slice_key(*index)));
+    let bytes =
+        missing_slices.map(|index| body.slice_range(index)).map(|bytes| bytes.end - bytes.start);
     !store.needs_admission(request, body.len) || {
-        let rest: u64 = bytes.sum();
-        store.admits(request, rest, body.len - rest)
+        let missing_bytes: u64 = bytes.sum();
+        store.admits(request, missing_bytes, body.len - missing_bytes)
     }
 }
 
 /// Whether the cache has enough unreserved space to buffer a transient body. Each slice of a transient body is stored only until the
 /// current readers have read it. With too little space, every slice would have to wait before it could be written.
 pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
-    let needed = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
-    !store.has_keeps() || needed <= store.unkept_capacity()
+    let needed_bytes = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
+    !store.has_keeps() || needed_bytes <= store.unkept_capacity()
 }
 
 /// Returns how many slices to pin for a transient body, which is stored only for its current readers. The count is about twice the
@@ -203,8 +206,8 @@ fn new_fill(
     transient: Option<TransientBody>,
 ) -> SliceFill {
     let window = if transient.is_some() {
-        let room = bodies.store.capacity().saturating_sub(bodies.store.kept_bytes());
-        (room / TRANSIENT_SPACE_DIVISOR / body.slices.len)
+        let unreserved_bytes = bodies.store.capacity().saturating_sub(bodies.store.kept_bytes());
+        (unreserved_bytes / TRANSIENT_SPACE_DIVISOR / body.slices.len)
             .clamp(MIN_TRANSIENT_WINDOW, MAX_READ_AHEAD_SLICES)
     } else {
         MAX_READ_AHEAD_SLICES
@@ -212,19 +215,19 @@ fn new_fill(
     let state = FillState {
         schedule: SliceSchedule::new(bodies.fills.connections_for(request), window),
         requesters: BTreeMap::new(),
-        next_reader: 0,
-        fetched: BTreeMap::new(),
-        received: 0,
-        check: DigestCheck::NotBegun,
+        next_reader_id: 0,
+        fetched_slices: BTreeMap::new(),
+        received_bytes: 0,
+        digest_check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
         seam: RangeSeam::default(),
     };
-    let reach = if transient.is_some() { transient_pin_count(window) } else { MAX_PINNED };
+    let pin_distance = if transient.is_some() { transient_pin_count(window) } else { MAX_PINNED };
     SliceFill {
         body: body.clone(),
         transient,
-        window,
-        reach,
+        prefetch_window: window,
+        pin_window: pin_distance,
         state: Mutex::new(state),
         changed: Notify::new(),
     }

@@ -62,16 +62,16 @@ pub(crate) struct SliceReader {
     request: Arc<ProxyRequest>,
     body: SlicedBody,
     /// The indices of the slices that are still to be opened.
-    rest: Range<u64>,
+    remaining: Range<u64>,
     is_whole: bool,
     /// Whether the body can be sent without hashing, because its stored metadata says that all slices already passed the digest check.
     trusts_head: bool,
     /// Handles that keep the upcoming slices readable even after a purge or eviction. The first handle is for slice `rest.start`.
-    pinned: VecDeque<Object>,
+    pinned_slices: VecDeque<Object>,
     enrolment: Option<FillEnrolment>,
     /// The shared download of this body that was running when the response began. Even if this reader's own slices are all stored, it may
     /// have to wait for that download's digest check.
-    found_fill: Option<Arc<SliceFill>>,
+    running_fill: Option<Arc<SliceFill>>,
 }
 
 impl SliceReader {
@@ -84,38 +84,38 @@ impl SliceReader {
         Self {
             bodies: bodies.clone(),
             request: request.clone(),
-            rest: body.slice_indices(range),
+            remaining: body.slice_indices(range),
             is_whole: *range == (0..body.len),
             body,
             trusts_head: false,
-            pinned: VecDeque::new(),
+            pinned_slices: VecDeque::new(),
             enrolment: None,
-            found_fill: None,
+            running_fill: None,
         }
     }
 
     /// Decides where the bytes of `range` will come from, before the response begins. Fails if the range cannot be served in full. Set
-    /// `has_asked` if the origin has already confirmed this version of the body during the current request.
+    /// `is_confirmed` if the origin has already confirmed this version of the body during the current request.
     pub(crate) async fn prepare(
         &mut self,
         range: &Range<u64>,
-        has_asked: bool,
+        is_confirmed: bool,
     ) -> Result<SliceSource, SliceError> {
-        let running = self.bodies.fills.find(self.body.slices.number).await;
-        if let Some(fill) = &running {
+        let running_fill = self.bodies.fills.find(self.body.slices.body_id).await;
+        if let Some(fill) = &running_fill {
             self.wait_for_commits(fill).await;
         }
-        self.found_fill.clone_from(&running);
+        self.running_fill.clone_from(&running_fill);
         let has_gap = self.pin_ahead().await;
-        let unpinned = self.rest.clone().skip(self.pinned.len()).take(MAX_PINNED_AHEAD);
+        let unpinned = self.remaining.clone().skip(self.pinned_slices.len()).take(MAX_PINNED_AHEAD);
         let is_missing = |index: &u64| {
-            has_gap && *index == self.rest.start + self.pinned.len() as u64
+            has_gap && *index == self.remaining.start + self.pinned_slices.len() as u64
                 || !self.bodies.store.may_hold(&self.body.slice_key(*index))
         };
-        let missing: Vec<u64> = unpinned.filter(is_missing).collect();
+        let missing_slices: Vec<u64> = unpinned.filter(is_missing).collect();
         let has_digest = self.is_whole && digest::is_expected(&self.request, &self.body);
-        self.trusts_head = has_digest && missing.is_empty() && self.is_verified().await;
-        let Some(&first) = missing.first() else {
+        self.trusts_head = has_digest && missing_slices.is_empty() && self.is_verified().await;
+        let Some(&first_missing) = missing_slices.first() else {
             if has_digest && !self.trusts_head {
                 self.enrol();
             }
@@ -126,57 +126,61 @@ impl SliceReader {
         if self.request.directives().only_if_cached || self.request.is_signed {
             return Err(SliceError::Missing);
         }
-        let (unasked, unanswered, has_stream, arrived) =
-            running.map_or((Some(first), None, false, 0), |fill| {
+        let (first_unrequested, first_pending, has_stream, received_bytes) =
+            running_fill.map_or((Some(first_missing), None, false, 0), |fill| {
                 let state = fill.state.lock();
-                let with = |wanted: &[Option<SliceState>]| {
-                    missing
+                let first_in_state = |states: &[Option<SliceState>]| {
+                    missing_slices
                         .iter()
                         .copied()
-                        .find(|index| wanted.contains(&state.schedule.known_state(*index)))
+                        .find(|index| states.contains(&state.schedule.known_state(*index)))
                 };
-                let unasked = with(&[None, Some(SliceState::Missing), Some(SliceState::Failed)]);
-                let arrived =
-                    state.fetched.get(&first).map_or(0, |slice| slice.body.received_bytes());
+                let first_unrequested =
+                    first_in_state(&[None, Some(SliceState::Missing), Some(SliceState::Failed)]);
+                let received_bytes = state
+                    .fetched_slices
+                    .get(&first_missing)
+                    .map_or(0, |slice| slice.body.received_bytes());
                 (
-                    unasked,
-                    with(&[Some(SliceState::Requested)]),
+                    first_unrequested,
+                    first_in_state(&[Some(SliceState::Requested)]),
                     state.schedule.has_stream(),
-                    arrived,
+                    received_bytes,
                 )
             });
-        let is_far = range.end - self.body.slice_range(first).start > arrived + SHORT_RANGE_BYTES;
+        let is_far = range.end - self.body.slice_range(first_missing).start
+            > received_bytes + SHORT_RANGE_BYTES;
         // A short range that ends at a slice boundary may be the start of a long range of a striped body. Wait for the slice in that case,
         // or every concurrent reader would send its own request to the origin.
-        let goes_on = self.request.stripe.is_slice()
+        let may_continue = self.request.stripe_role.is_slice()
             && range.end.is_multiple_of(self.body.slices.len)
             && range.end < self.body.len;
-        if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !goes_on {
+        if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !may_continue {
             self.enrol().outlives_reader = true;
             return Ok(SliceSource::Passed);
         }
         self.enrol();
         // Confirm the version before sending the stored slices, because discovering a new version later would abort the download. This is
         // unnecessary while a whole-body response is bringing the rest of the stored version.
-        if let Some(index) = unasked.or(unanswered)
-            && index > self.rest.start
-            && !has_asked
+        if let Some(index) = first_unrequested.or(first_pending)
+            && index > self.remaining.start
+            && !is_confirmed
             && !has_stream
         {
             self.confirm_version(index).await?;
         }
-        let is_joined = unasked.is_none() || has_stream && self.is_whole;
-        Ok(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
+        let is_joined = first_unrequested.is_none() || has_stream && self.is_whole;
+        Ok(if is_joined && !is_confirmed { SliceSource::Joined } else { SliceSource::Origin })
     }
 
     /// Waits for fully received slices to be committed to the cache, so that a client's repeated request is a hit.
     async fn wait_for_commits(&self, fill: &SliceFill) {
-        let ended: Vec<_> = {
-            let fetched = &fill.state.lock().fetched;
-            let bodies = fetched.range(self.rest.clone()).map(|(_, slice)| &slice.body);
+        let received_bodies: Vec<_> = {
+            let fetched = &fill.state.lock().fetched_slices;
+            let bodies = fetched.range(self.remaining.clone()).map(|(_, slice)| &slice.body);
             bodies.filter(|body| body.has_ended()).cloned().collect()
         };
-        for body in ended {
+        for body in received_bodies {
             body.wait_until_stored().await;
         }
     }
@@ -184,11 +188,11 @@ impl SliceReader {
     /// Pins the next batch of slices, so that they stay readable even after a purge or eviction. Stops early and returns `true` if a slice
     /// is not stored.
     async fn pin_ahead(&mut self) -> bool {
-        let unpinned = self.rest.clone().take(MAX_PINNED_AHEAD).skip(self.pinned.len());
+        let unpinned = self.remaining.clone().take(MAX_PINNED_AHEAD).skip(self.pinned_slices.len());
         for index in unpinned.take(PIN_BATCH_SLICES) {
             let pinned = self.store().pin_slice(&self.body, index).await;
             match pinned {
-                Some(object) => self.pinned.push_back(object),
+                Some(object) => self.pinned_slices.push_back(object),
                 None => return true,
             }
         }
@@ -196,13 +200,13 @@ impl SliceReader {
     }
 
     async fn is_verified(&self) -> bool {
-        for index in self.rest.clone().skip(self.pinned.len()) {
+        for index in self.remaining.clone().skip(self.pinned_slices.len()) {
             let slice = self.bodies.store.pin_slice(&self.body, index).await;
             if !slice.is_some_and(|slice| is_slice_verified(&self.body, &slice)) {
                 return false;
             }
         }
-        self.pinned.iter().all(|slice| is_slice_verified(&self.body, slice))
+        self.pinned_slices.iter().all(|slice| is_slice_verified(&self.body, slice))
     }
 
     /// Fetches the missing slice `index` to check that the origin still has this version of the body. Fails if the origin's range responses
@@ -227,14 +231,14 @@ impl SliceReader {
     /// Returns the store to read slices from. If the body is spread over the cluster and the read is internal, such as a prefetch, the
     /// returned handle does not count cache hits.
     fn store(&self) -> Cow<'_, ResponseStore> {
-        match self.request.stripe {
+        match self.request.stripe_role {
             StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),
             _ => Cow::Borrowed(&self.bodies.store),
         }
     }
 
     fn enrol(&mut self) -> &mut FillEnrolment {
-        let Self { bodies, request, body, rest, is_whole, .. } = self;
+        let Self { bodies, request, body, remaining: rest, is_whole, .. } = self;
         self.enrolment.get_or_insert_with(|| {
             FillEnrolment::new(bodies, request, body, rest.clone(), *is_whole)
         })
@@ -242,7 +246,7 @@ impl SliceReader {
 
     /// The stored slice that follows the open one.
     pub(crate) fn next_stored(&self) -> Option<&Object> {
-        self.pinned.front()
+        self.pinned_slices.front()
     }
 
     /// Whether the reader must wait for the body's digest check before it finishes. True when reading a whole body that has a digest and is
@@ -254,8 +258,8 @@ impl SliceReader {
     /// Opens the slice that contains `offset`, and returns it with its start offset.
     pub(crate) async fn open(&mut self, offset: u64) -> Result<(OpenSlice, u64), SliceError> {
         let index = offset / self.body.slices.len;
-        self.rest.start = index;
-        let stored = match self.pinned.pop_front() {
+        self.remaining.start = index;
+        let stored_slice = match self.pinned_slices.pop_front() {
             Some(object) if !object.is_revoked() => {
                 self.bodies.store.is_intact(&object).await.then_some(object)
             }
@@ -264,7 +268,7 @@ impl SliceReader {
         };
         // Check each slice, because the earlier digest check does not cover a slice that has been fetched again since.
         if (self.trusts_head || self.request.needs_verified)
-            && !stored.as_ref().is_some_and(|slice| is_slice_verified(&self.body, slice))
+            && !stored_slice.as_ref().is_some_and(|slice| is_slice_verified(&self.body, slice))
         {
             return Err(SliceError::Unverified);
         }
@@ -275,24 +279,26 @@ impl SliceReader {
             let fill = self.enrol().fill.clone();
             // Stay at most `window` slices ahead of the digest check, so that the wait for its result at the end of the body is short.
             let is_near = |state: &mut FillState| {
-                (!matches!(state.check, DigestCheck::At(at) if at + fill.window < index))
+                (!matches!(state.digest_check, DigestCheck::At(check_index) if check_index + fill.prefetch_window < index))
                     .then_some(())
             };
             timeout(self.request.route.settings.response_timeout, fill.wait_until(is_near))
                 .await
                 .map_err(|_| SliceError::CheckTooSlow)?;
         }
-        let slice = if let Some(object) = stored {
+        let slice = if let Some(object) = stored_slice {
             OpenSlice::Stored(object)
         } else {
             let fill = self.enrol().fill.clone();
             let settings = &self.request.route.settings;
-            let limit =
+            let fetch_timeout =
                 settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
-            timeout(limit, self.fetch(&fill, index)).await.map_err(|_| SliceError::TimedOut)??
+            timeout(fetch_timeout, self.fetch(&fill, index))
+                .await
+                .map_err(|_| SliceError::TimedOut)??
         };
-        self.rest.start = index + 1;
-        if !self.pinned.is_empty() {
+        self.remaining.start = index + 1;
+        if !self.pinned_slices.is_empty() {
             self.pin_ahead().await;
         }
         Ok((slice, self.body.slice_range(index).start))
@@ -301,19 +307,19 @@ impl SliceReader {
     /// Waits for the shared download `fill` to provide slice `index`. The reader must already have registered with `fill` for that slice.
     async fn fetch(&self, fill: &SliceFill, index: u64) -> Result<OpenSlice, SliceError> {
         // Retry a slice that is already marked as failed, because the failure may be old or specific to another reader.
-        let mut outdated = SliceState::Failed;
+        let mut outdated_state = SliceState::Failed;
         for _ in 0..MAX_ATTEMPTS {
             fill.update(|state| {
-                if state.schedule.known_state(index) == Some(outdated)
-                    && !state.fetched.contains_key(&index)
+                if state.schedule.known_state(index) == Some(outdated_state)
+                    && !state.fetched_slices.contains_key(&index)
                 {
                     state.schedule.set(index, SliceState::Missing);
                 }
             });
-            let found = fill.wait_until(|state| {
-                match (state.fetched.get(&index), state.schedule.known_state(index)) {
-                    (Some(slice), _) => Some(Ok(match &slice.object {
-                        Some(object) if slice.kept.is_none() => OpenSlice::Stored(object.clone()),
+            let lookup = fill.wait_until(|state| {
+                match (state.fetched_slices.get(&index), state.schedule.known_state(index)) {
+                    (Some(slice), _) => Some(Ok(match &slice.pin {
+                        Some(object) if slice.buffer.is_none() => OpenSlice::Stored(object.clone()),
                         _ => OpenSlice::Arriving(slice.body.clone()),
                     })),
                     (None, Some(state @ (SliceState::Complete | SliceState::Failed))) => {
@@ -322,7 +328,7 @@ impl SliceReader {
                     _ => None,
                 }
             });
-            outdated = match found.await {
+            outdated_state = match lookup.await {
                 Ok(slice) => return Ok(slice),
                 Err(SliceState::Failed) => return Err(SliceError::DownloadFailed),
                 Err(state) => state,
@@ -335,7 +341,7 @@ impl SliceReader {
     }
 
     fn fill(&self) -> Option<&Arc<SliceFill>> {
-        self.enrolment.as_ref().map(|enrolment| &enrolment.fill).or(self.found_fill.as_ref())
+        self.enrolment.as_ref().map(|enrolment| &enrolment.fill).or(self.running_fill.as_ref())
     }
 
     /// Whether the chunk of `len` bytes at `offset` may be the last chunk that the client reads. Clients such as aria2c request the whole
@@ -352,11 +358,11 @@ impl SliceReader {
         if self.awaits_digest() {
             self.bodies.store.hurry();
             let verdict =
-                fill.wait_until(|state| Some(state.check).filter(|check| check.is_over()));
+                fill.wait_until(|state| Some(state.digest_check).filter(|check| check.is_over()));
             let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
             return Some(verdict.unwrap_or(DigestCheck::GivenUp));
         }
-        if !self.request.precedes_whole {
+        if !self.request.can_skip_hashing {
             fill.state.lock().seam.note_range(start);
         }
         self.completes_wrong_body().await.then_some(DigestCheck::Wrong)
@@ -367,16 +373,16 @@ impl SliceReader {
     pub(crate) async fn completes_wrong_body(&self) -> bool {
         let Some(fill) = self.fill() else { return false };
         let verdict = fill.wait_until(|state| {
-            let is_coming = |index| match state.schedule.known_state(index) {
+            let is_available = |index| match state.schedule.known_state(index) {
                 Some(state) => matches!(state, SliceState::Arriving | SliceState::Complete),
                 None => self.bodies.store.may_hold(&self.body.slice_key(index)),
             };
-            let is_awaited = !state.check.is_over()
-                && state.fetched.values().all(|slice| slice.body.has_ended())
-                && (state.check != DigestCheck::NotBegun
+            let must_wait = !state.digest_check.is_over()
+                && state.fetched_slices.values().all(|slice| slice.body.has_ended())
+                && (state.digest_check != DigestCheck::NotBegun
                     || digest::is_due(&self.bodies, &self.request, fill, state))
-                && (0..self.body.slice_count()).rev().all(is_coming);
-            (!is_awaited).then_some(state.check)
+                && (0..self.body.slice_count()).rev().all(is_available);
+            (!must_wait).then_some(state.digest_check)
         });
         timeout(RANGE_DIGEST_TIMEOUT, verdict).await.is_ok_and(|check| check == DigestCheck::Wrong)
     }

@@ -58,9 +58,9 @@ impl SliceJob {
             });
             let StreamTurn::Take(index) = turn.await else { break };
             stream.skip_to(self.fill.body.slice_range(index).start);
-            let memory = self.reserve_memory(index).await;
-            match self.receive(index, stream, memory, false).await {
-                Some(rest) => stream = rest,
+            let memory_permit = self.reserve_memory(index).await;
+            match self.receive(index, stream, memory_permit, false).await {
+                Some(remaining_stream) => stream = remaining_stream,
                 None => break,
             }
         }
@@ -70,18 +70,20 @@ impl SliceJob {
     /// Downloads slice `index`. Reads it from `response` if given, and otherwise requests it. The caller must already have counted the
     /// request as running in the download's schedule.
     pub(super) async fn download_slice(self, index: u64, response: Option<OriginResponse>) {
-        let fetched = self.fetch(index, response).await;
+        let result = self.fetch(index, response).await;
         self.fill.update(|state| {
             state.schedule.end_request();
-            if let Err(failure) = fetched {
+            if let Err(failure) = result {
                 state.schedule.fail(index, failure, Instant::now());
             }
         });
-        let accepted = self.fill.state.lock().schedule.tolerated_concurrency();
-        if let (Err(SliceFailure::Throttled(_) | SliceFailure::Overloaded(_)), Some(accepted)) =
-            (fetched, accepted)
+        let concurrency_limit = self.fill.state.lock().schedule.tolerated_concurrency();
+        if let (
+            Err(SliceFailure::Throttled(_) | SliceFailure::Overloaded(_)),
+            Some(concurrency_limit),
+        ) = (result, concurrency_limit)
         {
-            self.bodies.fills.note_throttled(&self.request, accepted);
+            self.bodies.fills.note_throttled(&self.request, concurrency_limit);
         }
     }
 
@@ -90,27 +92,27 @@ impl SliceJob {
         index: u64,
         response: Option<OriginResponse>,
     ) -> Result<(), SliceFailure> {
-        let bytes = self.fill.body.slice_range(index);
+        let range = self.fill.body.slice_range(index);
         // Reserve memory before sending the request, because the response cannot be received without that memory.
-        let memory = self.reserve_memory(index).await.ok_or(SliceFailure::Unavailable)?;
+        let memory_permit = self.reserve_memory(index).await.ok_or(SliceFailure::Unavailable)?;
         let response = match response {
             Some(response) => response,
             None => self.request_slice_hedged(index).await?,
         };
         if self.fill.update(|state| state.schedule.claim(index)) {
-            let stream = OriginStream::for_slices(self.fallback(), response, bytes);
-            self.receive(index, stream, Some(memory), true).await;
+            let stream = OriginStream::for_slices(self.fallback(), response, range);
+            self.receive(index, stream, Some(memory_permit), true).await;
         }
         Ok(())
     }
 
     /// Requests a slice, and sends a second request if the response head is unusually late. The first answer wins.
     async fn request_slice_hedged(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let second = async {
             loop {
                 tokio::time::sleep(MIN_HEDGE_DELAY).await;
-                if self.fill.state.lock().schedule.is_straggler(began.elapsed(), 0.0) {
+                if self.fill.state.lock().schedule.is_straggler(started_at.elapsed(), 0.0) {
                     return Box::pin(self.request_slice(index)).await;
                 }
             }
@@ -125,43 +127,48 @@ impl SliceJob {
     async fn request_slice(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let body = &self.fill.body;
         let fallback = self.fallback();
-        let wanted = body.slice_range(index);
-        if let Some(response) = Box::pin(fallback.ask_previous_owners(&wanted)).await {
+        let slice_range = body.slice_range(index);
+        if let Some(response) = Box::pin(fallback.ask_previous_owners(&slice_range)).await {
             return Ok(response);
         }
         let response = fallback
-            .request_range(&wanted, FirstHop::Owner)
+            .request_range(&slice_range, FirstHop::Owner)
             .await
             .map_err(|_| SliceFailure::Unavailable)?;
         let status = response.head.status;
-        let bytes = fallback.range_in_response(&response);
+        let response_range = fallback.range_in_response(&response);
         if status == StatusCode::PARTIAL_CONTENT
-            && bytes.as_ref().is_some_and(|bytes| bytes.start == wanted.start)
+            && response_range
+                .as_ref()
+                .is_some_and(|response_range| response_range.start == slice_range.start)
         {
             let may_store = response.may_update(&self.request, &body.head);
             return may_store.then_some(response).ok_or(SliceFailure::OtherVersion);
         }
-        let (others, has_stream) = {
+        let (other_requests, has_stream) = {
             let schedule = &self.fill.state.lock().schedule;
             (schedule.running_requests() - 1, schedule.has_stream())
         };
         // Treat a 503 as throttling only if other requests are running. Otherwise it indicates an outage.
         if status == StatusCode::TOO_MANY_REQUESTS
-            || status == StatusCode::SERVICE_UNAVAILABLE && others > 0
+            || status == StatusCode::SERVICE_UNAVAILABLE && other_requests > 0
         {
-            let asked = parse_header(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
-            let pause = asked.unwrap_or(DEFAULT_THROTTLE_DELAY).min(MAX_THROTTLE_DELAY);
+            let retry_after =
+                parse_header(&response.head.headers, &RETRY_AFTER).map(Duration::from_secs);
+            let delay = retry_after.unwrap_or(DEFAULT_THROTTLE_DELAY).min(MAX_THROTTLE_DELAY);
             return Err(if status.is_server_error() {
-                SliceFailure::Overloaded(pause)
+                SliceFailure::Overloaded(delay)
             } else {
-                SliceFailure::Throttled(pause)
+                SliceFailure::Throttled(delay)
             });
         }
         let is_gone = match response.verdict(&self.request) {
             _ if status == StatusCode::RANGE_NOT_SATISFIABLE => true,
             // A body that several URLs share has only one version. A 200 with other content may just be one reader's login page, so it does
             // not show that the body is gone.
-            _ if status == StatusCode::OK => bytes.is_some() || !self.request.is_for_shared_body(),
+            _ if status == StatusCode::OK => {
+                response_range.is_some() || !self.request.is_for_shared_body()
+            }
             _ if status.is_success() => true,
             AnswerVerdict::Successor => StatusClass::from_status(status) == StatusClass::Missing,
             // A refusal does not show that the body is gone. The origin may only be rejecting the range, or an extra connection.
@@ -170,7 +177,7 @@ impl SliceJob {
         if !is_gone {
             return Err(SliceFailure::Unavailable);
         }
-        if bytes.is_some() {
+        if response_range.is_some() {
             self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
         }
         // Notify the readers before removing the stored head, because on a slow disk they would time out during the removal.
@@ -179,7 +186,7 @@ impl SliceJob {
         // complete them. Give up a kept body only if the origin sends the same version whole, because its missing slices may be on a disk
         // that comes back.
         let is_sent_whole = status == StatusCode::OK
-            && bytes.is_some()
+            && response_range.is_some()
             && response.may_update(&self.request, &body.head);
         if !has_stream && (is_sent_whole || !self.bodies.store.is_kept(&body.head_key)) {
             self.bodies.store.give_up_body(body).await;
@@ -194,107 +201,108 @@ impl SliceJob {
         &self,
         index: u64,
         mut stream: OriginStream,
-        memory: Option<OwnedSemaphorePermit>,
+        memory_permit: Option<OwnedSemaphorePermit>,
         is_range: bool,
     ) -> Option<OriginStream> {
-        let opened = self.open_writer(index, memory).await;
+        let opened = self.open_writer(index, memory_permit).await;
         let Ok(Some(writer)) =
-            opened.inspect_err(|why| warn_of_dropped_store(&self.bodies, &self.request, why))
+            opened.inspect_err(|reason| warn_of_dropped_store(&self.bodies, &self.request, reason))
         else {
             self.fill.update(|state| state.schedule.set(index, SliceState::Failed));
             return None;
         };
         let body = writer.shared().clone();
-        let repeat = Arc::new(Notify::new());
-        stream.set_retry_signal(repeat.clone());
+        let retry_signal = Arc::new(Notify::new());
+        stream.set_retry_signal(retry_signal.clone());
         let len = body.len.unwrap_or_default();
         self.fill.update(|state| {
             // Keep the slice in memory if the digest check or a client will reach it soon. Clients need this only for range requests, which
             // arrive in parallel. They read a whole-body response as it arrives.
             let is_near = |start: u64| {
-                index.checked_sub(start).is_some_and(|by| by <= MAX_IN_MEMORY_DISTANCE)
+                index.checked_sub(start).is_some_and(|distance| distance <= MAX_IN_MEMORY_DISTANCE)
             };
             let mut clients =
                 state.schedule.interests.values().filter(|interest| !interest.is_background);
-            let is_kept = matches!(state.check, DigestCheck::At(at) if is_near(at))
+            let stays_in_memory = matches!(state.digest_check, DigestCheck::At(check_index) if is_near(check_index))
                 || is_range
                     && clients.any(|interest| {
                         interest.slices.start < index && is_near(interest.slices.start)
                     });
-            let memory = is_kept.then(|| self.bodies.memory.reserve_prefetch(len)).flatten();
+            let memory_permit = stays_in_memory.then(|| self.bodies.memory.reserve_prefetch(len)).flatten();
             let slice = FetchedSlice {
-                kept: memory.map(|memory| (body.retain_bytes(), memory)),
+                buffer: memory_permit.map(|memory_permit| (body.retain_bytes(), memory_permit)),
                 body: body.clone(),
-                object: None,
-                is_settled: false,
-                began: Some(Instant::now()),
-                repeat: Some(repeat),
+                pin: None,
+                has_store_ended: false,
+                started_at: Some(Instant::now()),
+                retry_signal: Some(retry_signal),
             };
-            state.fetched.insert(index, slice);
-            state.has_unhashed_slice |= matches!(state.check, DigestCheck::At(at) if index < at);
+            state.fetched_slices.insert(index, slice);
+            state.has_unhashed_slice |= matches!(state.digest_check, DigestCheck::At(check_index) if index < check_index);
         });
-        let (rest, written) = writer.start_slice(stream);
-        let rest = rest.await.ok();
+        let (remaining_stream, write_done) = writer.start_slice(stream);
+        let remaining_stream = remaining_stream.await.ok();
         self.fill.update(|state| {
-            state.received += body.received_bytes();
-            let began = state.fetched.get_mut(&index).and_then(|slice| slice.began.take());
-            if let Some(began) =
-                began.filter(|_| rest.is_some() && len == self.fill.body.slices.len)
+            state.received_bytes += body.received_bytes();
+            let started_at =
+                state.fetched_slices.get_mut(&index).and_then(|slice| slice.started_at.take());
+            if let Some(started_at) = started_at
+                .filter(|_| remaining_stream.is_some() && len == self.fill.body.slices.len)
             {
-                state.schedule.record_slice_time(began.elapsed());
+                state.schedule.record_slice_time(started_at.elapsed());
             }
-            if rest.is_some() {
+            if remaining_stream.is_some() {
                 state.schedule.set(index, SliceState::Complete);
             } else {
-                state.fetched.remove(&index);
+                state.fetched_slices.remove(&index);
                 state.schedule.set(index, SliceState::Failed);
             }
         });
-        if rest.is_some() {
-            tokio::spawn(self.clone().pin_when_stored(index, body, written));
+        if remaining_stream.is_some() {
+            tokio::spawn(self.clone().pin_when_stored(index, body, write_done));
         }
-        rest
+        remaining_stream
     }
 
     /// Waits until a downloaded slice has been written to the cache. Then holds the cached object open, so that its disk space cannot be
     /// reused.
-    async fn pin_when_stored(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
-        written.await;
+    async fn pin_when_stored(self, index: u64, body: Arc<SharedBody>, write_done: impl Future) {
+        write_done.await;
         let store = &self.bodies.store;
-        let sliced = &self.fill.body;
-        let object = store.uncounted().open_slice(sliced, index).await;
+        let sliced_body = &self.fill.body;
+        let object = store.uncounted().open_slice(sliced_body, index).await;
         // Looking up the head also marks it as used. It is older than its slices, so it would otherwise be evicted first.
-        let is_of_use = store.has_head_of(sliced).await && object.is_some();
+        let is_usable = store.has_head_of(sliced_body).await && object.is_some();
         self.fill.update(|state| {
-            if !is_of_use {
+            if !is_usable {
                 state.schedule.interests.retain(|_, interest| !interest.is_background);
             }
-            let slice = state.fetched.get_mut(&index);
+            let slice = state.fetched_slices.get_mut(&index);
             if let Some(slice) = slice.filter(|slice| Arc::ptr_eq(&slice.body, &body)) {
-                slice.object = object;
-                slice.is_settled = true;
+                slice.pin = object;
+                slice.has_store_ended = true;
             }
         });
     }
 
     async fn reserve_memory(&self, index: u64) -> Option<OwnedSemaphorePermit> {
-        let bytes = self.fill.body.slice_range(index);
+        let range = self.fill.body.slice_range(index);
         if self.bodies.store.is_stalled() {
             return None;
         }
-        self.bodies.memory.reserve(Some(bytes.end - bytes.start)).await
+        self.bodies.memory.reserve(Some(range.end - range.start)).await
     }
 
     /// Opens the writer of slice `index`. Returns `None` if another fetch is already storing the slice.
     async fn open_writer(
         &self,
         index: u64,
-        memory: Option<OwnedSemaphorePermit>,
+        memory_permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Option<BodyWriter>, StoreFailure> {
         let body = &self.fill.body;
         let key = body.slice_key(index);
-        let bytes = body.slice_range(index);
-        let len = bytes.end - bytes.start;
+        let range = body.slice_range(index);
+        let len = range.end - range.start;
         // Ignore earlier purges, because a client that has begun to read a response is allowed to finish.
         let CollapseRole::Leader(guard) =
             self.bodies.in_flight.join_or_lead(&key, &self.request, None, |_| false)
@@ -302,9 +310,9 @@ impl SliceJob {
             return Ok(None);
         };
         guard.record_tags(&body.head);
-        let memory = memory.ok_or(StoreFailure::Busy)?;
+        let memory_permit = memory_permit.ok_or(StoreFailure::Busy)?;
         let writer = self.bodies.store.begin_slice(&key, &body.head, len).await?;
-        Ok(Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory)))
+        Ok(Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory_permit)))
     }
 
     fn fallback(&self) -> OriginFallback {

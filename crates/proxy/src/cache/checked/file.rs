@@ -51,14 +51,15 @@ pub(super) struct CheckedFile {
 struct SettlingTask(CheckedFile);
 
 impl HttpCache {
-    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. Fails if `sent` is
+    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. Fails if `payload` is
     /// malformed.
-    pub(crate) fn merge_range_sums(&self, sent: Value) -> serde_json::Result<Value> {
-        let (name, news, sums): (LedgerName, LedgerNews, BlockSums) = serde_json::from_value(sent)?;
+    pub(crate) fn merge_range_sums(&self, payload: Value) -> serde_json::Result<Value> {
+        let (name, peer_state, sums): (LedgerName, LedgerNews, BlockSums) =
+            serde_json::from_value(payload)?;
         let now = Instant::now();
         let ledger = self.range_ledgers.get_or_create(name, now);
         ledger.send_modify(|ledger| {
-            ledger.merge(&news, now);
+            ledger.merge(&peer_state, now);
             ledger.record_sums(&sums, now);
         });
         self.range_ledgers.save(name, &ledger, &sums);
@@ -71,36 +72,36 @@ impl CheckedFile {
         self.ledger.borrow().stage
     }
 
-    /// Derives an unconditional `GET` for `bytes` from the client's request. `None` requests the whole file.
-    pub(super) fn request_for(&self, bytes: Option<&Range<u64>>) -> ProxyRequest {
-        let mut fields = self.request.headers.clone();
+    /// Derives an unconditional `GET` for `range` from the client's request. `None` requests the whole file.
+    pub(super) fn request_for(&self, range: Option<&Range<u64>>) -> ProxyRequest {
+        let mut headers = self.request.headers.clone();
         for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE]) {
-            fields.remove(name);
+            headers.remove(name);
         }
-        fields.extend(bytes.map(|bytes| (RANGE, range_field(bytes))));
-        self.request.subrequest(Method::GET, fields)
+        headers.extend(range.map(|range| (RANGE, range_field(range))));
+        self.request.subrequest(Method::GET, headers)
     }
 
     /// Requests a range, or the whole file, through the cache. The bytes are not memory-mapped, so this thread may read
     /// them.
     pub(super) async fn read(
         &self,
-        bytes: Option<&Range<u64>>,
+        range: Option<&Range<u64>>,
     ) -> Result<ProxyResponse, ProxyError> {
-        let mut request = self.request_for(bytes);
+        let mut request = self.request_for(range);
         request.client.takes_mapped = false;
-        request.precedes_whole = bytes.is_some() && self.stage() != LedgerStage::Settled;
+        request.can_skip_hashing = range.is_some() && self.stage() != LedgerStage::Settled;
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
     /// Whether clients may have received corrupt bytes of this file. True after a mismatch of a block checksum or of the file's digest. If
     /// the digest was wrong and unverified blocks were sent, this call also makes the node refuse range requests for the file.
     pub(super) fn may_be_corrupt(&self) -> bool {
-        let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
-        if was_wrong && self.stage() == LedgerStage::Open {
+        let had_wrong_bytes = self.cache.bodies.had_wrong_bytes(&self.request);
+        if had_wrong_bytes && self.stage() == LedgerStage::Open {
             self.ledger.send_modify(|ledger| ledger.refuse(Instant::now()));
         }
-        was_wrong || self.ledger.borrow().is_refusing()
+        had_wrong_bytes || self.ledger.borrow().is_refusing()
     }
 
     /// Returns an error if clients may have received corrupt bytes. Notifies the other members first, because the client may retry on any
@@ -130,9 +131,10 @@ impl CheckedFile {
 
     /// Records the checksums of unverified blocks on a quorum of members. If no quorum is reached, waits until the whole file is verified
     /// instead. Call this before sending the blocks, because a client may keep them even if the response is aborted.
-    pub(super) async fn record_checksums(&self, list: &BlockSums) -> Result<(), ProxyError> {
-        let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
-        let has_quorum = is_shared || self.share_checksums(list).await;
+    pub(super) async fn record_checksums(&self, block_sums: &BlockSums) -> Result<(), ProxyError> {
+        let is_replicated =
+            (block_sums.first..).take(block_sums.sums.len()).all(|block| self.is_shared(block));
+        let has_quorum = is_replicated || self.share_checksums(block_sums).await;
         if self.stage() == LedgerStage::Open && !has_quorum {
             self.verify_and_wait().await;
             if self.stage() != LedgerStage::Settled {
@@ -141,26 +143,26 @@ impl CheckedFile {
             }
         }
         self.ledger.send_modify(|ledger| {
-            ledger.record_sums(list, Instant::now());
+            ledger.record_sums(block_sums, Instant::now());
             if has_quorum {
-                ledger.mark_replicated(list);
+                ledger.mark_replicated(block_sums);
             }
         });
         self.abort_if_corrupt().await
     }
 
-    /// Marks the file as having unverified blocks, and sends the block checksums in `list` to the other members. Returns whether a quorum
+    /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a quorum
     /// received them.
-    async fn share_checksums(&self, list: &BlockSums) -> bool {
+    async fn share_checksums(&self, block_sums: &BlockSums) -> bool {
         self.ledger.send_modify(RangeLedger::mark_sending_unverified);
-        for pause_ms in QUORUM_RETRY_DELAYS_MS {
-            if pause_ms > 0 {
+        for delay_ms in QUORUM_RETRY_DELAYS_MS {
+            if delay_ms > 0 {
                 if self.stage() != LedgerStage::Open || self.is_cut_off() {
                     break;
                 }
-                sleep(Duration::from_millis(pause_ms)).await;
+                sleep(Duration::from_millis(delay_ms)).await;
             }
-            if self.is_quorum_with(self.exchange_state(list).await) {
+            if self.is_quorum_with(self.exchange_state(block_sums).await) {
                 return true;
             }
         }
@@ -170,10 +172,10 @@ impl CheckedFile {
     /// Sends `sums` and the file's verification state to the other members, then saves both in the journal. Returns the IDs of the members
     /// that replied. Waits for all calls, because a member that misses the update may act on outdated state.
     async fn exchange_state(&self, sums: &BlockSums) -> Vec<u64> {
-        let answers = join_all(self.build_member_calls(sums)).await;
+        let replies = join_all(self.build_member_calls(sums)).await;
         self.save(sums);
         self.cache.range_ledgers.wait_until_written().await;
-        answers.into_iter().flatten().map(|(id, _)| id).collect()
+        replies.into_iter().flatten().map(|(id, _)| id).collect()
     }
 
     fn members(&self) -> Option<&Peers> {
@@ -184,8 +186,8 @@ impl CheckedFile {
         self.members().is_some_and(Peers::lacks_majority)
     }
 
-    fn is_quorum_with(&self, others: impl IntoIterator<Item = u64>) -> bool {
-        let ids = others.into_iter().map(Some).chain([None]);
+    fn is_quorum_with(&self, peer_ids: impl IntoIterator<Item = u64>) -> bool {
+        let ids = peer_ids.into_iter().map(Some).chain([None]);
         self.members().is_none_or(|members| members.is_quorum(ids))
     }
 
@@ -193,15 +195,15 @@ impl CheckedFile {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
-    /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums. `has_end`
+    /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums. `has_last_byte`
     /// is true if the range includes the file's last byte. That byte is tracked because every client needs it to complete the file.
-    pub(super) async fn may_finish_range(&self, has_end: bool) -> bool {
-        let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
-        let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
-        if !self.refresh_state_if_needed(has_end).await || !admit() {
+    pub(super) async fn may_finish_range(&self, has_last_byte: bool) -> bool {
+        let is_first_end = has_last_byte && !self.ledger.borrow().has_sent_end;
+        let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_last_byte));
+        if !self.refresh_state_if_needed(has_last_byte).await || !admit() {
             return false;
         }
-        if has_end {
+        if has_last_byte {
             self.save(&BlockSums::default());
         }
         // Before the file's last byte is first sent, record that on disk and on a quorum. The client keeps the byte even if this member
@@ -214,33 +216,33 @@ impl CheckedFile {
     }
 
     /// Fetches the file's verification state from a quorum if the local state may be out of date. Returns `false` if a quorum is needed but
-    /// unreachable. `has_end` is true if the requested range includes the file's last byte.
-    pub(super) async fn refresh_state_if_needed(&self, has_end: bool) -> bool {
-        let needs_quorum = self.ledger.borrow().needs_quorum(has_end, Instant::now());
+    /// unreachable. `has_last_byte` is true if the requested range includes the file's last byte.
+    pub(super) async fn refresh_state_if_needed(&self, has_last_byte: bool) -> bool {
+        let needs_quorum = self.ledger.borrow().needs_quorum(has_last_byte, Instant::now());
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
 
     /// Fetches the file's [`RangeLedger`] state from a quorum of members and merges it. This reveals whether any member has sent unverified
     /// blocks, because each such block is recorded on a quorum. Returns `false` if no quorum replies.
     async fn consult_quorum(&self) -> bool {
-        for pause_ms in QUORUM_RETRY_DELAYS_MS {
-            let is_repeated = pause_ms > 0;
-            if is_repeated {
+        for delay_ms in QUORUM_RETRY_DELAYS_MS {
+            let is_retry = delay_ms > 0;
+            if is_retry {
                 if self.is_cut_off() {
                     break;
                 }
-                sleep(Duration::from_millis(pause_ms)).await;
+                sleep(Duration::from_millis(delay_ms)).await;
             }
-            let asked_at = Instant::now();
-            let answers = self.collect_quorum_replies().await;
-            if self.has_quorum_replies(&answers) {
-                self.ledger.send_modify(|ledger| ledger.note_quorum(asked_at));
+            let requested_at = Instant::now();
+            let replies = self.collect_quorum_replies().await;
+            if self.has_quorum_replies(&replies) {
+                self.ledger.send_modify(|ledger| ledger.note_quorum(requested_at));
                 return true;
             }
             // Resend the verified checksums if a member lacks them. Skip this on the first attempt, when they are usually still in transit.
-            if is_repeated && answers.iter().any(|(_, news)| self.is_sender_behind(news)) {
-                let right = self.ledger.borrow().verified_sums();
-                self.publish(&right.unwrap_or_default()).await;
+            if is_retry && replies.iter().any(|(_, peer_state)| self.is_sender_behind(peer_state)) {
+                let verified_sums = self.ledger.borrow().verified_sums();
+                self.publish(&verified_sums.unwrap_or_default()).await;
             }
         }
         false
@@ -251,10 +253,10 @@ impl CheckedFile {
         let mut calls: FuturesUnordered<_> =
             self.build_member_calls(&BlockSums::default()).into_iter().collect();
         let needs_all = self.members().is_some_and(Peers::serves_without_majority);
-        let mut answers = Vec::new();
-        while needs_all || !self.has_quorum_replies(&answers) {
-            let Some(answer) = calls.next().await else { break };
-            answers.extend(answer);
+        let mut replies = Vec::new();
+        while needs_all || !self.has_quorum_replies(&replies) {
+            let Some(reply) = calls.next().await else { break };
+            replies.extend(reply);
         }
         if !calls.is_empty() {
             self.cache
@@ -262,18 +264,19 @@ impl CheckedFile {
                 .background
                 .spawn(async move { while calls.next().await.is_some() {} });
         }
-        answers
+        replies
     }
 
-    fn has_quorum_replies(&self, answers: &[(u64, LedgerNews)]) -> bool {
-        let current = answers.iter().filter(|(_, news)| !self.is_sender_behind(news));
-        self.is_quorum_with(current.map(|(id, _)| *id))
+    fn has_quorum_replies(&self, replies: &[(u64, LedgerNews)]) -> bool {
+        let current_replies =
+            replies.iter().filter(|(_, peer_state)| !self.is_sender_behind(peer_state));
+        self.is_quorum_with(current_replies.map(|(id, _)| *id))
     }
 
-    /// Whether this member has verified the file, but the member that replied with `news` still has unverified blocks on record. Those
+    /// Whether this member has verified the file, but the member that replied with `peer_state` still has unverified blocks on record. Those
     /// blocks could be corrupt, so the reply does not count towards a quorum.
-    fn is_sender_behind(&self, news: &LedgerNews) -> bool {
-        news.is_open && self.stage() == LedgerStage::Settled
+    fn is_sender_behind(&self, peer_state: &LedgerNews) -> bool {
+        peer_state.is_open && self.stage() == LedgerStage::Settled
     }
 
     /// Reads the whole file and returns the checksum of each block. Fails if the digest is wrong.
@@ -283,35 +286,35 @@ impl CheckedFile {
             return Err(OriginError::Replaced.into());
         }
         let mut blocks = BlockReader::new(body, 0..self.len)?;
-        let mut right = Vec::new();
-        while !blocks.rest.is_empty() {
-            right.push(blocks.next(&(0..0)).await?.0);
+        let mut verified_sums = Vec::new();
+        while !blocks.remaining.is_empty() {
+            verified_sums.push(blocks.next(&(0..0)).await?.0);
         }
-        Ok(right)
+        Ok(verified_sums)
     }
 
-    /// Sends the verified block checksums `right` to all members, which compare them with the blocks already sent to clients.
-    pub(super) async fn publish(&self, right: &[u64]) {
-        let mut first = 0;
-        for sums in right.chunks(MAX_SUMS_PER_CALL) {
-            self.publish_part(first, sums).await;
-            first += sums.len() as u64;
+    /// Sends the verified block checksums `verified_sums` to all members, which compare them with the blocks already sent to clients.
+    pub(super) async fn publish(&self, verified_sums: &[u64]) {
+        let mut first_block = 0;
+        for sums in verified_sums.chunks(MAX_SUMS_PER_CALL) {
+            self.publish_part(first_block, sums).await;
+            first_block += sums.len() as u64;
         }
-        self.publish_part(first, &[]).await;
+        self.publish_part(first_block, &[]).await;
     }
 
-    async fn publish_part(&self, first: u64, sums: &[u64]) {
-        let list = BlockSums { first, sums: sums.to_vec(), are_right: true };
-        self.ledger.send_modify(|ledger| ledger.record_sums(&list, Instant::now()));
-        self.exchange_state(&list).await;
+    async fn publish_part(&self, first_block: u64, sums: &[u64]) {
+        let block_sums = BlockSums { first: first_block, sums: sums.to_vec(), are_right: true };
+        self.ledger.send_modify(|ledger| ledger.record_sums(&block_sums, Instant::now()));
+        self.exchange_state(&block_sums).await;
     }
 
     /// Creates one request per reachable member. Each sends `sums` and the file's verification state, and merges the reply into the local
     /// state.
     fn build_member_calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
         let Some(members) = self.members() else { return Vec::new() };
-        let news = self.ledger.borrow().news(Instant::now());
-        let call = ProxyCall::RangeSums(json!([self.name, news, sums]));
+        let local_state = self.ledger.borrow().news(Instant::now());
+        let call = ProxyCall::RangeSums(json!([self.name, local_state, sums]));
         members
             .other_ids()
             .into_iter()
@@ -321,19 +324,19 @@ impl CheckedFile {
 
     fn call_and_merge(self, id: u64, call: ProxyCall) -> LedgerCall {
         Box::pin(async move {
-            let answer = self.members()?.call_member(id, call).await?;
-            let news: LedgerNews = serde_json::from_value(answer)
+            let reply = self.members()?.call_member(id, call).await?;
+            let peer_state: LedgerNews = serde_json::from_value(reply)
                 .ok_or_log("a member's answer to block checksums is malformed")?;
-            self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
-            Some((id, news))
+            self.ledger.send_modify(|ledger| ledger.merge(&peer_state, Instant::now()));
+            Some((id, peer_state))
         })
     }
 
     /// Starts verifying the whole file if necessary, and waits until that succeeds or fails. The origin timeouts bound the wait.
     pub(super) async fn verify_and_wait(&self) {
         let is_first = self.ledger.send_if_modified(|ledger| {
-            let is_first = ledger.claim.is_none();
-            ledger.claim.get_or_insert(0);
+            let is_first = ledger.bid.is_none();
+            ledger.bid.get_or_insert(0);
             is_first
         });
         if is_first {
@@ -344,7 +347,7 @@ impl CheckedFile {
 
     async fn wait_for_verification(&self) {
         let is_over =
-            |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.claim.is_none();
+            |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.bid.is_none();
         drop(self.ledger.subscribe().wait_for(is_over).await);
     }
 }
@@ -363,7 +366,7 @@ impl SettlingTask {
         while file.stage() == LedgerStage::Open {
             if self.claim().await {
                 match file.compute_verified_sums().await {
-                    Ok(right) => file.publish(&right).await,
+                    Ok(verified_sums) => file.publish(&verified_sums).await,
                     Err(error) => {
                         tracing::debug!(key = file.request.key(), %error, "ranges could not be verified");
                         drop(file.abort_if_corrupt().await);
@@ -378,12 +381,12 @@ impl SettlingTask {
     /// Tries to get this member elected to verify the file, and returns whether it won. The members decide by exchanging random bids. If
     /// two members win, the only harm is that the file is verified twice.
     async fn claim(&self) -> bool {
-        let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
-        self.0.ledger.send_modify(|ledger| ledger.claim = claim);
+        let bid = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
+        self.0.ledger.send_modify(|ledger| ledger.bid = bid);
         self.0.exchange_state(&BlockSums::default()).await;
         self.0.ledger.send_if_modified(|ledger| {
-            let has_won = ledger.claim == claim && ledger.stage == LedgerStage::Open;
-            ledger.claim = Some(if has_won { VERIFYING_BID } else { 0 });
+            let has_won = ledger.bid == bid && ledger.stage == LedgerStage::Open;
+            ledger.bid = Some(if has_won { VERIFYING_BID } else { 0 });
             has_won
         })
     }
@@ -391,6 +394,6 @@ impl SettlingTask {
 
 impl Drop for SettlingTask {
     fn drop(&mut self) {
-        self.0.ledger.send_modify(|ledger| ledger.claim = None);
+        self.0.ledger.send_modify(|ledger| ledger.bid = None);
     }
 }

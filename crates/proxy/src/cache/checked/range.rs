@@ -26,49 +26,50 @@ const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct NotedRange {
     file: CheckedFile,
-    wanted: Range<u64>,
+    requested_bytes: Range<u64>,
     /// The source of the blocks. `None` once all wanted bytes are read.
     blocks: Option<BlockReader>,
     /// The checksums of the blocks read so far. `None` unless the client requested the whole file.
-    whole: Option<Vec<u64>>,
+    whole_file_sums: Option<Vec<u64>>,
     /// The memory permits for the last batch of blocks.
     permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl NotedRange {
-    /// Builds the response for the range `wanted`. An error response from the origin is passed through.
+    /// Builds the response for the range `requested_bytes`. An error response from the origin is passed through.
     pub(super) async fn respond(
         file: CheckedFile,
-        wanted: Range<u64>,
+        requested_bytes: Range<u64>,
     ) -> Result<ProxyResponse, ProxyError> {
-        let end = wanted.end.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES).min(file.len);
-        let widened = wanted.start / BLOCK_BYTES * BLOCK_BYTES..end;
-        let is_whole = wanted == (0..file.len);
+        let end =
+            requested_bytes.end.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES).min(file.len);
+        let aligned_range = requested_bytes.start / BLOCK_BYTES * BLOCK_BYTES..end;
+        let is_whole = requested_bytes == (0..file.len);
         let ProxyResponse { mut head, body, result } =
-            file.read(Some(&widened).filter(|_| !is_whole)).await?;
-        let bytes = match content_range_of(head.status(), head.headers()) {
+            file.read(Some(&aligned_range).filter(|_| !is_whole)).await?;
+        let response_range = match content_range_of(head.status(), head.headers()) {
             _ if !head.status().is_success() => return Ok(ProxyResponse { head, body, result }),
-            Some(part) if part.bytes() == widened => widened,
+            Some(part) if part.bytes() == aligned_range => aligned_range,
             None if head.status() == StatusCode::OK => 0..file.len,
             _ => return Err(OriginError::Replaced.into()),
         };
-        let blocks = BlockReader::new(body, bytes)?;
+        let blocks = BlockReader::new(body, response_range)?;
         head.headers_mut().remove(CONTENT_LENGTH);
         if !is_whole {
             *head.status_mut() = StatusCode::PARTIAL_CONTENT;
-            head.headers_mut().insert(CONTENT_RANGE, content_range(&wanted, file.len));
+            head.headers_mut().insert(CONTENT_RANGE, content_range(&requested_bytes, file.len));
         }
-        let len = wanted.end - wanted.start;
+        let len = requested_bytes.end - requested_bytes.start;
         let range = Self {
             file,
-            wanted,
+            requested_bytes,
             blocks: Some(blocks),
-            whole: is_whole.then(Vec::new),
+            whole_file_sums: is_whole.then(Vec::new),
             permits: Vec::new(),
         };
-        let pieces = stream::try_unfold(range, |mut range| async move {
+        let chunks = stream::try_unfold(range, |mut range| async move {
             match range.next().await {
-                Ok(pieces) => Ok(pieces.map(|pieces| (pieces, range))),
+                Ok(chunks) => Ok(chunks.map(|chunks| (chunks, range))),
                 Err(error) => {
                     range.file.renew_range_refusal().await;
                     Err(error)
@@ -77,7 +78,7 @@ impl NotedRange {
         });
         Ok(ProxyResponse {
             head,
-            body: ProxyBody::Stream(deliver_with_trickle(pieces.boxed(), len)),
+            body: ProxyBody::Stream(deliver_with_trickle(chunks.boxed(), len)),
             result,
         })
     }
@@ -92,58 +93,63 @@ impl NotedRange {
         if batch.is_err() {
             self.file.abort_if_corrupt().await?;
         }
-        let (list, pieces) = batch?;
-        self.blocks = Some(blocks).filter(|blocks| self.wants(blocks.block));
-        if let Some(sums) = &mut self.whole {
-            sums.extend(&list.sums);
+        let (block_sums, chunks) = batch?;
+        self.blocks = Some(blocks).filter(|blocks| self.wants(blocks.current_block));
+        if let Some(sums) = &mut self.whole_file_sums {
+            sums.extend(&block_sums.sums);
         }
         // The last batch of a whole-file read needs no recorded checksums, because it arrives only after the digest has matched.
-        if self.whole.is_none() || self.blocks.is_some() {
-            self.file.record_checksums(&list).await?;
+        if self.whole_file_sums.is_none() || self.blocks.is_some() {
+            self.file.record_checksums(&block_sums).await?;
         }
-        Ok(Some(pieces))
+        Ok(Some(chunks))
     }
 
     fn wants(&self, block: u64) -> bool {
-        block < self.wanted.end.div_ceil(BLOCK_BYTES)
+        block < self.requested_bytes.end.div_ceil(BLOCK_BYTES)
     }
 
     async fn read_batch(
         &mut self,
         blocks: &mut BlockReader,
     ) -> Result<(BlockSums, Vec<Bytes>), ProxyError> {
-        let first = blocks.block;
-        let (sum, mut pieces) = blocks.next(&self.wanted).await?;
+        let first_block = blocks.current_block;
+        let (sum, mut chunks) = blocks.next(&self.requested_bytes).await?;
         let mut sums = vec![sum];
         let deadline = Instant::now() + BATCH_DELAY;
-        while sums.len() < BATCH_BLOCKS && self.wants(blocks.block) && !self.file.is_shared(first) {
-            let Ok(permit) = self.file.cache.spare_blocks.clone().try_acquire_owned() else {
+        while sums.len() < BATCH_BLOCKS
+            && self.wants(blocks.current_block)
+            && !self.file.is_shared(first_block)
+        {
+            let Ok(permit) = self.file.cache.block_permits.clone().try_acquire_owned() else {
                 break;
             };
             self.permits.push(permit);
-            let Ok(read) = timeout_at(deadline, blocks.next(&self.wanted)).await else { break };
-            let (sum, more) = read?;
+            let Ok(read) = timeout_at(deadline, blocks.next(&self.requested_bytes)).await else {
+                break;
+            };
+            let (sum, block_chunks) = read?;
             sums.push(sum);
-            pieces.extend(more);
+            chunks.extend(block_chunks);
         }
-        Ok((BlockSums { first, sums, are_right: false }, pieces))
+        Ok((BlockSums { first: first_block, sums, are_right: false }, chunks))
     }
 
     async fn finish(&mut self) -> Result<(), ProxyError> {
         let file = &self.file;
-        if let Some(right) = &self.whole {
+        if let Some(verified_sums) = &self.whole_file_sums {
             if file.stage() == LedgerStage::Open {
-                file.publish(right).await;
+                file.publish(verified_sums).await;
             }
             return Ok(());
         }
-        let has_end = self.wanted.end == file.len;
-        if file.ledger.borrow().must_await_verification(has_end) {
+        let has_last_byte = self.requested_bytes.end == file.len;
+        if file.ledger.borrow().must_await_verification(has_last_byte) {
             file.verify_and_wait().await;
         }
-        let is_admitted = file.may_finish_range(has_end).await;
+        let may_finish = file.may_finish_range(has_last_byte).await;
         file.abort_if_corrupt().await?;
-        if !is_admitted {
+        if !may_finish {
             return Err(unverified_error());
         }
         Ok(())

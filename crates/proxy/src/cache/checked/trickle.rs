@@ -23,12 +23,12 @@ type Source = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
 struct Trickle {
     /// The rest of the body. `None` after it has ended successfully.
     source: Option<Source>,
-    held: VecDeque<Bytes>,
+    held_chunks: VecDeque<Bytes>,
     held_bytes: usize,
 }
 
 pub(super) fn deliver_with_trickle(source: Source, len: u64) -> Delivery {
-    let trickle = Trickle { source: Some(source), held: VecDeque::new(), held_bytes: 0 };
+    let trickle = Trickle { source: Some(source), held_chunks: VecDeque::new(), held_bytes: 0 };
     let bytes = stream::try_unfold(trickle, |mut trickle| async move {
         let Some(bytes) = trickle.next().await? else { return Ok(None) };
         trickle.held_bytes -= bytes.len();
@@ -40,25 +40,25 @@ pub(super) fn deliver_with_trickle(source: Source, len: u64) -> Delivery {
 impl Trickle {
     async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
         while let Some(source) = &mut self.source
-            && self.held_bytes - self.held.front().map_or(0, Bytes::len) < RESERVE_BYTES
+            && self.held_bytes - self.held_chunks.front().map_or(0, Bytes::len) < RESERVE_BYTES
         {
             match timeout(TRICKLE_INTERVAL, source.next()).await {
-                Ok(Some(pieces)) => {
-                    for piece in pieces? {
-                        self.held_bytes += piece.len();
-                        self.held.push_back(piece);
+                Ok(Some(chunks)) => {
+                    for chunk in chunks? {
+                        self.held_bytes += chunk.len();
+                        self.held_chunks.push_back(chunk);
                     }
                 }
                 Ok(None) => self.source = None,
                 Err(_) if self.held_bytes > 1 => {
-                    let byte = self.held.front_mut().map(|piece| piece.split_to(1));
-                    self.held.pop_front_if(|piece| piece.is_empty());
+                    let byte = self.held_chunks.front_mut().map(|chunk| chunk.split_to(1));
+                    self.held_chunks.pop_front_if(|chunk| chunk.is_empty());
                     return Ok(byte);
                 }
                 Err(_) => {}
             }
         }
-        Ok(self.held.pop_front())
+        Ok(self.held_chunks.pop_front())
     }
 }
 

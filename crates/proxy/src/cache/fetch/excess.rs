@@ -15,11 +15,11 @@ impl OriginFetch {
     ) -> Option<Reason> {
         let bodies = &self.cache.bodies;
         let request = &self.request;
-        let limit = bodies.max_object_bytes(request, len);
-        if len.map_or(limit == 0, |len| len > limit) {
+        let max_bytes = bodies.max_object_bytes(request, len);
+        if len.map_or(max_bytes == 0, |len| len > max_bytes) {
             // Do not warn if the key's owner stores the body. That member may have a larger cache, and otherwise logs its own warning.
             if let Some(len) = len.filter(|_| may_store && !is_left_to_owner) {
-                bodies.note_too_large(request, len, limit);
+                bodies.note_too_large(request, len, max_bytes);
             }
             return Some(Reason::TooLarge);
         }
@@ -28,8 +28,8 @@ impl OriginFetch {
         }
         // Count only the growth, because the new version frees the space of the old version.
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
-        let more = len.unwrap_or(0).saturating_sub(stale.map_or(0, StoredResponse::len));
-        if !is_left_to_owner && !bodies.store.admits(request, more, 0) {
+        let extra_bytes = len.unwrap_or(0).saturating_sub(stale.map_or(0, StoredResponse::len));
+        if !is_left_to_owner && !bodies.store.admits(request, extra_bytes, 0) {
             return Some(Reason::NoRoom);
         }
         for hint in self.pass_hints() {

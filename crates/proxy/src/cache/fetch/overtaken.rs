@@ -32,15 +32,19 @@ impl OriginFetch {
     /// `self.seen` keeps the result of the first lookup.
     pub(super) async fn repeat_lookup(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
-        let found = self.cache.look_up_in(&store, &self.request, false).await;
-        found.response.as_ref()?.entry().filter(|entry| entry.supersedes(self.seen))?;
-        match LookupDecision::decide(&self.request, &found, |_| ()) {
+        let candidate = self.cache.look_up_in(&store, &self.request, false).await;
+        candidate
+            .response
+            .as_ref()?
+            .entry()
+            .filter(|entry| entry.supersedes(self.seen_response_time))?;
+        match LookupDecision::decide(&self.request, &candidate, |_| ()) {
             LookupDecision::Serve(grant, result) => {
                 self.publish(FetchState::Retry);
                 Some(ObtainedResponse::Cached(grant, result, None))
             }
             LookupDecision::Fetch(..) | LookupDecision::Unavailable => {
-                self.stale = found.response;
+                self.stale = candidate.response;
                 None
             }
         }
@@ -51,28 +55,28 @@ impl OriginFetch {
     pub(super) async fn store_head(
         &mut self,
         head: &Stored,
-        slices: SliceLayout,
+        layout: SliceLayout,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let Some(mark) = self.register_as_writer(head).map(LeaderGuard::purge_mark) else {
+        let Some(purge_mark) = self.register_as_writer(head).map(LeaderGuard::purge_mark) else {
             return Ok(None);
         };
         let bodies = &self.cache.bodies;
-        let mut turn = None;
+        let mut key_lock = None;
         if bodies.store.is_kept(self.request.key()) {
-            turn = bodies
-                .lock_unless_superseded(&self.request, self.seen)
+            key_lock = bodies
+                .lock_unless_superseded(&self.request, self.seen_response_time)
                 .await
                 .ok_or_log("the response to be replaced cannot be read")
                 .flatten();
-            if turn.is_none() {
+            if key_lock.is_none() {
                 // Treat the race like a purge, so that waiting clients repeat their lookup and the URL is not marked as uncacheable.
-                mark.purge();
+                purge_mark.purge();
                 return Ok(None);
             }
         }
         let stored =
-            bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;
-        drop(turn);
+            bodies.store.store_head(&self.request, head, layout, || purge_mark.is_purged()).await;
+        drop(key_lock);
         let Some(entry) = stored? else { return Ok(None) };
         self.replace_stale(&entry.object.meta().key).await;
         Ok(Some(entry))

@@ -40,7 +40,7 @@ impl OriginFetch {
             StoreObstacle::Unrelated => Reason::for_status_or_method(request, head.status),
             StoreObstacle::Length(reason) => reason,
             StoreObstacle::Owner => Reason::OtherMember,
-            StoreObstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
+            StoreObstacle::Range if self.owner_role == OwnerRole::Relays => Reason::OtherMember,
             StoreObstacle::Range if self.cache.store.is_stalled() => Reason::CannotStore,
             StoreObstacle::Range => Reason::Range,
             StoreObstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
@@ -49,10 +49,10 @@ impl OriginFetch {
             StoreObstacle::Cache => Reason::CannotStore,
         };
         // Prefer the reason why the previous response was not stored, because that is why the range went to the origin unchanged.
-        let earlier =
-            (reason == Reason::Range).then(|| self.refused.or_else(|| self.never_fresh_reason()));
-        let reason = earlier.flatten().unwrap_or(reason);
-        self.refused = Some(reason);
+        let earlier_reason = (reason == Reason::Range)
+            .then(|| self.not_stored_reason.or_else(|| self.never_fresh_reason()));
+        let reason = earlier_reason.flatten().unwrap_or(reason);
+        self.not_stored_reason = Some(reason);
         self.cache.bodies.refusals.record(
             request,
             reason,
@@ -67,19 +67,23 @@ impl OriginFetch {
     /// uncached range response. The caching rules reject a range before they check its freshness, so they never report this reason for the
     /// range itself.
     fn never_fresh_reason(&self) -> Option<Reason> {
-        let last =
-            self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
-        matches!(last.reason, Reason::NoLifetime | Reason::NoCache | Reason::StaleOnArrival)
-            .then_some(last.reason)
+        let last_refusal = self
+            .cache
+            .bodies
+            .refusals
+            .last(&self.request)
+            .filter(|last_refusal| !last_refusal.is_outdated)?;
+        matches!(last_refusal.reason, Reason::NoLifetime | Reason::NoCache | Reason::StaleOnArrival)
+            .then_some(last_refusal.reason)
     }
 
     /// Records, for `explain`, the origin failure that caused a stale response to be served.
-    pub(super) fn note_outage(&self, how: Failure, error: Option<&OriginError>) {
+    pub(super) fn note_outage(&self, failure: Failure, error: Option<&OriginError>) {
         let refusals = &self.cache.bodies.refusals;
         let request = &*self.request;
         if let Some(error) = error {
             refusals.record_failure(request, error);
-        } else if let Failure::Status(status) = how {
+        } else if let Failure::Status(status) = failure {
             refusals.record(request, Reason::OriginError, status, &HeaderMap::new(), None);
         }
     }
@@ -87,11 +91,17 @@ impl OriginFetch {
     /// Determines why a revalidated response may not be stored, and records the reason for `explain`. `head` holds the stored headers,
     /// updated from the 304.
     pub(super) fn record_not_updated(&self, head: &Stored) -> Reason {
-        let whole = ResponseHead { status: head.status(), headers: head.headers() };
+        let response_head = ResponseHead { status: head.status(), headers: head.headers() };
         // If no caching rule forbids storing the response, the cause must be connection-based authentication.
         let rule = self.request.refusal_of(head).unwrap_or(NotStored::Credentials);
-        let reason = Reason::for_refusal(&self.request, rule, &whole);
-        self.cache.bodies.refusals.record(&self.request, reason, whole.status, whole.headers, None);
+        let reason = Reason::for_refusal(&self.request, rule, &response_head);
+        self.cache.bodies.refusals.record(
+            &self.request,
+            reason,
+            response_head.status,
+            response_head.headers,
+            None,
+        );
         reason
     }
 }

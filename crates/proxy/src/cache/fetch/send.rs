@@ -12,14 +12,15 @@ impl OriginFetch {
     pub(super) async fn send(&mut self) -> Result<OriginResponse, OriginError> {
         let origins = &self.cache.origins;
         let request = &self.request;
-        self.has_taken_over = false;
+        self.from_former_owner = false;
         if origins.members.is_some() && self.may_ask_previous_owners() {
-            let asked = Box::pin(origins.ask_former_owners(request, true, || self.build_request()));
-            let former = asked.await;
-            if let Some(response) = former {
-                self.has_taken_over = true;
+            let pending_response =
+                Box::pin(origins.ask_former_owners(request, true, || self.build_request()));
+            let peer_response = pending_response.await;
+            if let Some(response) = peer_response {
+                self.from_former_owner = true;
                 if self.should_skip_local_copy() {
-                    self.owner = OwnerRole::Relays;
+                    self.owner_role = OwnerRole::Relays;
                 }
                 return Ok(response);
             }
@@ -28,9 +29,9 @@ impl OriginFetch {
         // A slice request goes straight to the origin. Asking the slice's owner could deadlock, because that member may be waiting for a
         // head from this member.
         let is_for_owner =
-            is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
-        let via = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
-        origins.send(request, self.build_request(), via).await
+            is_shared && self.owner_role != OwnerRole::Failed && !request.stripe_role.is_slice();
+        let first_hop = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
+        origins.send(request, self.build_request(), first_hop).await
     }
 
     /// Whether to relay a response from another member without storing a local copy. True for imported files that are not protected from
@@ -41,7 +42,7 @@ impl OriginFetch {
         let key = self.request.key();
         bodies.origins.members.as_ref().is_some_and(|members| members.is_in_ledger(key))
             && !bodies.store.is_kept_anywhere(key)
-            && !self.request.stripe.is_slice()
+            && !self.request.stripe_role.is_slice()
     }
 
     /// Whether to ask the members that previously owned the key for their copy before asking the origin. False if this member has a stale
@@ -52,14 +53,14 @@ impl OriginFetch {
             [CACHE_CONTROL, PRAGMA].iter().any(|name| request.headers.contains_key(name));
         self.guard.is_some()
             && self.stale.is_none()
-            && (!has_directive || request.stripe.is_slice() && !request.directives().no_cache)
+            && (!has_directive || request.stripe_role.is_slice() && !request.directives().no_cache)
             && self.cache.bodies.refusals.last(request).is_none()
     }
 
     fn build_request(&self) -> Request<RequestBody> {
-        let mut fields = self.request.forwarded_headers();
-        self.plan.apply(&mut fields, &self.request, self.stale.as_ref());
-        let mut outgoing = self.request.to_origin(self.request.method.clone(), fields, no_body());
+        let mut headers = self.request.forwarded_headers();
+        self.plan.apply(&mut headers, &self.request, self.stale.as_ref());
+        let mut outgoing = self.request.to_origin(self.request.method.clone(), headers, no_body());
         *outgoing.extensions_mut() = self.extensions.clone();
         outgoing
     }

@@ -22,27 +22,27 @@ use crate::store::stored_response::StoredResponse;
 const MAX_WHOLE_SLICES: u64 = 2;
 
 impl OriginFetch {
-    /// Whether to store a cacheable response in slices. `is_too_long` means that the body is too large to cache, so the slices would only
+    /// Whether to store a cacheable response in slices. `is_oversized` means that the body is too large to cache, so the slices would only
     /// be shared among current readers.
     pub(super) fn should_slice(
         &self,
         head: &Stored,
         response: &OriginResponse,
-        is_too_long: bool,
+        is_oversized: bool,
     ) -> bool {
         let request = &self.request;
         let store = &self.cache.store;
-        let (part, Some(len)) = response.range_and_total_len() else { return false };
+        let (content_range, Some(len)) = response.range_and_total_len() else { return false };
         // Slicing needs a safe validator, or a slice that is fetched later could belong to another version.
         if !head.has_safe_validator() {
             return false;
         }
-        let is_asked_in_slices = part.is_some() && request.range().is_none();
+        let node_added_range = content_range.is_some() && request.range().is_none();
         let shares_slices = || self.may_share_oversized() && fill::has_room_for_transient(store);
-        if is_too_long && !is_asked_in_slices && !shares_slices() {
+        if is_oversized && !node_added_range && !shares_slices() {
             return false;
         }
-        if part.is_some() {
+        if content_range.is_some() {
             return self.plan.requests_slice();
         }
         len > MAX_WHOLE_SLICES * store.slice_len()
@@ -56,7 +56,7 @@ impl OriginFetch {
             && !self.cache.bodies.hints.has(request.key(), UrlHint::KeepRange)
             // Preserve a stale copy that could serve in an outage. A sliced response replaces it at once, whereas a whole body replaces it
             // only when complete.
-            && (is_too_long || !self.has_copy_for_outage())
+            && (is_oversized || !self.has_copy_for_outage())
     }
 
     /// Whether the stale response is a complete file that would be served if the origin failed.
@@ -72,68 +72,72 @@ impl OriginFetch {
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
-    /// Stores the response's status and headers, and starts downloading its body in slices. If the body is too large to cache, `excess`
+    /// Stores the response's status and headers, and starts downloading its body in slices. If the body is too large to cache, `oversize_reason`
     /// gives the reason, and the slices are stored only while the current readers need them. If the cache cannot accept the response now,
     /// hands it back as `Err`.
     pub(super) async fn store_sliced(
         &mut self,
         head: Stored,
         response: OriginResponse,
-        excess: Option<Reason>,
+        oversize_reason: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let Ok(slices) = cache.store.new_slice_layout(self.request.stripe.is_slice()) else {
+        let Ok(layout) = cache.store.new_slice_layout(self.request.stripe_role.is_slice()) else {
             return Err(Box::new(response));
         };
-        let _announced = cache.bodies.fills.announce(slices.number);
-        let transient = excess.map(|_| cache.store.transient.add(slices));
-        let stored = self
-            .store_head(&head, slices)
+        let _announcement = cache.bodies.fills.announce(layout.body_id);
+        let transient = oversize_reason.map(|_| cache.store.transient_bodies.add(layout));
+        let stored_entry = self
+            .store_head(&head, layout)
             .await
             .ok_or_log("the head of a sliced body cannot be stored")
             .flatten();
-        let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced_body()?, entry)))
+        let Some((body, entry)) =
+            stored_entry.and_then(|entry| Some((entry.sliced_body()?, entry)))
         else {
             return Err(Box::new(response));
         };
         let request = &self.request;
-        let fields = response.head.headers.clone();
+        let headers = response.head.headers.clone();
         if request.is_warming() {
             cache.store.favor(&body.head_key);
         }
-        let part = response.range_and_total_len().0;
-        let status = match part {
+        let content_range = response.range_and_total_len().0;
+        let cache_status = match content_range {
             Some(_) => self.cache_status(response.head.status).status(response.head.status),
             None => self.cache_status(response.head.status),
         };
-        let (status, reason) = if let Some(reason) = excess {
-            cache.bodies.refusals.record(request, reason, head.status(), &fields, Some(body.len));
-            (status, reason)
+        let (cache_status, reason) = if let Some(reason) = oversize_reason {
+            cache.bodies.refusals.record(request, reason, head.status(), &headers, Some(body.len));
+            (cache_status, reason)
         } else {
             cache.bodies.refusals.forget(request);
-            (status.stored(), Reason::for_fetched(request, self.why, &head))
+            (cache_status.stored(), Reason::for_fetched(request, self.forward_reason, &head))
         };
-        let bytes = part.map_or(0..body.len, |part| part.bytes());
-        let slice = body.slice_range(bytes.start / body.slices.len);
-        let is_passed = !self.plan.changes_range(request)
-            && (bytes.start != slice.start
-                || bytes.end < slice.end
+        let response_range =
+            content_range.map_or(0..body.len, |content_range| content_range.bytes());
+        let slice_range = body.slice_range(response_range.start / body.slices.len);
+        let is_pass_through = !self.plan.changes_range(request)
+            && (response_range.start != slice_range.start
+                || response_range.end < slice_range.end
                     && request.range().is_some_and(|range| range != "bytes=0-"));
-        let (first, unused) = if bytes.start == slice.start && !is_passed {
-            (Some(response), None)
-        } else {
-            (None, Some(response))
-        };
+        let (fill_response, unused_response) =
+            if response_range.start == slice_range.start && !is_pass_through {
+                (Some(response), None)
+            } else {
+                (None, Some(response))
+            };
         // Start the fill before publishing the result, so that the waiting clients find the fill.
-        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, transient);
-        self.publish(FetchState::Stored(entry.clone().into(), status));
-        Ok(match unused {
+        let enrolment =
+            fill::begin(&cache.bodies, request, &body, response_range, fill_response, transient);
+        self.publish(FetchState::Stored(entry.clone().into(), cache_status));
+        Ok(match unused_response {
             Some(range) if self.plan.can_forward_response(request, range.head.status) => {
                 FetchStep::unshared(range, Reason::Range)
             }
             _ => FetchStep::cached(
-                Grant::for_fetcher(entry.into(), fields),
-                CacheResult::new(status, Served::Miss, reason),
+                Grant::for_fetcher(entry.into(), headers),
+                CacheResult::new(cache_status, Served::Miss, reason),
                 Some(FirstBytes::Sliced(enrolment)),
             ),
         })

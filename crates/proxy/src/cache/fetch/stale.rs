@@ -6,15 +6,15 @@ use crate::origin::verdict::AnswerVerdict;
 use crate::shared::sharing::CachedResponse;
 
 impl OriginFetch {
-    /// Removes the stale response if the new response, stored under `own_key`, will not overwrite it. Otherwise lookups might find the
+    /// Removes the stale response if the new response, stored under `object_key`, will not overwrite it. Otherwise lookups might find the
     /// stale response first.
-    pub(super) async fn replace_stale(&mut self, own_key: &str) {
+    pub(super) async fn replace_stale(&mut self, object_key: &str) {
         let stale = self.stale.take();
         // Spare a response that was only being revalidated for a different `Accept-Encoding`, because it is still valid for its original
         // clients.
         let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
         if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
-            && entry.object.meta().key != own_key
+            && entry.object.meta().key != object_key
             && entry.object.meta().key != self.request.key()
         {
             Box::pin(self.cache.store.discard(entry)).await;
@@ -26,17 +26,17 @@ impl OriginFetch {
     /// error or the client may have lost access.
     pub(super) async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
-        let stays = |stale: &CachedResponse| {
+        let should_retain = |stale: &CachedResponse| {
             status.as_u16() < 400
                 && self.cache.should_retain_stale(&self.request, stale, is_forbidden)
         };
         if self.verdict == AnswerVerdict::Successor
             && is_comparable
             && (self.request.is_personal() || !self.may_be_superseded())
-            && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
+            && let Some(stale) = self.stale.take_if(|stale| !should_retain(stale))
         {
-            let ends_login = self.request.is_personal() && stale.head.status().is_success();
-            self.cache.invalidate_stale(self.request.key(), ends_login).await;
+            let revokes_access = self.request.is_personal() && stale.head.status().is_success();
+            self.cache.invalidate_stale(self.request.key(), revokes_access).await;
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct StoreFacts {
     /// The length of the whole body in bytes, if the response states it.
     pub(super) len: Option<u64>,
     /// Why the body is too large to cache. `None` if it fits.
-    pub(super) excess: Option<Reason>,
+    pub(super) oversize_reason: Option<Reason>,
     is_success: bool,
     /// Whether the response states which range of the body it carries.
     has_range: bool,
@@ -44,7 +44,7 @@ pub(super) struct StoreFacts {
     /// Whether the node changed or removed the client's `Range` in the origin request.
     changed_range: bool,
     /// Whether clients may share the transfer of a whole body that is too large to cache.
-    may_share_excess: bool,
+    may_share_oversized: bool,
     /// Whether a mirror made the request.
     is_mirror_step: bool,
 }
@@ -52,7 +52,7 @@ pub(super) struct StoreFacts {
 impl StoreFacts {
     /// Chooses the next step. `storable` is the head to store, or the caching rule that forbids storing it.
     pub(super) fn decide<Head>(&self, storable: Result<Head, NotStored>) -> StoreDecision<Head> {
-        let fits = self.excess.is_none();
+        let fits = self.oversize_reason.is_none();
         let is_whole = !self.is_storable_part;
         match storable {
             Ok(head) if self.can_slice => StoreDecision::Sliced(head),
@@ -61,7 +61,9 @@ impl StoreFacts {
             Ok(_) if is_whole && self.len.is_none() && self.is_success && self.changed_range => {
                 StoreDecision::Pass(StoreObstacle::Range)
             }
-            Ok(head) if is_whole && (fits || self.may_share_excess && !self.is_left_to_owner) => {
+            Ok(head)
+                if is_whole && (fits || self.may_share_oversized && !self.is_left_to_owner) =>
+            {
                 StoreDecision::Whole(head)
             }
             Ok(_) if self.is_storable_part && fits => StoreDecision::Pass(StoreObstacle::Range),
@@ -76,8 +78,9 @@ impl StoreFacts {
             }
             refused => {
                 let rule = refused.err().filter(|rule| *rule != NotStored::Part);
-                let length = StoreObstacle::Length(self.excess.unwrap_or(Reason::TooLarge));
-                let obstacle = rule.map_or(length, StoreObstacle::Rule);
+                let size_obstacle =
+                    StoreObstacle::Length(self.oversize_reason.unwrap_or(Reason::TooLarge));
+                let obstacle = rule.map_or(size_obstacle, StoreObstacle::Rule);
                 // Leave request collapsing on for a mirror, because its next response may be cacheable unless the body is too large.
                 if fits && self.is_mirror_step {
                     StoreDecision::Pass(obstacle)
@@ -99,37 +102,38 @@ impl OriginFetch {
     ) -> StoreFacts {
         let request = &self.request;
         let status = response.head.status;
-        let (part, len) = response.range_and_total_len();
+        let (content_range, len) = response.range_and_total_len();
         // Only the key's owner stores a response that is private to one user. A local copy would survive when the origin denies that user
         // access, because only the owner sees the denial.
-        let is_left_to_owner = self.owner == OwnerRole::Relays
+        let is_left_to_owner = self.owner_role == OwnerRole::Relays
             && status.is_success()
             && len.is_none_or(|len| len > SMALL_BYTES)
             || response.owner.is_some() && request.is_personal();
         // A slice of a striped body needs no local size check, because the response's owner has admitted the body for all members.
-        let is_admitted = request.stripe.is_slice() && part.is_some();
-        let excess = if is_admitted {
+        let is_admitted = request.stripe_role.is_slice() && content_range.is_some();
+        let oversize_reason = if is_admitted {
             None
         } else {
             self.oversize_reason(len, storable.is_some(), is_left_to_owner)
         };
         // Ignore the local size limit if the owner can store the body, because later requests must still be relayed to the owner.
-        let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
+        let oversize_reason =
+            oversize_reason.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
         let can_slice = !is_left_to_owner
             && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {
-                self.should_slice(head, response, excess.is_some())
+                self.should_slice(head, response, oversize_reason.is_some())
             });
         StoreFacts {
             len,
-            excess,
+            oversize_reason,
             is_success: status.is_success(),
-            has_range: part.is_some(),
+            has_range: content_range.is_some(),
             is_storable_part: matches!(storable, Some(Storable::Part(..))),
             is_left_to_owner,
             can_slice,
             asked_for_slice: self.plan.requests_slice(),
             changed_range: self.plan.changes_range(request),
-            may_share_excess: self.may_share_oversized()
+            may_share_oversized: self.may_share_oversized()
                 && self.is_for_client
                 && self.stale.is_none(),
             is_mirror_step: request.is_mirror_step(),
@@ -147,8 +151,8 @@ mod tests {
     #[test]
     fn the_facts_decide_how_a_response_is_stored() {
         let small = StoreFacts { len: Some(1), is_success: true, ..StoreFacts::default() };
-        let large = StoreFacts { excess: Some(Reason::NoRoom), ..small };
-        let shared = StoreFacts { may_share_excess: true, ..large };
+        let large = StoreFacts { oversize_reason: Some(Reason::NoRoom), ..small };
+        let shared = StoreFacts { may_share_oversized: true, ..large };
         let uncuttable = StoreFacts { len: None, changed_range: true, ..small };
         let slice = StoreFacts { has_range: true, asked_for_slice: true, ..small };
         let no_room = || PassAndStopCollapsing(Length(Reason::NoRoom));
@@ -170,7 +174,7 @@ mod tests {
             (slice, Err(Part), RepeatWithoutRange),
             (StoreFacts { asked_for_slice: false, ..slice }, Err(Part), Pass(Rule(Part))),
             (StoreFacts { has_range: false, ..slice }, Err(Part), Pass(Rule(Part))),
-            (StoreFacts { excess: large.excess, ..slice }, Err(Part), no_room()),
+            (StoreFacts { oversize_reason: large.oversize_reason, ..slice }, Err(Part), no_room()),
             (small, Err(RequestNoStore), Pass(Rule(RequestNoStore))),
             (small, Err(Method), Pass(Rule(Method))),
             (large, Err(Method), PassAndStopCollapsing(Rule(Method))),

@@ -55,10 +55,10 @@ impl OriginFetch {
     pub(super) async fn stripe_by_first_byte(
         &mut self,
     ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
-        let plan = self.plan.clone();
-        self.plan = plan.for_first_byte();
-        let answer = self.send().await;
-        let flow = match answer {
+        let original_plan = self.plan.clone();
+        self.plan = original_plan.for_first_byte();
+        let origin_result = self.send().await;
+        let flow = match origin_result {
             Ok(response) if !self.is_range_independent(&response) => {
                 match self.stripe_part(response).await {
                     Some(FetchStep::Done(obtained)) => ControlFlow::Break(obtained),
@@ -66,9 +66,9 @@ impl OriginFetch {
                 }
             }
             Err(OriginError::Broken(_)) => ControlFlow::Continue(None),
-            answer => ControlFlow::Continue(Some(Box::new(answer))),
+            origin_result => ControlFlow::Continue(Some(Box::new(origin_result))),
         };
-        self.plan = plan;
+        self.plan = original_plan;
         flow
     }
 
@@ -85,10 +85,10 @@ impl OriginFetch {
     async fn stripe_part(&mut self, response: OriginResponse) -> Option<FetchStep> {
         let request = self.request.clone();
         let times = response.times;
-        let mut sent = request.origin_headers().clone();
-        self.plan.apply(&mut sent, &request, None);
+        let mut sent_headers = request.origin_headers().clone();
+        self.plan.apply(&mut sent_headers, &request, None);
         let storable = request.policy().store(
-            &request.client_head().sent_as(&sent),
+            &request.client_head().sent_as(&sent_headers),
             &(&response.head).into(),
             times.requested,
             times.received,
@@ -106,7 +106,7 @@ impl OriginFetch {
         bodies.origins.members.is_some()
             && len > MAX_UNSTRIPED_SLICES * bodies.store.slice_len()
             && self.guard.is_some()
-            && !request.stripe.is_slice()
+            && !request.stripe_role.is_slice()
             && !request.is_personal()
             && !request.may_expire()
             && bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit)
@@ -124,7 +124,7 @@ impl OriginFetch {
         let len = response.range_and_total_len().1.filter(|len| self.may_stripe(*len))?;
         let slice_len = self.cache.store.slice_len();
         let hasher = self.request.hasher(head.headers(), Some(len));
-        let is_from_origin = response.owner.is_none() && !self.has_taken_over;
+        let is_from_origin = response.owner.is_none() && !self.from_former_owner;
         (hasher.is_none_or(|hasher| hasher.is_binding())
             && is_from_origin
             && !head.is_never_fresh()
@@ -132,30 +132,30 @@ impl OriginFetch {
         .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
-    /// Spreads a body's slices across the members, and stores only its head here. `status` and `fields` are the status and headers of the
+    /// Spreads a body's slices across the members, and stores only its head here. `status` and `headers` are the status and headers of the
     /// origin's response. Returns `None` if the members lack space or the origin fails the test range requests. The caller must then read
     /// the body itself.
     pub(super) async fn stripe(
         &mut self,
         head: Stored,
         stripes: StripeLayout,
-        (status, fields): (StatusCode, http::HeaderMap),
+        (status, headers): (StatusCode, http::HeaderMap),
     ) -> Option<FetchStep> {
         let bodies = self.cache.bodies.clone();
         let request = self.request.clone();
         let peers = bodies.origins.members.as_ref()?;
-        let (members, room) = peers.stripe_capacity(stripes.slice_len).await?;
-        let share = stripes.len.div_ceil(members);
+        let (member_count, member_capacity) = peers.stripe_capacity(stripes.slice_len).await?;
+        let bytes_per_member = stripes.len.div_ceil(member_count);
         let has_room = peers.has_slice_reservation(request.placement_key())
-            || share <= room.min(bodies.store.largest_possible());
-        if !has_room || !bodies.store.admits(&request, share, 0) {
+            || bytes_per_member <= member_capacity.min(bodies.store.largest_possible());
+        if !has_room || !bodies.store.admits(&request, bytes_per_member, 0) {
             return None;
         }
         let fallback = OriginFallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
         let probes = (1..=RANGE_PROBE_COUNT)
             .map(|index| probe_range_support(&fallback, index * stripes.slice_len));
-        let probed = timeout(PROBE_TIMEOUT, join_all(probes)).await;
-        if probed.ok_or_log("the origin does not answer the test ranges")?.contains(&false) {
+        let probe_results = timeout(PROBE_TIMEOUT, join_all(probes)).await;
+        if probe_results.ok_or_log("the origin does not answer the test ranges")?.contains(&false) {
             return None;
         }
         let entry = self
@@ -163,10 +163,10 @@ impl OriginFetch {
             .await
             .ok_or_log("the head of a striped body cannot be stored")??;
         let status = self.cache_status(status);
-        let reason = Reason::for_fetched(&request, self.why, &entry.head);
+        let reason = Reason::for_fetched(&request, self.forward_reason, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         let result = CacheResult::new(status.stored(), Served::Miss, reason);
-        Some(FetchStep::cached(Grant::for_fetcher(entry.into(), fields), result, None))
+        Some(FetchStep::cached(Grant::for_fetcher(entry.into(), headers), result, None))
     }
 
     /// Handles a response in which another member sent only the headers, because the body's slices are spread across the cluster.
@@ -178,19 +178,19 @@ impl OriginFetch {
         let request = self.request.clone();
         let times = response.times;
         let policy = request.policy();
-        let status = self.cache_status(response.head.status);
+        let cache_status = self.cache_status(response.head.status);
         let storable = policy.store(
             &request.as_get(),
             &(&response.head).into(),
             times.requested,
             times.received,
         );
-        let fields = response.head.headers;
+        let headers = response.head.headers;
         // Store the head only if this fetch is the leader for its key. Any other fetch might overwrite a head that a slice request has just
         // stored.
         let entry = match storable {
             Ok(Storable::Whole(head))
-                if self.guard.is_some() && self.owner != OwnerRole::Relays =>
+                if self.guard.is_some() && self.owner_role != OwnerRole::Relays =>
             {
                 self.store_striped_head(&head, stripes)
                     .await
@@ -200,20 +200,20 @@ impl OriginFetch {
             _ => None,
         };
         let response = if let Some(entry) = entry {
-            self.publish(FetchState::Stored(entry.clone().into(), status));
+            self.publish(FetchState::Stored(entry.clone().into(), cache_status));
             entry.into()
         } else {
             let head = Stored::restore(
                 policy,
                 StatusCode::OK,
-                fields.clone(),
+                headers.clone(),
                 request.origin_headers(),
                 times,
             );
             CachedResponse::striped(head, stripes)
         };
-        let result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
-        FetchStep::cached(Grant::for_fetcher(response, fields), result, None)
+        let result = CacheResult::new(cache_status, Served::Miss, Reason::OtherMember);
+        FetchStep::cached(Grant::for_fetcher(response, headers), result, None)
     }
 
     async fn store_striped_head(
@@ -222,22 +222,22 @@ impl OriginFetch {
         stripes: StripeLayout,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let bodies = self.cache.bodies.clone();
-        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true)? };
-        let Some(entry) = self.store_head(head, slices).await? else { return Ok(None) };
+        let layout = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true)? };
+        let Some(entry) = self.store_head(head, layout).await? else { return Ok(None) };
         bodies.refusals.forget(&self.request);
         Ok(Some(entry))
     }
 }
 
-/// Tests range support by requesting the single byte at `at`. True if the origin returns a cacheable 206 of the same version.
-async fn probe_range_support(fallback: &OriginFallback, at: u64) -> bool {
-    let wanted = at..at + 1;
-    let Ok(response) = fallback.request_range(&wanted, FirstHop::Origin).await else {
+/// Tests range support by requesting the single byte at `offset`. True if the origin returns a cacheable 206 of the same version.
+async fn probe_range_support(fallback: &OriginFallback, offset: u64) -> bool {
+    let range = offset..offset + 1;
+    let Ok(response) = fallback.request_range(&range, FirstHop::Origin).await else {
         return false;
     };
-    let is_part = response.head.status == StatusCode::PARTIAL_CONTENT
-        && fallback.range_in_response(&response) == Some(wanted)
+    let is_valid_range = response.head.status == StatusCode::PARTIAL_CONTENT
+        && fallback.range_in_response(&response) == Some(range)
         && fallback.has_witness_in(&response.head.headers)
         && response.may_update(&fallback.request, &fallback.head);
-    is_part && response.body.collect().await.is_ok()
+    is_valid_range && response.body.collect().await.is_ok()
 }

@@ -78,10 +78,10 @@ pub enum HotBody {
 /// Identifies the fresh cached response that answered a mirror's internal request. Attached to the response as an extension.
 #[derive(Debug, Clone)]
 pub(crate) struct FreshSource {
-    pub(crate) known: Known,
+    pub(crate) object_handle: Known,
     pub(crate) head: Arc<Stored>,
     /// An estimate of the memory that this value holds, in bytes.
-    pub(crate) weight: usize,
+    pub(crate) memory_bytes: usize,
 }
 
 /// The kinds of request that the per-thread table of recent responses can answer.
@@ -97,24 +97,24 @@ enum RequestKind {
 /// An entry in the per-thread table of recent responses, with the host, target and `Vary` header values that a request must match.
 struct Hot {
     /// The version of the routing table (`Routes::number`) when the response was remembered.
-    routes: u64,
+    routes_version: u64,
     /// The soft purge counter when this entry was created. The entry is valid only while the counter is unchanged.
-    soft_purges: u64,
+    soft_purge_count: u64,
     /// The request's route. The reference is weak, so that a reload frees the route.
     route: Weak<Route>,
     route_id: RouteId,
     host: HeaderValue,
     target: Box<str>,
-    known: Known,
+    object_handle: Known,
     /// A handle to the cached list of `Vary` variants that includes this response. `None` if the response does not vary.
-    list: Option<Known>,
+    variant_list: Option<Known>,
     /// Whether the clients use HTTPS.
     is_https: bool,
     /// The request fields that `Vary` names, with the values of the client that first got the response.
-    varied: Box<[(HeaderName, Option<HeaderValue>)]>,
+    vary_values: Box<[(HeaderName, Option<HeaderValue>)]>,
     head: Arc<Stored>,
     /// The prebuilt response headers. They include `Age`, so they are valid only during `valid_ms`.
-    fields: HeaderMap,
+    headers: HeaderMap,
     valid_ms: Range<u64>,
 }
 
@@ -132,24 +132,25 @@ impl HttpCache {
         let target = uri.path_and_query()?.as_str();
         HOT.with_borrow_mut(|table| {
             // Search the table before any other check, because requests for uploaded objects also get here and should leave quickly.
-            let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
+            let is_match = |entry: &Hot| entry.is_for(host, target, headers, is_https);
             let table = table.as_mut()?;
             let hash = url_hash(host.as_bytes(), target);
-            let hot = table.find(hash, fits)?;
+            let entry = table.find(hash, is_match)?;
             let kind = RequestKind::classify(method, uri, headers)?;
             // Check before opening the object that this member has applied every acknowledged purge, so that a purged response is never
             // served.
             let is_current = self.origins.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
             if !is_current
-                || hot.routes != routes.load().number
-                || hot.soft_purges != self.store.soft_purges.update_count()
-                || !hot.update_age(now)
+                || entry.routes_version != routes.load().table_id
+                || entry.soft_purge_count != self.store.soft_purges.update_count()
+                || !entry.update_age(now)
             {
                 return None;
             }
-            let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
-            hot.answer(request, hash, kind, object, now)
+            let object =
+                self.store.find_again(&entry.object_handle, entry.variant_list.as_ref())?;
+            entry.answer(request, hash, kind, object, now)
         })
     }
 }
@@ -174,52 +175,53 @@ pub(crate) fn insert_response(
     let head = grant.head();
     let host = &request.original.host;
     let target = request.original.path_and_query.as_str();
-    let varied =
+    let vary_values =
         if head.varies() { collect_vary_values(head, &request.headers) } else { Box::default() };
     // Skip a key whose variants have different `Vary` headers, because a newer variant might be the better match for another request.
-    let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);
-    let is_personal = varied.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
-        || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
-    let values: usize =
-        varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
-    let request_text = host.len() + target.len() + values;
+    let is_only_match = variants.is_none_or(|(variants, _)| variants.vary_sets.len() == 1);
+    let is_personal =
+        vary_values.iter().any(|(name, _)| name == FORWARDED || name == "x-forwarded-for")
+            || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
+    let vary_bytes: usize =
+        vary_values.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
+    let request_bytes = host.len() + target.len() + vary_bytes;
     // A soft purge may have happened since the lookup. Read the counter before checking for one, so that any later purge invalidates the
     // entry.
-    let soft_purges = cache.store.soft_purges.update_count();
-    if !is_the_only_fit
+    let soft_purge_count = cache.store.soft_purges.update_count();
+    if !is_only_match
         || cache.store.soft_purges.stale_copy_if_purged(request.key(), head, || None).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK
         || head.freshness().must_validate()
-        || object.attributes().len() + request_text > MAX_TEXT_BYTES
+        || object.attributes().len() + request_bytes > MAX_TEXT_BYTES
     {
         return;
     }
     let is_https = request.client.is_https;
-    let make = || Hot {
-        routes: request.route.routes,
-        soft_purges,
+    let make_entry = || Hot {
+        routes_version: request.route.table_id,
+        soft_purge_count,
         route: Arc::downgrade(&request.route),
         route_id: request.route.id(),
         host: host.clone(),
         target: target.into(),
-        known: object.known(),
-        list: variants.map(|(_, list)| list.clone()),
+        object_handle: object.known(),
+        variant_list: variants.map(|(_, variant_list)| variant_list.clone()),
         is_https,
-        varied,
+        vary_values,
         head: head.clone(),
-        fields: HeaderMap::new(),
+        headers: HeaderMap::new(),
         valid_ms: 0..0,
     };
     // Count the headers twice, because their map doubles its capacity when `Age` is added.
-    let field_bytes = (2 * head.headers().len() + 2) * FIELD_BYTES;
-    let bytes = size_of::<Hot>() + field_bytes + request_text + weight_of(head, object);
-    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let header_bytes = (2 * head.headers().len() + 2) * FIELD_BYTES;
+    let entry_bytes = size_of::<Hot>() + header_bytes + request_bytes + weight_of(head, object);
+    let entry_bytes = u32::try_from(entry_bytes).unwrap_or(u32::MAX);
     HOT.with_borrow_mut(|table| {
         let table = table.get_or_insert_with(|| thread_table(cache));
-        let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
-        table.replace(url_hash(host.as_bytes(), target), fits, bytes, make);
+        let is_match = |entry: &Hot| entry.is_for(host, target, &request.headers, is_https);
+        table.replace(url_hash(host.as_bytes(), target), is_match, entry_bytes, make_entry);
     });
 }
 
@@ -233,12 +235,12 @@ pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
 pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
     let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
     // When the age is exactly a whole second, the rounded TTL drops one millisecond later, so the value is valid only that long.
-    let left_ms = match freshness.age(now).subsec_millis() {
+    let remaining_ms = match freshness.age(now).subsec_millis() {
         0 => 1,
-        over => 1000 - u64::from(over),
+        subsec_ms => 1000 - u64::from(subsec_ms),
     };
-    let status = CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME);
-    Some((now.unix_ms()..now.unix_ms() + left_ms, status))
+    let cache_status = CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME);
+    Some((now.unix_ms()..now.unix_ms() + remaining_ms, cache_status))
 }
 
 impl FreshSource {
@@ -250,32 +252,32 @@ impl FreshSource {
 
     /// Creates a handle to the cached response in `grant`. Returns `None` if the response is not stored as one object, has `Vary` variants,
     /// is stale, or must be revalidated on each use.
-    pub(crate) fn from_grant(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
+    pub(crate) fn from_grant(candidate: &LookupCandidate, grant: &Grant) -> Option<Self> {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
             return None;
         };
         let head = grant.head();
         let freshness = grant.head().freshness();
-        let lasts = freshness.is_fresh(found.now) && !freshness.must_validate();
-        (lasts && found.variants.is_none()).then(|| Self {
-            known: object.known(),
+        let is_reusable = freshness.is_fresh(candidate.now) && !freshness.must_validate();
+        (is_reusable && candidate.variants.is_none()).then(|| Self {
+            object_handle: object.known(),
             head: head.clone(),
-            weight: weight_of(head, object),
+            memory_bytes: weight_of(head, object),
         })
     }
 }
 
-/// Returns each header name in the response's `Vary`, with its value in `request`.
+/// Returns each header name in the response's `Vary`, with its value in `request_headers`.
 fn collect_vary_values(
     head: &Stored,
-    request: &HeaderMap,
+    request_headers: &HeaderMap,
 ) -> Box<[(HeaderName, Option<HeaderValue>)]> {
     let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
     // Copy the values, because the originals would keep the connection's read buffer alive.
     let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).ok();
     names
         .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .map(|name| (name.clone(), request.get(name).and_then(copy)))
+        .map(|name| (name.clone(), request_headers.get(name).and_then(copy)))
         .collect()
 }
 
@@ -293,12 +295,12 @@ impl RequestKind {
         }
         let mut kind = Self::Plain;
         for name in headers.keys() {
-            let is =
+            let value_is =
                 |option: &str| headers[name].as_bytes().eq_ignore_ascii_case(option.as_bytes());
             match name.as_str() {
                 "straightway-member" | "transfer-encoding" | "upgrade" => return None,
                 // `Connection` can mark any other header as hop-by-hop, and that header would then have to be ignored.
-                "connection" if !is("keep-alive") && !is("close") => return None,
+                "connection" if !value_is("keep-alive") && !value_is("close") => return None,
                 "cache-control" => kind = Self::WithDirectives,
                 "if-match"
                 | "if-modified-since"
@@ -333,27 +335,27 @@ impl Hot {
             RequestKind::WithDirectives if !self.satisfies(request, now) => return None,
             _ => self.head.answer(&RequestHead::from(request), len, now),
         };
-        let (status, fields, range) = match answer {
+        let (status, headers, range) = match answer {
             Answer::Whole if request.method == Method::GET => {
-                (StatusCode::OK, self.fields.clone(), 0..len)
+                (StatusCode::OK, self.headers.clone(), 0..len)
             }
             Answer::Whole => (StatusCode::OK, self.headers_with(CONTENT_LENGTH, len.into()), 0..0),
             Answer::Part(range) => {
-                let mut fields = self.headers_with(CONTENT_RANGE, content_range(&range, len));
-                remove_checksums(&mut fields);
-                (StatusCode::PARTIAL_CONTENT, fields, range)
+                let mut headers = self.headers_with(CONTENT_RANGE, content_range(&range, len));
+                remove_checksums(&mut headers);
+                (StatusCode::PARTIAL_CONTENT, headers, range)
             }
             Answer::NotModified => {
-                let mut fields = self.head.not_modified_headers_at(now);
-                let node_status = self.fields.get_all(CACHE_STATUS).iter().next_back()?;
-                fields.append(CACHE_STATUS, node_status.clone());
-                (StatusCode::NOT_MODIFIED, fields, 0..0)
+                let mut headers = self.head.not_modified_headers_at(now);
+                let node_status = self.headers.get_all(CACHE_STATUS).iter().next_back()?;
+                headers.append(CACHE_STATUS, node_status.clone());
+                (StatusCode::NOT_MODIFIED, headers, 0..0)
             }
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
         };
         Some(HotHit {
             status,
-            fields,
+            fields: headers,
             body: HotBody::Stored(object, range),
             route: self.route_id,
             hash,
@@ -370,9 +372,9 @@ impl Hot {
 
     /// Returns a copy of the response headers with `name` set to `value`.
     fn headers_with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
-        let mut fields = self.fields.clone();
-        fields.insert(name, value);
-        fields
+        let mut headers = self.headers.clone();
+        headers.insert(name, value);
+        headers
     }
 
     /// Whether a request has the same host, target, scheme and `Vary` fields as the one that first got the response.
@@ -380,13 +382,16 @@ impl Hot {
         &self,
         host: &HeaderValue,
         target: &str,
-        request: &HeaderMap,
+        request_headers: &HeaderMap,
         is_https: bool,
     ) -> bool {
         *self.target == *target
             && self.host == *host
             && self.is_https == is_https
-            && self.varied.iter().all(|(name, value)| request.get(name) == value.as_ref())
+            && self
+                .vary_values
+                .iter()
+                .all(|(name, value)| request_headers.get(name) == value.as_ref())
     }
 
     /// Updates `Age` and `Cache-Status` if they are out of date. Returns `false` if the response is no longer fresh.
@@ -394,11 +399,11 @@ impl Hot {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let Some((valid_ms, status)) = status_at(&self.head, now) else { return false };
-        self.fields = self.head.headers_at(now);
+        let Some((valid_ms, cache_status)) = status_at(&self.head, now) else { return false };
+        self.headers = self.head.headers_at(now);
         // Remove `Content-Length`, because hyper derives it from the body.
-        self.fields.remove(CONTENT_LENGTH);
-        self.fields.append(CACHE_STATUS, status);
+        self.headers.remove(CONTENT_LENGTH);
+        self.headers.append(CACHE_STATUS, cache_status);
         self.valid_ms = valid_ms;
         true
     }
@@ -406,11 +411,11 @@ impl Hot {
 
 /// Estimates the memory in bytes used by a stored response's headers and object metadata.
 fn weight_of(head: &Stored, object: &Object) -> usize {
-    let fixed = size_of::<Stored>() + METADATA_BYTES;
-    let texts = object.attributes().len() + object.meta().key.len();
+    let fixed_bytes = size_of::<Stored>() + METADATA_BYTES;
+    let text_bytes = object.attributes().len() + object.meta().key.len();
     // The metadata lists the body's extents, which takes at most 64 bytes per MiB of body.
-    let parts = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);
-    fixed + head.headers().capacity() * FIELD_BYTES + texts + parts
+    let extent_list_bytes = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);
+    fixed_bytes + head.headers().capacity() * FIELD_BYTES + text_bytes + extent_list_bytes
 }
 
 /// Hashes a host and request target. The hash is unkeyed, because a collision only evicts a hot table entry and causes a normal lookup.

@@ -14,11 +14,11 @@ pub(crate) struct HotTable<T> {
     /// The slots, in sets of [`WAYS`]. The number of sets is a power of two.
     slots: Box<[Option<HotSlot<T>>]>,
     max_bytes: usize,
-    bytes: usize,
+    used_bytes: usize,
     /// The hand of the CLOCK eviction algorithm: the slot examined last.
-    hand: usize,
+    clock_hand: usize,
     /// The number of insertions that found no room.
-    crowded: usize,
+    inserts_while_full: usize,
 }
 
 struct HotSlot<T> {
@@ -33,53 +33,55 @@ impl<T> HotTable<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
         let len = 1 << (max_bytes / BYTES_FOR_SLOT).max(WAYS).ilog2();
         let slots = (0..len).map(|_| None).collect();
-        Self { slots, max_bytes, bytes: 0, hand: 0, crowded: 0 }
+        Self { slots, max_bytes, used_bytes: 0, clock_hand: 0, inserts_while_full: 0 }
     }
 
-    /// Returns the first value with this `hash` for which `fits` is true, and marks it as used.
-    pub(crate) fn find(&mut self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<&mut T> {
-        let at = self.position(hash, fits)?;
-        let slot = self.slots[at].as_mut()?;
+    /// Returns the first value with this `hash` for which `is_match` is true, and marks it as used.
+    pub(crate) fn find(&mut self, hash: u64, is_match: impl Fn(&T) -> bool) -> Option<&mut T> {
+        let index = self.position(hash, is_match)?;
+        let slot = self.slots[index].as_mut()?;
         slot.is_used = true;
         Some(&mut slot.value)
     }
 
-    /// Inserts the value built by `make`, whose size is `bytes`. First removes any old value that has this `hash` and satisfies the
-    /// predicate `fits`. A full table skips most insertions (see [`ADMIT_EVERY`]).
+    /// Inserts the value built by `make_value`, whose size is `value_bytes`. First removes any old value that has this `hash` and satisfies the
+    /// predicate `is_match`. A full table skips most insertions (see [`ADMIT_EVERY`]).
     pub(crate) fn replace(
         &mut self,
         hash: u64,
-        fits: impl Fn(&T) -> bool,
-        bytes: u32,
-        make: impl FnOnce() -> T,
+        is_match: impl Fn(&T) -> bool,
+        value_bytes: u32,
+        make_value: impl FnOnce() -> T,
     ) {
-        if let Some(at) = self.position(hash, fits) {
-            self.remove(at);
+        if let Some(index) = self.position(hash, is_match) {
+            self.remove(index);
         }
-        let Some(room) = self.max_bytes.checked_sub(bytes as usize) else { return };
-        let first = self.first_of_set(hash);
-        let free = (first..first + WAYS).find(|at| self.slots[*at].is_none());
-        if free.is_none() || self.bytes > room {
-            self.crowded = self.crowded.wrapping_add(1);
-            if !self.crowded.is_multiple_of(ADMIT_EVERY) {
+        let Some(max_used_bytes) = self.max_bytes.checked_sub(value_bytes as usize) else { return };
+        let set_start = self.first_of_set(hash);
+        let free_slot = (set_start..set_start + WAYS).find(|index| self.slots[*index].is_none());
+        if free_slot.is_none() || self.used_bytes > max_used_bytes {
+            self.inserts_while_full = self.inserts_while_full.wrapping_add(1);
+            if !self.inserts_while_full.is_multiple_of(ADMIT_EVERY) {
                 return;
             }
         }
-        let at = free.unwrap_or(first + self.crowded / ADMIT_EVERY % WAYS);
-        self.remove(at);
-        while self.bytes > room {
+        let index = free_slot.unwrap_or(set_start + self.inserts_while_full / ADMIT_EVERY % WAYS);
+        self.remove(index);
+        while self.used_bytes > max_used_bytes {
             self.advance_hand();
         }
-        self.bytes += bytes as usize;
-        let value = Box::new(make());
-        self.slots[at] = Some(HotSlot { hash: short_hash(hash), is_used: false, bytes, value });
+        self.used_bytes += value_bytes as usize;
+        let value = Box::new(make_value());
+        self.slots[index] =
+            Some(HotSlot { hash: short_hash(hash), is_used: false, bytes: value_bytes, value });
     }
 
-    fn position(&self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<usize> {
-        let first = self.first_of_set(hash);
-        let is_it = |slot: &HotSlot<T>| slot.hash == short_hash(hash) && fits(&slot.value);
-        let set = &self.slots[first..first + WAYS];
-        Some(first + set.iter().position(|slot| slot.as_ref().is_some_and(is_it))?)
+    fn position(&self, hash: u64, is_match: impl Fn(&T) -> bool) -> Option<usize> {
+        let set_start = self.first_of_set(hash);
+        let slot_matches =
+            |slot: &HotSlot<T>| slot.hash == short_hash(hash) && is_match(&slot.value);
+        let set = &self.slots[set_start..set_start + WAYS];
+        Some(set_start + set.iter().position(|slot| slot.as_ref().is_some_and(slot_matches))?)
     }
 
     fn first_of_set(&self, hash: u64) -> usize {
@@ -88,16 +90,16 @@ impl<T> HotTable<T> {
 
     /// Runs one step of CLOCK eviction: clears the next slot's `is_used` flag, or evicts its value if the flag was already clear.
     fn advance_hand(&mut self) {
-        self.hand = (self.hand + 1) & (self.slots.len() - 1);
-        match &mut self.slots[self.hand] {
+        self.clock_hand = (self.clock_hand + 1) & (self.slots.len() - 1);
+        match &mut self.slots[self.clock_hand] {
             Some(slot) if slot.is_used => slot.is_used = false,
-            _ => self.remove(self.hand),
+            _ => self.remove(self.clock_hand),
         }
     }
 
-    fn remove(&mut self, at: usize) {
-        if let Some(slot) = self.slots[at].take() {
-            self.bytes -= slot.bytes as usize;
+    fn remove(&mut self, index: usize) {
+        if let Some(slot) = self.slots[index].take() {
+            self.used_bytes -= slot.bytes as usize;
         }
     }
 }
@@ -134,7 +136,11 @@ mod tests {
             assert_eq!(table.slots.iter().flatten().count(), 100);
         }
         table.replace(0, |_| false, 101 * BYTES, || 0);
-        assert_eq!(table.bytes, 100 * BYTES as usize, "a value above the limit evicts nothing");
+        assert_eq!(
+            table.used_bytes,
+            100 * BYTES as usize,
+            "a value above the limit evicts nothing"
+        );
     }
 
     #[test]
@@ -156,10 +162,10 @@ mod tests {
         for number in 0..100 {
             table.replace(7, |entry| *entry == number, BYTES, || number);
         }
-        assert_eq!(table.bytes, WAYS * BYTES as usize);
+        assert_eq!(table.used_bytes, WAYS * BYTES as usize);
         let first = *table.find(7, |_| true).expect("a value");
         table.replace(7, |entry| *entry == first, BYTES, || 1000);
         assert_eq!(table.find(7, |entry| *entry == first || *entry == 1000), Some(&mut 1000));
-        assert_eq!(table.bytes, WAYS * BYTES as usize);
+        assert_eq!(table.used_bytes, WAYS * BYTES as usize);
     }
 }

@@ -103,11 +103,11 @@ impl HttpCache {
         head: &Stored,
         stripes: StripeLayout,
     ) -> HeldSlices {
-        let mut all = HeldSlices::empty(head, stripes);
-        for answer in self.call_members(request, head, StripeRole::Survey, |_| true).await {
-            all.add(&answer.held);
+        let mut held_slices = HeldSlices::empty(head, stripes);
+        for reply in self.call_members(request, head, StripeRole::Survey, |_| true).await {
+            held_slices.add(&reply.held);
         }
-        all
+        held_slices
     }
 
     /// Sends the control request `role` to the members whose ID `is_chosen` accepts, and returns the answers that arrive in time.
@@ -119,12 +119,12 @@ impl HttpCache {
         role: StripeRole,
         is_chosen: impl Fn(Option<u64>) -> bool,
     ) -> Vec<CallAnswer> {
-        let mut fields = slice_request_headers(request, head);
-        fields.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
+        let mut headers = slice_request_headers(request, head);
+        headers.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
         // Ask for only one byte, because a member on an older release treats an unknown call as a request for the body.
-        fields.insert(RANGE, range_field(&(0..1)));
-        let mut call = request.subrequest(Method::GET, fields);
-        call.stripe = role;
+        headers.insert(RANGE, range_field(&(0..1)));
+        let mut call = request.subrequest(Method::GET, headers);
+        call.stripe_role = role;
         let call = &call;
         let origins = &self.origins;
         let Some(members) = &origins.members else { return Vec::new() };
@@ -132,11 +132,11 @@ impl HttpCache {
         // threads.
         let client = &origins.client_for(call).another();
         let is_slow = call.is_warming() || role == StripeRole::Checksums;
-        let limit = if is_slow { WARM_TIMEOUT } else { CALL_TIMEOUT };
+        let call_timeout = if is_slow { WARM_TIMEOUT } else { CALL_TIMEOUT };
         let mut others = members.other_members(&call.route.settings);
         others.retain(|(id, _)| is_chosen(Some(*id)));
-        let of_others = others.into_iter().map(|member| async move {
-            let answer = async {
+        let peer_calls = others.into_iter().map(|member| async move {
+            let reply = async {
                 let outgoing = call.to_member(&call.as_outgoing());
                 let response = ask_stored(members, client, &member, outgoing).await?;
                 let response =
@@ -146,13 +146,13 @@ impl HttpCache {
                 let bytes = body.collect().await.map_err(OriginError::Broken)?.to_bytes();
                 Ok(Some(CallAnswer { member: Some(member.0), ..serde_json::from_slice(&bytes)? }))
             };
-            let answer = timeout(limit, answer).await.unwrap_or(Err(MemberError::Unanswered));
-            answer.ok_or_log("a member does not report on a striped body")?
+            let reply = timeout(call_timeout, reply).await.unwrap_or(Err(MemberError::Unanswered));
+            reply.ok_or_log("a member does not report on a striped body")?
         });
-        let of_others = join_all(of_others);
+        let peer_calls = join_all(peer_calls);
         let local = is_chosen(None).then_some(call);
         let (local, others) =
-            tokio::join!(async { self.execute_stripe_call(local?).await }, of_others);
+            tokio::join!(async { self.execute_stripe_call(local?).await }, peer_calls);
         others.into_iter().chain([local]).flatten().collect()
     }
 
@@ -162,15 +162,15 @@ impl HttpCache {
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, ProxyResponse> {
         Box::pin(async move {
-            let held = self.execute_stripe_call(request).await;
+            let reply = self.execute_stripe_call(request).await;
             let mut response = ProxyResponse::no_content(request);
-            if let Some(text) = held.and_then(|held| serde_json::to_vec(&held).ok()) {
+            if let Some(json) = reply.and_then(|reply| serde_json::to_vec(&reply).ok()) {
                 *response.head.status_mut() = StatusCode::OK;
                 response
                     .head
                     .headers_mut()
-                    .extend(request.stripe.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
-                response.body = ProxyBody::Stream(Delivery::from_bytes(Bytes::from(text)));
+                    .extend(request.stripe_role.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
+                response.body = ProxyBody::Stream(Delivery::from_bytes(Bytes::from(json)));
             }
             response
         })
@@ -179,36 +179,36 @@ impl HttpCache {
     async fn execute_stripe_call(&self, call: &ProxyRequest) -> Option<CallAnswer> {
         let bodies = &self.bodies;
         let store = self.store.uncounted();
-        match call.stripe {
+        match call.stripe_role {
             StripeRole::WrongDigest | StripeRole::Damaged => bodies.note_wrong_bytes(call),
             StripeRole::Outdated => bodies.hints.insert(call.key(), UrlHint::NoStripes),
             _ => {}
         }
-        if call.stripe == StripeRole::WrongDigest
+        if call.stripe_role == StripeRole::WrongDigest
             && call.client.is_member
-            && let Some(check) = self.checks.latest(call.key())
+            && let Some(check) = self.stripe_checks.latest(call.key())
         {
-            check.send_modify(|progress| progress.failures += 1);
+            check.send_modify(|progress| progress.failed_checks += 1);
         }
         let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced_body()?;
 
-        match call.stripe {
+        match call.stripe_role {
             StripeRole::Survey | StripeRole::Checksums => {
                 let report = self.report_held_slices(call, body).await;
                 return report.ok_or_log("the held slices cannot be reported");
             }
             StripeRole::RightSums => {
-                let held = store.held_slices(&body);
-                let right_sums = store.verified_sums(&body).await;
+                let held_slices = store.held_slices(&body);
+                let verified_sums = store.verified_sums(&body).await;
                 return Some(CallAnswer {
-                    held,
+                    held: held_slices,
                     unverified: None,
-                    right_sums,
+                    right_sums: verified_sums,
                     rank: None,
                     member: None,
                 });
             }
-            StripeRole::Verified { number, until_ms } if number == body.slices.number => {
+            StripeRole::Verified { number, until_ms } if number == body.slices.body_id => {
                 store.note_verified(call.policy(), &body, until_ms).await;
             }
             _ if !body.slices.is_striped => {}
@@ -229,20 +229,20 @@ impl HttpCache {
     ) -> Result<CallAnswer, StoreError> {
         let store = &self.store;
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
-        let held = store.held_slices(&body);
+        let held_slices = store.held_slices(&body);
         if call.is_warming() {
-            store.favor_slices(&body, &held);
+            store.favor_slices(&body, &held_slices);
             store.flush().await?;
         }
         let mut unverified = None;
-        if call.stripe == StripeRole::Checksums {
+        if call.stripe_role == StripeRole::Checksums {
             let slices = store.unverified_slices(&body).await?;
             if let Some(&(until_ms, _)) = slices.get(SUMS_PER_CALL - 1).or(slices.last()) {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
         }
-        let rank = self.digest_check_rank(call, &body, &held);
-        Ok(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
+        let rank = self.digest_check_rank(call, &body, &held_slices);
+        Ok(CallAnswer { held: held_slices, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
     /// Returns this member's rank in the election of the member that hashes the body. There is a rank only if `call` asks for checksums and
@@ -252,16 +252,18 @@ impl HttpCache {
         &self,
         call: &ProxyRequest,
         body: &SlicedBody,
-        held: &HeldSlices,
+        held_slices: &HeldSlices,
     ) -> Option<CheckRank> {
-        let check =
-            self.checks.latest(call.key()).filter(|_| call.stripe == StripeRole::Checksums)?;
+        let check = self
+            .stripe_checks
+            .latest(call.key())
+            .filter(|_| call.stripe_role == StripeRole::Checksums)?;
         check.send_if_modified(CheckProgress::end_pause);
         let progress = check.borrow();
         progress.is_running.then_some(CheckRank {
-            has_begun: progress.stage == CheckStage::Verifying || progress.right_sums.is_some(),
-            slices: held.count(),
-            number: body.slices.number,
+            has_begun: progress.stage == CheckStage::Verifying || progress.verified_sums.is_some(),
+            slices: held_slices.count(),
+            number: body.slices.body_id,
         })
     }
 
@@ -291,30 +293,30 @@ impl HttpCache {
             sums.push((usize::try_from(index).map_err(|_| unreadable())?, sum));
         }
         let is_last = count == slices.len();
-        Ok(UnverifiedSlices { number: body.slices.number, until_ms, sums, is_last })
+        Ok(UnverifiedSlices { number: body.slices.body_id, until_ms, sums, is_last })
     }
 
     /// Computes a slice's checksum by reading it. Used for slices stored without a checksum.
     async fn compute_slice_checksum(&self, slice: StoredResponse) -> Option<u32> {
-        let mut sum = SliceSum::new();
-        let mut rest = 0..slice.len();
-        let mut pieces = pin!(self.store.uncounted().stream_body(slice));
-        while !rest.is_empty() {
-            let bytes = pieces.next().await?;
-            sum.update(&bytes);
-            rest.start += bytes.len() as u64;
+        let mut checksum = SliceSum::new();
+        let mut remaining = 0..slice.len();
+        let mut chunks = pin!(self.store.uncounted().stream_body(slice));
+        while !remaining.is_empty() {
+            let bytes = chunks.next().await?;
+            checksum.update(&bytes);
+            remaining.start += bytes.len() as u64;
             tokio::task::yield_now().await;
         }
-        Some(sum.take())
+        Some(checksum.take())
     }
 
-    /// Waits until all fully received slices are stored. If `all` is true, also waits for slices still being received.
-    async fn wait_for_slices(&self, body: &SlicedBody, all: bool) {
-        let Some(fill) = self.bodies.fills.find(body.slices.number).await else { return };
+    /// Waits until all fully received slices are stored. If `include_arriving` is true, also waits for slices still being received.
+    async fn wait_for_slices(&self, body: &SlicedBody, include_arriving: bool) {
+        let Some(fill) = self.bodies.fills.find(body.slices.body_id).await else { return };
         let slices: Vec<_> =
-            fill.state.lock().fetched.values().map(|slice| slice.body.clone()).collect();
+            fill.state.lock().fetched_slices.values().map(|slice| slice.body.clone()).collect();
         for slice in slices {
-            if all || slice.has_ended() {
+            if include_arriving || slice.has_ended() {
                 slice.wait_until_stored().await;
             }
         }

@@ -56,22 +56,22 @@ pub(super) struct ReaderCheck {
     /// The offset at which the reader began.
     start: u64,
     /// The digest and checksums so far. Set only for a reader that hashes the whole body.
-    sums: Option<BackgroundHasher<BodySums>>,
+    hasher: Option<BackgroundHasher<BodySums>>,
     /// The body's count of failed digest checks when the reader began. An increase means that the reader may have sent corrupt bytes.
-    failures: u64,
+    failures_at_start: u64,
     /// Whether the reader has hashed the whole body.
     has_hashed: bool,
     /// Forces a digest check when this handle is dropped. Normally the check is left to a concurrent reader of the whole body, but its
     /// result may come too late for this reader's range.
-    demands_check: bool,
+    forces_check: bool,
 }
 
 /// The digest of the bytes so far, and the checksums of their slices.
 struct BodySums {
     hasher: Box<Hasher>,
     slice_len: usize,
-    finished: Vec<u32>,
-    current: SliceSum,
+    slice_sums: Vec<u32>,
+    current_sum: SliceSum,
     current_len: usize,
 }
 
@@ -88,36 +88,36 @@ impl ReaderCheck {
     /// reads them. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
         let is_whole = *range == (0..source.stripes.len);
-        let sums = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
+        let hasher = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
         let OriginFallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST_HEADER), source.stripes.slice_len);
-        let progress = source.cache.checks.get_or_create(request.key(), &version);
+        let progress = source.cache.stripe_checks.get_or_create(request.key(), &version);
         progress.send_modify(|state| {
             if state.whole_readers == 0 {
                 state.seam = RangeSeam::default();
             }
             state.whole_readers += usize::from(is_whole);
         });
-        let failures = progress.borrow().failures;
+        let failures_at_start = progress.borrow().failed_checks;
         Some(Self {
             source: source.clone(),
             progress,
             start: range.start,
-            sums,
-            failures,
+            hasher,
+            failures_at_start,
             has_hashed: false,
-            demands_check: false,
+            forces_check: false,
         })
     }
 
     /// Avoids hashing a body that is already verified. If every slice is verified on some member, turns hashing off and returns a
     /// `VerifiedRead`, which only compares the cheaper slice checksums. Call this before reading the first byte.
     pub(super) async fn use_verified_checksums(&mut self) -> Option<VerifiedRead> {
-        if self.sums.is_none() || self.source.stripes.is_new {
+        if self.hasher.is_none() || self.source.stripes.is_new {
             return None;
         }
         let read = VerifiedRead::begin(&self.source).await?;
-        self.sums = None;
+        self.hasher = None;
         self.progress.send_modify(|state| state.whole_readers -= 1);
         Some(read)
     }
@@ -126,16 +126,16 @@ impl ReaderCheck {
     /// requests may stop reading early, at the [`RangeSeam`]. If `bytes` reach that offset, this waits for the digest check, so that a
     /// corrupt download still fails.
     pub(super) async fn update(&mut self, offset: u64, bytes: &Bytes) -> Result<(), OriginError> {
-        let Some(sums) = &mut self.sums else { return Ok(()) };
-        sums.update(bytes.clone()).await.map_err(OriginError::broken)?;
+        let Some(hasher) = &mut self.hasher else { return Ok(()) };
+        hasher.update(bytes.clone()).await.map_err(OriginError::broken)?;
         let seam = self.progress.borrow().seam;
-        let sent = 0..offset + bytes.len() as u64;
+        let sent_range = 0..offset + bytes.len() as u64;
         if seam.is_reached_by(offset, bytes.len())
-            && sent.end < self.source.stripes.len
-            && let Some(mut first_part) = Self::new(&self.source, &sent)
+            && sent_range.end < self.source.stripes.len
+            && let Some(mut prefix_check) = Self::new(&self.source, &sent_range)
         {
-            first_part.failures = self.failures;
-            Box::pin(first_part.finish()).await?;
+            prefix_check.failures_at_start = self.failures_at_start;
+            Box::pin(prefix_check.finish()).await?;
         }
         Ok(())
     }
@@ -155,16 +155,16 @@ impl ReaderCheck {
 
     /// Waits for any pending digest check, and fails on a mismatch. Call it before sending the last bytes.
     pub(super) async fn finish(mut self) -> Result<(), OriginError> {
-        if let Some(sums) = &mut self.sums {
+        if let Some(sums) = &mut self.hasher {
             let sums = sums.finish().await.map_err(OriginError::broken)?;
             self.has_hashed = true;
             return sums.check_digest(&self.source, &self.progress).await;
         }
         let mut progress = self.progress.subscribe();
-        let failures = self.failures;
+        let failures_at_start = self.failures_at_start;
         // A reader of the whole body may have fetched these slices, and its verdict may come after the client's last range.
-        self.demands_check = progress.borrow().is_left_to_whole_reader();
-        let may_complete = self.demands_check
+        self.forces_check = progress.borrow().is_left_to_whole_reader();
+        let may_complete = self.forces_check
             || self.source.has_fetched.load(Relaxed)
             || progress.borrow().expects_verdict();
         self.progress.send_modify(|state| state.seam.note_range(self.start));
@@ -174,34 +174,39 @@ impl ReaderCheck {
         // A client may assemble the body from ranges. Hold back a range that may complete the body, so that it fails if the digest is
         // wrong.
         if may_complete {
-            let asked = progress.borrow().asked;
-            let verdict = progress.wait_for(|state| state.answered >= asked || !state.is_running);
+            let checks_requested = progress.borrow().checks_requested;
+            let verdict = progress
+                .wait_for(|state| state.checks_answered >= checks_requested || !state.is_running);
             drop(timeout(RANGE_DIGEST_TIMEOUT, verdict).await);
         }
-        if progress.borrow().failures == failures { Ok(()) } else { Err(OriginError::WrongDigest) }
+        if progress.borrow().failed_checks == failures_at_start {
+            Ok(())
+        } else {
+            Err(OriginError::WrongDigest)
+        }
     }
 }
 
 impl Drop for ReaderCheck {
     fn drop(&mut self) {
         let source = &self.source;
-        let is_whole = self.sums.is_some();
-        let mut begins = false;
+        let is_whole = self.hasher.is_some();
+        let mut starts_task = false;
         self.progress.send_modify(|state| {
             state.whole_readers -= usize::from(is_whole);
             state.has_new_slice |=
                 source.has_fetched.load(Relaxed) || source.has_copied.load(Relaxed);
             state.has_unhashed_slice |= source.has_fetched.load(Relaxed) && !self.has_hashed;
             let is_due = state.has_new_slice
-                || !state.is_running && state.rests_until < Some(Instant::now());
-            if self.demands_check || is_due && !state.is_left_to_whole_reader() {
-                state.asked += 1;
-                begins = !std::mem::replace(&mut state.is_running, true);
+                || !state.is_running && state.cooldown_until < Some(Instant::now());
+            if self.forces_check || is_due && !state.is_left_to_whole_reader() {
+                state.checks_requested += 1;
+                starts_task = !std::mem::replace(&mut state.is_running, true);
                 // Discard the checksums of an earlier check, because any member may have fetched a slice since then.
-                state.right_sums.take_if(|_| begins && !self.has_hashed);
+                state.verified_sums.take_if(|_| starts_task && !self.has_hashed);
             }
         });
-        if begins {
+        if starts_task {
             source
                 .cache
                 .bodies
@@ -216,8 +221,8 @@ impl BodySums {
         let sums = Self {
             hasher: source.fallback.hasher()?,
             slice_len: usize::try_from(source.stripes.slice_len).unwrap_or(usize::MAX),
-            finished: Vec::new(),
-            current: SliceSum::new(),
+            slice_sums: Vec::new(),
+            current_sum: SliceSum::new(),
             current_len: 0,
         };
         Some(BackgroundHasher::new(sums, Self::update))
@@ -227,12 +232,12 @@ impl BodySums {
         self.hasher.update(bytes);
         while !bytes.is_empty() {
             if self.current_len == self.slice_len {
-                self.finished.push(self.current.take());
+                self.slice_sums.push(self.current_sum.take());
                 self.current_len = 0;
             }
             let (in_slice, rest) =
                 bytes.split_at(bytes.len().min(self.slice_len - self.current_len));
-            self.current.update(in_slice);
+            self.current_sum.update(in_slice);
             self.current_len += in_slice.len();
             bytes = rest;
         }
@@ -248,9 +253,9 @@ impl BodySums {
         if bodies.verify(request, &self.hasher).is_err() {
             return Err(discard_corrupt_body(source, progress).await);
         }
-        let sums = self.finished.iter().copied().chain([self.current.take()]).collect();
+        let sums = self.slice_sums.iter().copied().chain([self.current_sum.take()]).collect();
         progress.send_modify(|state| {
-            state.right_sums = Some(sums);
+            state.verified_sums = Some(sums);
             state.has_unhashed_slice = false;
         });
         Ok(())
@@ -258,20 +263,20 @@ impl BodySums {
 }
 
 impl CheckTask {
-    fn new(reader: &StripeSource, progress: watch::Sender<CheckProgress>) -> Self {
-        let mut fallback = reader.fallback.clone();
-        let request = &reader.fallback.request;
-        let mut fields = request.headers.clone();
-        fields.remove(WARMING);
-        fallback.request = Arc::new(request.subrequest(Method::GET, fields));
+    fn new(reader_source: &StripeSource, progress: watch::Sender<CheckProgress>) -> Self {
+        let mut fallback = reader_source.fallback.clone();
+        let request = &reader_source.fallback.request;
+        let mut headers = request.headers.clone();
+        headers.remove(WARMING);
+        fallback.request = Arc::new(request.subrequest(Method::GET, headers));
         let source = StripeSource {
-            cache: reader.cache.clone(),
+            cache: reader_source.cache.clone(),
             fallback,
             takes_mapped: false,
-            is_check: true,
+            is_digest_check: true,
             has_fetched: false.into(),
             has_copied: false.into(),
-            ..*reader
+            ..*reader_source
         };
         Self { source: Arc::new(source), progress, is_running: true }
     }
@@ -280,62 +285,68 @@ impl CheckTask {
         let source = self.source.clone();
         let mut changes = self.progress.subscribe();
         let OriginFallback { request, head, .. } = &source.fallback;
-        // `pauses` holds the remaining poll delays. It is set while a new slice has not been checked.
-        let mut pauses = None;
-        let mut asked = 0;
+        // `poll_delays` holds the remaining poll delays. It is set while a new slice has not been checked.
+        let mut poll_delays = None;
+        let mut checks_requested = 0;
         while self.is_running {
             self.progress.send_modify(|state| {
-                asked = state.asked;
+                checks_requested = state.checks_requested;
                 state.stage = CheckStage::Surveying;
                 if std::mem::take(&mut state.has_new_slice) {
-                    pauses = Some(POLL_DELAYS_SECS.into_iter());
+                    poll_delays = Some(POLL_DELAYS_SECS.into_iter());
                 }
             });
             let is_whole =
                 source.cache.query_held_slices(request, head, source.stripes).await.is_whole();
             if is_whole {
-                pauses = None;
+                poll_delays = None;
                 Box::pin(self.verify()).await;
             }
-            let pause = pauses.as_mut().and_then(Iterator::next).map(Duration::from_secs);
+            let delay = poll_delays.as_mut().and_then(Iterator::next).map(Duration::from_secs);
             self.progress.send_modify(|state| {
-                state.rests_until = Some(
+                state.cooldown_until = Some(
                     Instant::now() + if is_whole { COMPLETE_COOLDOWN } else { INCOMPLETE_COOLDOWN },
                 );
-                self.is_running = pause.is_some() || state.asked > asked;
-                state.answered = asked;
+                self.is_running = delay.is_some() || state.checks_requested > checks_requested;
+                state.checks_answered = checks_requested;
                 state.is_running = self.is_running;
                 state.stage =
-                    if pause.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
+                    if delay.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
             });
-            if let Some(pause) = pause {
-                drop(timeout(pause, changes.wait_for(|state| state.asked > asked)).await);
+            if let Some(delay) = delay {
+                drop(
+                    timeout(
+                        delay,
+                        changes.wait_for(|state| state.checks_requested > checks_requested),
+                    )
+                    .await,
+                );
             }
         }
     }
 
     /// Verifies a complete body. Returns `None` if the body is corrupt or unreadable.
     async fn verify(&self) -> Option<()> {
-        let mut is_unhashed = false;
+        let mut has_unhashed_slice = false;
         self.progress.send_modify(|state| {
-            is_unhashed = std::mem::take(&mut state.has_unhashed_slice);
+            has_unhashed_slice = std::mem::take(&mut state.has_unhashed_slice);
             // Hash the body again if the origin has sent a new slice. An origin could forge a matching CRC, and a slice that is marked as
             // verified is never hashed again.
-            state.right_sums.take_if(|_| is_unhashed);
-            if is_unhashed {
+            state.verified_sums.take_if(|_| has_unhashed_slice);
+            if has_unhashed_slice {
                 state.stage = CheckStage::Waiting;
             }
         });
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
         for round in 0..=stripes.len / stripes.slice_len / SUMS_PER_CALL as u64 {
-            let (answers, reported) = self.checksums_in_turn().await?;
+            let (replies, reported_slices) = self.checksums_in_turn().await?;
             // Hash the body anyway if some slices were not reported, because members on an older release report no checksums.
-            if round == 0 && is_unhashed && !reported.is_whole() {
+            if round == 0 && has_unhashed_slice && !reported_slices.is_whole() {
                 self.hash().await.ok_or_log("a striped body stays unverified")?;
             }
             let mut is_done = true;
-            for CallAnswer { unverified, member, .. } in answers {
+            for CallAnswer { unverified, member, .. } in replies {
                 let Some(slices) = unverified else { continue };
                 self.compare_checksums(&slices).await?;
                 let role =
@@ -356,39 +367,40 @@ impl CheckTask {
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut has_waited = false;
         loop {
-            let mut answers =
+            let mut replies =
                 cache.call_members(request, head, StripeRole::Checksums, |_| true).await;
-            let mut reported = HeldSlices::empty(head, *stripes);
-            answers.retain(|answer| answer.held.is_same_version(&reported));
-            for answer in &answers {
-                reported.add(&answer.held);
+            let mut reported_slices = HeldSlices::empty(head, *stripes);
+            replies.retain(|reply| reply.held.is_same_version(&reported_slices));
+            for reply in &replies {
+                reported_slices.add(&reply.held);
             }
-            if answers.iter().all(|answer| answer.unverified.is_none()) {
-                return (reported.is_whole() || !has_waited).then_some((answers, reported));
+            if replies.iter().all(|reply| reply.unverified.is_none()) {
+                return (reported_slices.is_whole() || !has_waited)
+                    .then_some((replies, reported_slices));
             }
-            let ranked = answers.iter().filter_map(|answer| Some((answer.rank?, answer.member)));
-            if ranked.max().is_none_or(|(_, member)| member.is_none())
-                || self.progress.borrow().right_sums.is_some()
-                || began.elapsed() > PEER_CHECK_TIMEOUT
+            let ranks = replies.iter().filter_map(|reply| Some((reply.rank?, reply.member)));
+            if ranks.max().is_none_or(|(_, member)| member.is_none())
+                || self.progress.borrow().verified_sums.is_some()
+                || started_at.elapsed() > PEER_CHECK_TIMEOUT
             {
                 self.progress.send_modify(|progress| progress.stage = CheckStage::Verifying);
-                return Some((answers, reported));
+                return Some((replies, reported_slices));
             }
             self.progress.send_modify(|progress| progress.stage = CheckStage::Waiting);
             has_waited = true;
-            sleep(PEER_CHECK_POLL_INTERVAL + began.elapsed() / 10).await;
+            sleep(PEER_CHECK_POLL_INTERVAL + started_at.elapsed() / 10).await;
         }
     }
 
     async fn compare_checksums(&self, slices: &UnverifiedSlices) -> Option<()> {
-        if self.progress.borrow().right_sums.is_none() {
+        if self.progress.borrow().verified_sums.is_none() {
             self.hash().await.ok_or_log("a striped body stays unverified")?;
         }
-        let right = self.progress.borrow().right_sums.clone()?;
-        if slices.sums.iter().all(|(index, sum)| right.get(*index) == Some(sum)) {
+        let verified_sums = self.progress.borrow().verified_sums.clone()?;
+        if slices.sums.iter().all(|(index, sum)| verified_sums.get(*index) == Some(sum)) {
             return Some(());
         }
         let OriginFallback { bodies, request, .. } = &self.source.fallback;
@@ -399,24 +411,26 @@ impl CheckTask {
 
     /// Reads the whole body from the members, and hashes it off the network thread.
     async fn hash(&self) -> Result<(), OriginError> {
-        let sums = BodySums::background_hasher(&self.source)
+        let hasher = BodySums::background_hasher(&self.source)
             .ok_or_else(|| OriginError::Refused("it promises no digest".into()))?;
-        let mut sums = sums.in_long_batches();
+        let mut hasher = hasher.in_long_batches();
         let stripes = self.source.stripes;
-        let mut at = 0;
-        while at < stripes.len {
-            let end = stripes.len.min(at.saturating_add(stripes.slice_len));
-            let mut slice =
-                Box::pin(self.source.open(&(at..end), false)).await.map_err(OriginError::broken)?;
+        let mut offset = 0;
+        while offset < stripes.len {
+            let end = stripes.len.min(offset.saturating_add(stripes.slice_len));
+            let mut slice = Box::pin(self.source.open(&(offset..end), false))
+                .await
+                .map_err(OriginError::broken)?;
             while let Some(bytes) = slice.next().await.transpose().map_err(OriginError::broken)? {
-                at += bytes.len() as u64;
-                sums.update(bytes).await.map_err(OriginError::broken)?;
+                offset += bytes.len() as u64;
+                hasher.update(bytes).await.map_err(OriginError::broken)?;
             }
-            if at != end {
+            if offset != end {
                 return Err(OriginError::broken("a slice has the wrong length"));
             }
         }
-        sums.finish()
+        hasher
+            .finish()
             .await
             .map_err(OriginError::broken)?
             .check_digest(&self.source, &self.progress)
@@ -437,18 +451,18 @@ async fn discard_corrupt_body(
     source: &Arc<StripeSource>,
     progress: &watch::Sender<CheckProgress>,
 ) -> OriginError {
-    progress.send_modify(|state| state.failures += 1);
+    progress.send_modify(|state| state.failed_checks += 1);
     remove_everywhere(source, StripeRole::WrongDigest).await;
     OriginError::WrongDigest
 }
 
 /// Removes the body's slices on all members. The removal runs in its own task, so it continues if the client disconnects. This waits for
 /// the task, so that a client's retry cannot find the old slices.
-pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRole) {
+pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, reason: StripeRole) {
     let source = source.clone();
     let removal = tokio::spawn(async move {
         let OriginFallback { request, head, .. } = &source.fallback;
-        source.cache.call_members(request, head, why, |_| true).await;
+        source.cache.call_members(request, head, reason, |_| true).await;
     });
     drop(removal.await);
 }

@@ -32,22 +32,22 @@ const MAX_READ_RETRIES: u32 = 2;
 pub(in crate::cache) struct StripeReader {
     source: Arc<StripeSource>,
     /// The bytes that are still to be read.
-    rest: Range<u64>,
+    remaining: Range<u64>,
     /// The stream being read, positioned at `rest.start`. It covers at least the requested bytes that remain in the current slice.
-    open: Option<Delivery>,
+    current_stream: Option<Delivery>,
     /// The number of times that a slice stream has failed or ended since the last byte arrived.
-    breaks: u32,
+    interruptions: u32,
     /// The prefetch tasks with their slice indices, in order. A task finishes when its slice's first byte arrives.
-    ahead: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
+    prefetch_tasks: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
     /// The index of the first slice that may still need prefetching.
-    asked_until: u64,
-    /// Maximum number of slices in `ahead`.
-    window: usize,
+    next_prefetch: u64,
+    /// Maximum number of slices in `prefetch_tasks`.
+    prefetch_window: usize,
     /// The reader's handle to the body's digest check. `None` if the body has no digest, or the caller verifies the bytes itself.
-    check: Option<ReaderCheck>,
+    digest_check: Option<ReaderCheck>,
     /// Checks each slice against the checksum that the members report for it, instead of computing the body's digest. Set when reading a
     /// whole body whose slices have all been verified before.
-    verified: Option<VerifiedRead>,
+    verified_read: Option<VerifiedRead>,
     /// Whether the reader may fall back to the origin when no member can supply a slice.
     may_ask_origin: bool,
 }
@@ -76,16 +76,16 @@ impl HttpCache {
                 && indices.end - indices.start > 1
             {
                 let OriginFallback { request, head, .. } = &source.fallback;
-                let held = source.cache.query_held_slices(request, head, stripes).await;
-                if !indices.all(|index| held.has(index)) {
+                let held_slices = source.cache.query_held_slices(request, head, stripes).await;
+                if !indices.all(|index| held_slices.has(index)) {
                     return None;
                 }
             }
-            if let Some(check) = &mut reader.check {
-                reader.verified = check.use_verified_checksums().await;
+            if let Some(check) = &mut reader.digest_check {
+                reader.verified_read = check.use_verified_checksums().await;
             }
             // Open the first slice before prefetching, because a prefetch might take the last connection that the origin allows.
-            reader.open = Some(reader.open_slice().await.ok()?);
+            reader.current_stream = Some(reader.open_slice().await.ok()?);
             Some(reader.into_delivery())
         })
     }
@@ -112,68 +112,74 @@ impl StripeReader {
             stripes,
             is_read_only,
             takes_mapped,
-            is_check: false,
+            is_digest_check: false,
             has_fetched: false.into(),
             has_copied: false.into(),
         });
-        let needs_check = is_whole || !request.needs_verified && !request.precedes_whole;
+        let needs_check = is_whole || !request.needs_verified && !request.can_skip_hashing;
         Self {
-            check: needs_check.then(|| ReaderCheck::new(&source, &range)).flatten(),
+            digest_check: needs_check.then(|| ReaderCheck::new(&source, &range)).flatten(),
             source,
-            verified: None,
-            rest: range,
-            open: None,
-            breaks: 0,
-            ahead: VecDeque::new(),
-            asked_until: 0,
-            window: if is_read_only { 0 } else { connections.min(MAX_READ_AHEAD_SLICES) },
+            verified_read: None,
+            remaining: range,
+            current_stream: None,
+            interruptions: 0,
+            prefetch_tasks: VecDeque::new(),
+            next_prefetch: 0,
+            prefetch_window: if is_read_only { 0 } else { connections.min(MAX_READ_AHEAD_SLICES) },
             may_ask_origin,
         }
     }
 
     pub(in crate::cache) fn into_delivery(self: Box<Self>) -> Delivery {
-        let len = self.rest.end - self.rest.start;
+        let len = self.remaining.end - self.remaining.start;
         let stripes = self.source.stripes;
-        let completes = stripes.is_new && len == stripes.len;
-        let (plain, completing) = if completes { (None, Some(self)) } else { (Some(self), None) };
-        let state = (plain, CompletingReader(completing));
-        let bytes = stream::try_unfold(state, |(mut plain, mut completing)| async move {
-            let Some(reader) = plain.as_mut().or(completing.0.as_mut()) else { return Ok(None) };
-            let next = reader.next().await;
-            if !matches!(next, Ok(Some(_))) {
-                completing.0 = None;
-            }
-            Ok(next?.map(|bytes| (bytes, (plain, completing))))
-        });
+        let outlives_client = stripes.is_new && len == stripes.len;
+        let (plain_reader, completing_reader) =
+            if outlives_client { (None, Some(self)) } else { (Some(self), None) };
+        let state = (plain_reader, CompletingReader(completing_reader));
+        let bytes =
+            stream::try_unfold(state, |(mut plain_reader, mut completing_reader)| async move {
+                let Some(reader) = plain_reader.as_mut().or(completing_reader.0.as_mut()) else {
+                    return Ok(None);
+                };
+                let next = reader.next().await;
+                if !matches!(next, Ok(Some(_))) {
+                    completing_reader.0 = None;
+                }
+                Ok(next?.map(|bytes| (bytes, (plain_reader, completing_reader))))
+            });
         Delivery::from_stream(bytes, Some(len))
     }
 
     /// The slices that are still to be read.
     fn remaining_slices(&self) -> Range<u64> {
-        let len = self.source.stripes.slice_len;
-        self.rest.start / len..self.rest.end.div_ceil(len)
+        let slice_len = self.source.stripes.slice_len;
+        self.remaining.start / slice_len..self.remaining.end.div_ceil(slice_len)
     }
 
     /// Returns the next chunk, or `None` at the end. Fails instead of returning the last chunk if the digest does not match.
     async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
-        while !self.rest.is_empty() {
-            let Some(open) = &mut self.open else {
-                self.open = Some(Box::pin(self.open_any()).await?);
+        while !self.remaining.is_empty() {
+            let Some(stream) = &mut self.current_stream else {
+                self.current_stream = Some(Box::pin(self.open_any()).await?);
                 continue;
             };
-            match open.next().await {
+            match stream.next().await {
                 Some(Ok(bytes)) => {
-                    let new = self.accept(bytes).await?;
-                    if !new.is_empty() {
-                        return Ok(Some(new));
+                    let new_bytes = self.accept(bytes).await?;
+                    if !new_bytes.is_empty() {
+                        return Ok(Some(new_bytes));
                     }
                 }
-                Some(Err(error)) if self.breaks >= MAX_READ_RETRIES => return Err(error),
-                None if self.breaks >= MAX_READ_RETRIES => return Err(ProxyError::NotStored),
+                Some(Err(error)) if self.interruptions >= MAX_READ_RETRIES => return Err(error),
+                None if self.interruptions >= MAX_READ_RETRIES => {
+                    return Err(ProxyError::NotStored);
+                }
                 // The normal end of a slice also counts as a break, but the first byte of the next slice resets the count.
                 _ => {
-                    self.open = None;
-                    self.breaks += 1;
+                    self.current_stream = None;
+                    self.interruptions += 1;
                 }
             }
         }
@@ -181,21 +187,21 @@ impl StripeReader {
     }
 
     async fn accept(&mut self, mut bytes: Bytes) -> Result<Bytes, ProxyError> {
-        let offset = self.rest.start;
-        self.rest.start += bytes.len() as u64;
-        self.breaks = 0;
-        if let Some(check) = &mut self.check {
-            if let Some(verified) = &mut self.verified {
-                let Some(new) = verified.accept(bytes) else {
+        let offset = self.remaining.start;
+        self.remaining.start += bytes.len() as u64;
+        self.interruptions = 0;
+        if let Some(check) = &mut self.digest_check {
+            if let Some(verified_read) = &mut self.verified_read {
+                let Some(new_bytes) = verified_read.accept(bytes) else {
                     return Err(Box::pin(check.note_damage()).await.into());
                 };
-                bytes = new;
+                bytes = new_bytes;
             }
             check.update(offset, &bytes).await?;
         }
         // A verified read need not wait for the digest check, because it has already checked every slice that it sent.
-        if let Some(check) = self.check.take_if(|_| self.rest.is_empty())
-            && self.verified.is_none()
+        if let Some(check) = self.digest_check.take_if(|_| self.remaining.is_empty())
+            && self.verified_read.is_none()
         {
             Box::pin(check.finish()).await?;
         }
@@ -211,72 +217,78 @@ impl StripeReader {
         };
         // Read only this slice from the origin, because the members may supply the next slice. Read all the rest if the version is
         // outdated, or if members may not fetch slices for this request.
-        let is_final = refusal == SliceRefusal::Outdated || self.source.is_read_only;
-        let bytes = if is_final { self.rest.clone() } else { self.remaining_in_slice() };
+        let reads_to_end = refusal == SliceRefusal::Outdated || self.source.is_read_only;
+        let range = if reads_to_end { self.remaining.clone() } else { self.remaining_in_slice() };
         let fallback = self.source.fallback.clone();
-        let progress = BodyProgress::new(bytes);
+        let progress = BodyProgress::new(range);
         let stream = OriginStream::resume_from(fallback, progress, None, OnOutage::Wait).await?;
         Ok(Delivery::from_origin(stream, None))
     }
 
     async fn open_slice(&mut self) -> Result<Delivery, SliceRefusal> {
         let index = self.remaining_slices().start;
-        let mut is_use = true;
-        if let Some((_, task)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
+        let mut counts_as_hit = true;
+        if let Some((_, task)) =
+            self.prefetch_tasks.pop_front_if(|(task_index, _)| *task_index == index)
+        {
             match task.await {
-                Ok(Ok(was_stored)) => is_use = was_stored,
+                Ok(Ok(was_stored)) => counts_as_hit = was_stored,
                 // Halve the read-ahead, because the origin may be overloaded.
-                Ok(Err(SliceRefusal::Unavailable)) => self.window -= self.window / 2,
+                Ok(Err(SliceRefusal::Unavailable)) => {
+                    self.prefetch_window -= self.prefetch_window / 2;
+                }
                 _ => {}
             }
         }
-        if let Some(verified) = &mut self.verified
-            && let Some(slice) = verified.open_local(&self.source, &mut self.rest).await
+        if let Some(verified_read) = &mut self.verified_read
+            && let Some(slice) = verified_read.open_local(&self.source, &mut self.remaining).await
         {
             self.fetch_ahead();
             return Ok(slice);
         }
-        let opened = self.source.open(&self.remaining_in_slice(), is_use).await;
-        match opened.as_ref().err().copied() {
+        let result = self.source.open(&self.remaining_in_slice(), counts_as_hit).await;
+        match result.as_ref().err().copied() {
             None => self.fetch_ahead(),
             Some(SliceRefusal::Outdated) if !self.source.is_read_only => {
                 remove_everywhere(&self.source, StripeRole::Outdated).await;
             }
-            Some(_) => self.window /= 2,
+            Some(_) => self.prefetch_window /= 2,
         }
-        opened
+        result
     }
 
     /// The bytes that are still to be read in the current slice.
     fn remaining_in_slice(&self) -> Range<u64> {
         let end = (self.remaining_slices().start + 1).saturating_mul(self.source.stripes.slice_len);
-        self.rest.start..end.min(self.rest.end)
+        self.remaining.start..end.min(self.remaining.end)
     }
 
     fn fetch_ahead(&mut self) {
         let indices = self.remaining_slices();
-        let next = self.asked_until.max(indices.start + 1)..indices.end;
-        for index in next.take(self.window.saturating_sub(self.ahead.len())) {
+        let next_indices = self.next_prefetch.max(indices.start + 1)..indices.end;
+        for index in
+            next_indices.take(self.prefetch_window.saturating_sub(self.prefetch_tasks.len()))
+        {
             let task = tokio::spawn(Box::pin(self.source.clone().fetch_ahead(index)));
-            self.ahead.push_back((index, task));
-            self.asked_until = index + 1;
+            self.prefetch_tasks.push_back((index, task));
+            self.next_prefetch = index + 1;
         }
     }
 }
 
 impl Drop for StripeReader {
     fn drop(&mut self) {
-        self.ahead.iter().for_each(|(_, task)| task.abort());
+        self.prefetch_tasks.iter().for_each(|(_, task)| task.abort());
     }
 }
 
 impl Drop for CompletingReader {
     fn drop(&mut self) {
-        let Some(mut reader) = self.0.take().filter(|reader| !reader.rest.is_empty()) else {
+        let Some(mut reader) = self.0.take().filter(|reader| !reader.remaining.is_empty()) else {
             return;
         };
         // The client is gone, so stop reading directly from the origin. No member would store those bytes.
-        reader.open = None;
+        reader.current_stream = None;
         reader.may_ask_origin = false;
         reader.source.cache.bodies.background.clone().spawn(async move {
             while let Ok(Some(_)) = reader.next().await {

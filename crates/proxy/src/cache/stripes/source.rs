@@ -40,7 +40,7 @@ pub(super) struct StripeSource {
     /// Whether memory-mapped bytes are acceptable, because they only go to a socket and are not read in user space.
     pub(super) takes_mapped: bool,
     /// Whether the body is being read only to verify its digest. Such reads do not count towards a slice's popularity.
-    pub(super) is_check: bool,
+    pub(super) is_digest_check: bool,
     /// Whether any slice request was a cache miss. Requests that copy a popular slice to this member do not count.
     pub(super) has_fetched: AtomicBool,
     /// Whether a popular slice was fetched to store a copy on this member.
@@ -62,68 +62,68 @@ impl StripeSource {
     /// Prefetches slice `index` on its owner by requesting the first byte. Returns whether the slice was already stored.
     pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceRefusal> {
         let start = index * self.stripes.slice_len;
-        let bytes = start..start + 1;
+        let range = start..start + 1;
         let response =
-            self.send_and_record_miss(self.request(&bytes, false, ACCEPT_ANY_AGE), false).await;
+            self.send_and_record_miss(self.request(&range, false, ACCEPT_ANY_AGE), false).await;
         let was_stored =
             response.as_ref().is_some_and(|response| response.result.served.is_from_cache());
-        let mut body = self.extract_matching_body(response, &bytes)?;
+        let mut body = self.extract_matching_body(response, &range)?;
         // Drain the body, because a connection can be reused only after its response has ended.
         while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
         Ok(was_stored)
     }
 
-    /// Opens the range `bytes`, which must lie within one slice. `is_use` says whether the read counts as a cache hit. Pass `false` if the
+    /// Opens the range `range`, which must lie within one slice. `counts_as_hit` says whether the read counts as a cache hit. Pass `false` if the
     /// slice was only just prefetched for this reader.
     pub(super) async fn open(
         &self,
-        bytes: &Range<u64>,
-        is_use: bool,
+        range: &Range<u64>,
+        counts_as_hit: bool,
     ) -> Result<Delivery, SliceRefusal> {
         let request = self.request(
-            bytes,
-            is_use,
+            range,
+            counts_as_hit,
             if self.is_read_only { ONLY_IF_CACHED_ANY_AGE } else { ACCEPT_ANY_AGE },
         );
         if request.needs_verified {
-            return Box::pin(self.open_if_verified(request, bytes)).await;
+            return Box::pin(self.open_if_verified(request, range)).await;
         }
-        let is_hot = self.is_hot(&request, bytes) && !self.is_read_only;
-        let mut opened =
-            self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, bytes);
+        let is_hot = self.is_hot(&request, range) && !self.is_read_only;
+        let mut result =
+            self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, range);
         // Retry with `no-cache`, because the slice's owner may still have an earlier version cached.
-        if matches!(opened, Err(SliceRefusal::Outdated)) && !self.is_read_only {
-            let request = self.request(bytes, is_use, NO_CACHE);
-            opened =
-                self.extract_matching_body(self.send_and_record_miss(request, false).await, bytes);
+        if matches!(result, Err(SliceRefusal::Outdated)) && !self.is_read_only {
+            let request = self.request(range, counts_as_hit, NO_CACHE);
+            result =
+                self.extract_matching_body(self.send_and_record_miss(request, false).await, range);
         }
-        opened
+        result
     }
 
-    /// Opens the range `bytes` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to
+    /// Opens the range `range` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to
     /// this member in the background. Only a successful open counts towards popularity, so that a retried read does not count twice.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,
-        bytes: &Range<u64>,
+        range: &Range<u64>,
     ) -> Result<Delivery, SliceRefusal> {
         let slice = self.extract_matching_body(
             self.send_and_record_miss(request.clone(), false).await,
-            bytes,
+            range,
         )?;
-        if self.is_hot(&request, bytes)
+        if self.is_hot(&request, range)
             && !self.should_read_locally(&request, false).await
             && self.should_read_locally(&request, true).await
         {
-            let start = bytes.start - bytes.start % self.stripes.slice_len;
+            let start = range.start - range.start % self.stripes.slice_len;
             self.cache.copy_in_background(self.request(&(start..start + 1), false, ACCEPT_ANY_AGE));
         }
         Ok(slice)
     }
 
     /// Opens a range of a slice that is stored and verified locally. The stream fails instead of falling back to another source.
-    pub(super) async fn open_verified(&self, bytes: &Range<u64>) -> Option<Delivery> {
-        let mut request = Arc::into_inner(self.request(bytes, true, ONLY_IF_CACHED_ANY_AGE))?;
+    pub(super) async fn open_verified(&self, range: &Range<u64>) -> Option<Delivery> {
+        let mut request = Arc::into_inner(self.request(range, true, ONLY_IF_CACHED_ANY_AGE))?;
         request.client.takes_mapped = self.fallback.request.client.takes_mapped;
         request.needs_verified = true;
         let response = self
@@ -133,44 +133,47 @@ impl StripeSource {
             .ok_or_log("a verified slice cannot be read");
         self.extract_matching_body(
             response.filter(|response| response.result.served == Served::Hit),
-            bytes,
+            range,
         )
         .ok()
     }
 
     fn request(
         &self,
-        bytes: &Range<u64>,
-        is_use: bool,
+        range: &Range<u64>,
+        counts_as_hit: bool,
         directive: HeaderValue,
     ) -> Arc<ProxyRequest> {
         let OriginFallback { request, head, .. } = &self.fallback;
-        let mut fields = slice_request_headers(request, head);
+        let mut headers = slice_request_headers(request, head);
         let needs_verified = request.needs_verified && directive == ONLY_IF_CACHED_ANY_AGE;
-        fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
-        let mut derived = request.subrequest(Method::GET, fields);
-        derived.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
-        derived.client.is_member = false;
-        derived.client.takes_mapped = self.takes_mapped;
-        derived.needs_verified = needs_verified;
-        Arc::new(derived)
+        headers.extend([(RANGE, range_field(range)), (CACHE_CONTROL, directive)]);
+        let mut subrequest = request.subrequest(Method::GET, headers);
+        subrequest.stripe_role = StripeRole::Slice {
+            index: range.start / self.stripes.slice_len,
+            is_use: counts_as_hit,
+        };
+        subrequest.client.is_member = false;
+        subrequest.client.takes_mapped = self.takes_mapped;
+        subrequest.needs_verified = needs_verified;
+        Arc::new(subrequest)
     }
 
     /// Counts a read of a slice, and returns whether the slice is worth a copy on this member.
-    fn is_hot(&self, request: &ProxyRequest, bytes: &Range<u64>) -> bool {
+    fn is_hot(&self, request: &ProxyRequest, range: &Range<u64>) -> bool {
         // Do not copy slices of a kept body. The copies could not be evicted, so this member would store more than its share.
-        if self.is_check
+        if self.is_digest_check
             || request.is_warming()
             || self.cache.store.is_kept(request.key())
             || !self.cache.origins.has_other_owner(request)
         {
             return false;
         }
-        let heat = &self.cache.heat;
+        let relay_heat = &self.cache.relay_heat;
         let key = request.owner_key();
-        let len = bytes.end - bytes.start;
-        let is_hot = heat.note_request(&key, false);
-        heat.note_response(&key, len, Some(self.stripes.slice_len));
+        let len = range.end - range.start;
+        let is_hot = relay_heat.note_request(&key, false);
+        relay_heat.note_response(&key, len, Some(self.stripes.slice_len));
         is_hot
     }
 
@@ -193,39 +196,40 @@ impl StripeSource {
         is_hot: bool,
     ) -> Result<ProxyResponse, ProxyError> {
         let origins = &self.cache.origins;
-        let get_here = async || self.cache.get(&request, Extensions::new).await;
+        let get_locally = async || self.cache.get(&request, Extensions::new).await;
         if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
             // Ask the other members if the local read fails, because the replica may have moved since the lookup.
             if self.should_read_locally(&request, false).await
-                && let Some(replica) = get_here().await.ok_or_log("a replica cannot be read")
+                && let Some(replica) = get_locally().await.ok_or_log("a replica cannot be read")
                 && replica.head.status().is_success()
             {
                 return Ok(replica);
             }
-            let asked = origins.ask_holders(&request, Method::GET, request.forwarded_headers());
-            if let Some(held) = asked.await {
-                return Ok(self.relayed_response(&request, held));
+            let pending_response =
+                origins.ask_holders(&request, Method::GET, request.forwarded_headers());
+            if let Some(holder_response) = pending_response.await {
+                return Ok(self.relayed_response(&request, holder_response));
             }
         }
         if origins.has_other_owner(&request) && !self.should_read_locally(&request, is_hot).await {
-            let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
-            if let Some(response) = asked.await {
+            let pending_response = origins.send_to_owner(&request, &request.as_outgoing(), false);
+            if let Some(response) = pending_response.await {
                 return Ok(self.relayed_response(&request, response));
             }
         }
         // Handle the request locally. This is also the fallback if the slice's owner has failed.
-        get_here().await
+        get_locally().await
     }
 
     /// Whether to read the slice on this member. Two conditions must hold. First, the response's headers are stored here, because members
     /// that fetch headers from each other could deadlock. Second, the slice is stored here or is popular enough for a local copy
     /// (`is_hot`). A slice that is still being replicated does not count as stored, because readers cannot share that transfer.
     async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
-        let StripeRole::Slice { index, .. } = request.stripe else { return false };
+        let StripeRole::Slice { index, .. } = request.stripe_role else { return false };
         let store = self.cache.store.uncounted();
-        let found = self.cache.look_up_in(&store, request, false).await.response;
-        found.and_then(|found| found.entry()?.sliced_body()).is_some_and(|body| {
+        let response = self.cache.look_up_in(&store, request, false).await.response;
+        response.and_then(|response| response.entry()?.sliced_body()).is_some_and(|body| {
             self.fallback.is_version_of(&body) && (is_hot || store.has_slice(&body, index))
         })
     }
@@ -235,8 +239,8 @@ impl StripeSource {
         request: &Arc<ProxyRequest>,
         response: OriginResponse,
     ) -> ProxyResponse {
-        let of_owner = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
-        let is_hit = of_owner
+        let owner_status = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
+        let is_hit = owner_status
             .and_then(|status| status.to_str().ok())
             .is_some_and(|status| status.contains("; hit"));
         let served = if is_hit { Served::Hit } else { Served::Miss };
@@ -245,21 +249,21 @@ impl StripeSource {
         ProxyResponse::pass_through(&self.cache.bodies, request, response, result)
     }
 
-    /// Returns the body of `response` if it contains exactly the range `bytes` of the expected version.
+    /// Returns the body of `response` if it contains exactly the range `range` of the expected version.
     fn extract_matching_body(
         &self,
         response: Option<ProxyResponse>,
-        bytes: &Range<u64>,
+        range: &Range<u64>,
     ) -> Result<Delivery, SliceRefusal> {
         let ProxyResponse { head, body, .. } = response.ok_or(SliceRefusal::Unavailable)?;
         let status = head.status();
-        let fields = head.headers();
+        let headers = head.headers();
         let body = body.into_delivery();
-        self.fallback.request.own_fields.note_cookies(fields);
+        self.fallback.request.collected_headers.note_cookies(headers);
         let len = body.as_ref().and_then(Delivery::content_length);
-        match self.fallback.range_in_message(status, fields, len) {
-            Some(sent) if self.fallback.has_witness_in(fields) => body
-                .filter(|_| status == StatusCode::PARTIAL_CONTENT && sent == *bytes)
+        match self.fallback.range_in_message(status, headers, len) {
+            Some(response_range) if self.fallback.has_witness_in(headers) => body
+                .filter(|_| status == StatusCode::PARTIAL_CONTENT && response_range == *range)
                 .ok_or(SliceRefusal::Unavailable),
             // A body that several URLs share has only one version. A 200 with other content may just be one reader's login page, so it does
             // not show that the body is outdated.
@@ -277,18 +281,18 @@ impl StripeSource {
 /// Builds the headers for a slice request from the client's headers. Drops the range, conditions and cache directives, which were already
 /// evaluated against `head`.
 pub(super) fn slice_request_headers(request: &ProxyRequest, head: &Stored) -> HeaderMap {
-    let mut fields = request.headers.clone();
+    let mut headers = request.headers.clone();
     for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {
-        fields.remove(name);
+        headers.remove(name);
     }
     // Remove `Via`, because the requesting member may own a slice, and would mistake its own name there for a forwarding loop.
     if request.client.is_member {
-        fields.remove(VIA);
+        headers.remove(VIA);
     }
     // Send the `Accept-Encoding` with which the response was first fetched. This client's own list could make the origin choose another
     // encoding.
     if let Some(codings) = head.selecting().remove(ACCEPT_ENCODING) {
-        fields.insert(ACCEPT_ENCODING, codings);
+        headers.insert(ACCEPT_ENCODING, codings);
     }
-    fields
+    headers
 }

@@ -42,9 +42,9 @@ impl Commit {
         let commit = Self::named(&sha)?;
         let date = last_modified.and_then(|date| date.parse::<Timestamp>().ok());
         // Ignore a date in the future, because the S3 client s5cmd skips files with such a date.
-        let stated = date
+        let stated_seconds = date
             .filter(|date| *date < Timestamp::now())
             .and_then(|date| u32::try_from(date.as_second()).ok());
-        Some(Self { date_seconds: stated.unwrap_or(commit.date_seconds), ..commit })
+        Some(Self { date_seconds: stated_seconds.unwrap_or(commit.date_seconds), ..commit })
     }
 }

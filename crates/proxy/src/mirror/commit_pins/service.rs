@@ -55,7 +55,7 @@ pub struct CommitPins {
     /// This member's random rank. If different commits are proposed concurrently, the reachable member with the lowest rank picks the
     /// winner.
     pub(super) rank: u64,
-    started: Instant,
+    started_at: Instant,
     started_ms: u64,
 }
 
@@ -79,7 +79,7 @@ impl CommitPins {
             journal: OnceLock::new(),
             members: cluster.map(Peers::new),
             rank: RandomState::new().hash_one(0_u8),
-            started: Instant::now(),
+            started_at: Instant::now(),
             started_ms: clock::now_ms(),
         }
     }
@@ -89,32 +89,32 @@ impl CommitPins {
         if let Some(commit) = self.confirmed_commit(name) {
             return Ok(Some(commit));
         }
-        let holdings = self.ask_all(name, None).await;
+        let replies = self.ask_all(name, None).await;
         let now_ms = self.now_ms();
         let is_agreed =
             self.table.lock().get(name, now_ms).is_some_and(|pin| pin.is_agreed(now_ms));
         // Require a majority here, before `confirm` runs. Otherwise the client's retries would keep renewing a pin that only a minority
         // holds.
-        if !is_agreed && !self.is_quorum(&holdings) {
+        if !is_agreed && !self.is_quorum(&replies) {
             return Err(PinError::NoMajority);
         }
-        unanimous_commit(&holdings)
+        unanimous_commit(&replies)
     }
 
     /// Proposes a commit for a new pin. Returns this commit, or the one that another request has proposed first.
     pub async fn propose(&self, name: &PinName, commit: &Commit) -> Result<Commit, PinError> {
-        let mut holdings = self.ask_all(name, None).await;
-        if let Some(held) = unanimous_commit(&holdings)? {
-            return Ok(held);
+        let mut replies = self.ask_all(name, None).await;
+        if let Some(pinned_commit) = unanimous_commit(&replies)? {
+            return Ok(pinned_commit);
         }
-        if !self.is_quorum(&holdings) {
+        if !self.is_quorum(&replies) {
             return Err(PinError::NoMajority);
         }
-        holdings.sort_by_key(|holding| holding.rank);
-        for holding in holdings {
-            let Some(member) = holding.member else { break };
-            let answer = self.ask(member, name, Some(commit)).await;
-            if let Some(decision) = answer.ok_or_log("a member does not decide on a commit") {
+        replies.sort_by_key(|reply| reply.rank);
+        for reply in replies {
+            let Some(member) = reply.member else { break };
+            let result = self.ask(member, name, Some(commit)).await;
+            if let Some(decision) = result.ok_or_log("a member does not decide on a commit") {
                 return decision.commit.ok_or(PinError::Full);
             }
         }
@@ -123,28 +123,28 @@ impl CommitPins {
 
     /// Asks all members to store the pin or extend its lifetime. Does nothing if the pin was confirmed within [`Self::RENEWAL`].
     pub async fn confirm(&self, name: &PinName, commit: &Commit) -> Result<(), PinError> {
-        if self.confirmed_commit(name).is_some_and(|held| held.id == commit.id) {
+        if self.confirmed_commit(name).is_some_and(|pinned_commit| pinned_commit.id == commit.id) {
             return Ok(());
         }
-        let began_ms = self.now_ms();
-        let mut holdings = self.ask_all(name, Some(commit)).await;
-        if unanimous_commit(&holdings)?.is_some_and(|held| held.id != commit.id) {
+        let started_ms = self.now_ms();
+        let mut replies = self.ask_all(name, Some(commit)).await;
+        if unanimous_commit(&replies)?.is_some_and(|pinned_commit| pinned_commit.id != commit.id) {
             return Err(PinError::Conflict);
         }
         if let Some(journal) = self.journal.get() {
             journal.wait_until_written().await;
         }
-        holdings.retain(|holding| holding.commit.is_some());
-        let is_agreed = self.is_quorum(&holdings);
+        replies.retain(|reply| reply.commit.is_some());
+        let is_agreed = self.is_quorum(&replies);
         let mut table = self.table.lock();
-        let pin = table.get(name, began_ms).ok_or(PinError::Full)?;
+        let pin = table.get(name, started_ms).ok_or(PinError::Full)?;
         if is_agreed {
-            pin.agreed_until_ms = pin.agreed_until_ms.max(began_ms + LIFETIME_MS);
+            pin.agreed_until_ms = pin.agreed_until_ms.max(started_ms + LIFETIME_MS);
         }
-        if !pin.is_agreed(began_ms) {
+        if !pin.is_agreed(started_ms) {
             return Err(PinError::NoMajority);
         }
-        pin.confirmed_until_ms = began_ms + RENEWAL_MS;
+        pin.confirmed_until_ms = started_ms + RENEWAL_MS;
         Ok(())
     }
 
@@ -161,13 +161,13 @@ impl CommitPins {
 
     /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Fails if `call` is malformed.
     pub(crate) fn answer_member(&self, call: Value) -> serde_json::Result<Value> {
-        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call)?;
-        serde_json::to_value(self.get_or_pin_locally(&name, offered.as_ref()))
+        let (name, proposed_commit): (PinName, Option<Commit>) = serde_json::from_value(call)?;
+        serde_json::to_value(self.get_or_pin_locally(&name, proposed_commit.as_ref()))
     }
 
     /// Whether the members that sent these replies form a quorum. Always true outside a cluster.
-    fn is_quorum(&self, holdings: &[Holding]) -> bool {
-        let ids = holdings.iter().map(|holding| holding.member);
+    fn is_quorum(&self, replies: &[Holding]) -> bool {
+        let ids = replies.iter().map(|reply| reply.member);
         self.members.as_ref().is_none_or(|members| members.is_quorum(ids))
     }
 
@@ -178,10 +178,10 @@ impl CommitPins {
         (pin.confirmed_until_ms > now_ms).then(|| pin.commit.clone())
     }
 
-    fn get_or_pin_locally(&self, name: &PinName, offered: Option<&Commit>) -> Holding {
+    fn get_or_pin_locally(&self, name: &PinName, proposed_commit: Option<&Commit>) -> Holding {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
-        if let Some(commit) = offered
+        if let Some(commit) = proposed_commit
             && table.offer(name, commit, now_ms)
             && let Some(journal) = self.journal.get()
         {
@@ -195,36 +195,37 @@ impl CommitPins {
         &self,
         member: u64,
         name: &PinName,
-        offered: Option<&Commit>,
+        proposed_commit: Option<&Commit>,
     ) -> Result<Holding, MemberError> {
-        let call = ProxyCall::CommitPin(json!([name, offered]));
+        let call = ProxyCall::CommitPin(json!([name, proposed_commit]));
         let members = self.members.as_ref().ok_or(MemberError::NoMember)?;
-        let answer = members.call_member(member, call).await.ok_or(MemberError::Unanswered)?;
-        let holding: Holding = serde_json::from_value(answer)?;
-        Ok(Holding { member: Some(member), ..holding })
+        let payload = members.call_member(member, call).await.ok_or(MemberError::Unanswered)?;
+        let reply: Holding = serde_json::from_value(payload)?;
+        Ok(Holding { member: Some(member), ..reply })
     }
 
-    /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `offered`. Returns the
+    /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `proposed_commit`. Returns the
     /// replies that arrived.
-    async fn ask_all(&self, name: &PinName, offered: Option<&Commit>) -> Vec<Holding> {
-        let others = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
-        let asking = join_all(others.into_iter().map(|member| self.ask(member, name, offered)));
-        let answers = asking.await;
-        answers
+    async fn ask_all(&self, name: &PinName, proposed_commit: Option<&Commit>) -> Vec<Holding> {
+        let peer_ids = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
+        let calls =
+            join_all(peer_ids.into_iter().map(|member| self.ask(member, name, proposed_commit)));
+        let replies = calls.await;
+        replies
             .into_iter()
-            .filter_map(|answer| answer.ok_or_log("a member does not name its pinned commit"))
-            .chain([self.get_or_pin_locally(name, offered)])
+            .filter_map(|reply| reply.ok_or_log("a member does not name its pinned commit"))
+            .chain([self.get_or_pin_locally(name, proposed_commit)])
             .collect()
     }
 
     /// The current time in Unix milliseconds, unaffected by system clock changes since startup.
     fn now_ms(&self) -> u64 {
-        self.started_ms + u64::try_from(self.started.elapsed().as_millis()).unwrap_or_default()
+        self.started_ms + u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or_default()
     }
 }
 
-fn unanimous_commit(holdings: &[Holding]) -> Result<Option<Commit>, PinError> {
-    let mut commits = holdings.iter().filter_map(|holding| holding.commit.as_ref());
+fn unanimous_commit(replies: &[Holding]) -> Result<Option<Commit>, PinError> {
+    let mut commits = replies.iter().filter_map(|reply| reply.commit.as_ref());
     let Some(first) = commits.next() else { return Ok(None) };
     if commits.all(|other| other.id == first.id) {
         Ok(Some(first.clone()))

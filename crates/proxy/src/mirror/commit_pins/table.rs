@@ -89,9 +89,9 @@ impl PinTable {
     }
 
     fn has_room(&self, address: Option<IpAddr>) -> bool {
-        let of_address = PinName(address, [0; 32])..=PinName(address, [u8::MAX; 32]);
+        let address_range = PinName(address, [0; 32])..=PinName(address, [u8::MAX; 32]);
         self.pins.len() < MAX_PINS_PER_ADDRESS
             || self.pins.len() < MAX_PINS
-                && self.pins.range(of_address).count() < MAX_PINS_PER_ADDRESS
+                && self.pins.range(address_range).count() < MAX_PINS_PER_ADDRESS
     }
 }

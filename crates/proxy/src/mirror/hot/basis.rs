@@ -23,7 +23,7 @@ pub(in crate::mirror) struct AnswerBasis {
     pub(super) watches: Vec<ChangeWatch>,
     /// If the response is a package index, the record of when that index was last served. Each reuse of the response must update this
     /// record.
-    pub(super) index: Option<Weak<ServedIndex>>,
+    pub(super) served_index: Option<Weak<ServedIndex>>,
     /// The maximum time for which the response may be reused. If `None`, the only time limit is the freshness of the stored responses
     /// `head` and `body`.
     pub(super) lifetime: Option<Duration>,
@@ -53,7 +53,14 @@ impl AnswerBasis {
                 (None, None, Some(lifetime))
             }
         };
-        extensions.insert(Self { head, body, watches: Vec::new(), index: None, lifetime, pull });
+        extensions.insert(Self {
+            head,
+            body,
+            watches: Vec::new(),
+            served_index: None,
+            lifetime,
+            pull,
+        });
     }
 
     /// Marks `response` as reusable for [`DERIVED_LIFETIME`]. Only for requests that never go to an origin.
@@ -73,15 +80,15 @@ impl AnswerBasis {
         }
     }
 
-    /// Makes reuse of the response `body` also depend on `named`, the headers-only cache entry that pointed to it. If `named` was not a
-    /// fresh hit, `body` cannot be reused at all.
+    /// Makes reuse of the response `body_response` also depend on `name_response`, the headers-only cache entry that pointed to it. If `name_response` was not a
+    /// fresh hit, `body_response` cannot be reused at all.
     pub(in crate::mirror) fn link_name_to_body(
-        named: &mut ProxyResponse,
-        body: &mut ProxyResponse,
+        name_response: &mut ProxyResponse,
+        body_response: &mut ProxyResponse,
     ) {
-        match named.head.extensions_mut().remove::<FreshSource>() {
-            Some(name) => drop(body.head.extensions_mut().insert(NameSource(name))),
-            None => Self::prevent_reuse(body),
+        match name_response.head.extensions_mut().remove::<FreshSource>() {
+            Some(name) => drop(body_response.head.extensions_mut().insert(NameSource(name))),
+            None => Self::prevent_reuse(body_response),
         }
     }
 
@@ -107,7 +114,7 @@ impl AnswerBasis {
         index: Weak<ServedIndex>,
         lifetime: Option<Duration>,
     ) {
-        self.index = Some(index);
+        self.served_index = Some(index);
         self.lifetime = self.lifetime.into_iter().chain(lifetime).min();
     }
 }

@@ -64,33 +64,33 @@ pub struct MirrorHit {
     pub result: CacheResult,
     /// How to fetch the body from the origin again, as `(kind of request, whether it carries the client's credentials)`. Set only if the
     /// body is read from a fresh cached response.
-    pub(super) step: Option<(MirrorStep, bool)>,
+    pub(super) refetch_step: Option<(MirrorStep, bool)>,
     pull: Option<Pull>,
 }
 
 /// A snapshot of the node's change counters, taken before a request is handled. The response may be remembered for repeated requests, and
 /// becomes invalid when the counters change.
 pub(super) struct NodeCounters {
-    soft_purges: u64,
-    records: Option<ChangeWatch>,
-    revision: Option<StoredRevision>,
+    soft_purge_count: u64,
+    records_watch: Option<ChangeWatch>,
+    cache_revision: Option<StoredRevision>,
 }
 
 struct HotAnswer {
     selector: OwnedSelector,
     /// The version of the routing table (`Routes::number`) when the answer was remembered.
-    routes: u64,
-    route: RouteId,
-    soft_purges: u64,
+    routes_version: u64,
+    route_id: RouteId,
+    soft_purge_count: u64,
     watches: Box<[ChangeWatch]>,
-    index: Option<Weak<ServedIndex>>,
+    served_index: Option<Weak<ServedIndex>>,
     source: AnswerSource,
     body: KnownBody,
     /// The time at which this entry expires, in Unix milliseconds. It expires earlier if the cached response in `source` becomes stale.
-    until_ms: u64,
+    expires_ms: u64,
     status: StatusCode,
     /// The response headers. Their `Age` must be updated when the current time leaves the interval `valid_ms`.
-    fields: HeaderMap,
+    headers: HeaderMap,
     valid_ms: Range<u64>,
     hit: Arc<MirrorHit>,
 }
@@ -124,37 +124,39 @@ impl MirrorService {
             let table = table.as_mut()?;
             let selector = RequestSelector::from_parts(request, is_https)?;
             let hash = selector.url_hash();
-            let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
-            let answer = table.find(selector.table_hash(hash), fits)?;
+            let is_match = |entry: &HotAnswer| selector.matches(&entry.selector);
+            let entry = table.find(selector.table_hash(hash), is_match)?;
             // Reuse the response only while this member is up to date with the cluster. Otherwise it could have missed an acknowledged
             // purge of the response.
-            let holds = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
-                && answer.routes == routes.load().number
-                && answer.soft_purges == self.store.soft_purges.update_count()
-                && answer.watches.iter().all(ChangeWatch::is_unchanged)
-                && answer.index.as_ref().is_none_or(|index| index.strong_count() > 0)
-                && answer.update_age(now(), self);
-            if !holds {
+            let is_valid = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+                && entry.routes_version == routes.load().table_id
+                && entry.soft_purge_count == self.store.soft_purges.update_count()
+                && entry.watches.iter().all(ChangeWatch::is_unchanged)
+                && entry.served_index.as_ref().is_none_or(|index| index.strong_count() > 0)
+                && entry.update_age(now(), self);
+            if !is_valid {
                 return None;
             }
-            let name = match &answer.source {
-                AnswerSource::Fresh { head, is_name } => is_name.then_some(&head.known),
+            let name_handle = match &entry.source {
+                AnswerSource::Fresh { head, is_name } => is_name.then_some(&head.object_handle),
                 AnswerSource::Derived(revision) if self.stored_revision()? == *revision => None,
                 AnswerSource::Derived(_) => return None,
             };
-            let body = match &answer.body {
-                KnownBody::Stored(known, range) => {
-                    HotBody::Stored(self.store.find_again(known, name)?, range.clone())
-                }
+            let body = match &entry.body {
+                KnownBody::Stored(object_handle, range) => HotBody::Stored(
+                    self.store.find_again(object_handle, name_handle)?,
+                    range.clone(),
+                ),
                 KnownBody::Made(bytes) => HotBody::Made(bytes.clone()),
-                KnownBody::Rewritten(known, bytes) => {
-                    self.store.find_again(known, name)?;
+                KnownBody::Rewritten(object_handle, bytes) => {
+                    self.store.find_again(object_handle, name_handle)?;
                     HotBody::Made(bytes.clone())
                 }
             };
-            let fields = answer.fields.clone();
-            let hit = HotHit { status: answer.status, fields, body, route: answer.route, hash };
-            Some((hit, answer.hit.clone()))
+            let headers = entry.headers.clone();
+            let hit =
+                HotHit { status: entry.status, fields: headers, body, route: entry.route_id, hash };
+            Some((hit, entry.hit.clone()))
         })
     }
 
@@ -167,75 +169,86 @@ impl MirrorService {
 
     /// Reads the change counters that invalidate remembered responses. Returns `None` if this member's artifact records are not up to date.
     pub(super) fn node_counters(&self) -> Option<NodeCounters> {
-        let records = match self.cache.record_source() {
+        let records_watch = match self.cache.record_source() {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
-        let soft_purges = self.store.soft_purges.update_count();
-        Some(NodeCounters { soft_purges, records, revision: self.settled_revision() })
+        let soft_purge_count = self.store.soft_purges.update_count();
+        Some(NodeCounters {
+            soft_purge_count,
+            records_watch,
+            cache_revision: self.settled_revision(),
+        })
     }
 
-    /// Adds `answer` to this thread's table of recent responses, if an [`AnswerBasis`] marks it as reusable.
+    /// Adds `response` to this thread's table of recent responses, if an [`AnswerBasis`] marks it as reusable.
     pub(super) fn insert_hot(
         &self,
         request: &ProxyRequest,
-        before: NodeCounters,
-        answer: &mut ProxyResponse,
+        counters: NodeCounters,
+        response: &mut ProxyResponse,
     ) {
-        let Some(basis) = answer.head.extensions_mut().remove::<AnswerBasis>() else { return };
+        let Some(basis) = response.head.extensions_mut().remove::<AnswerBasis>() else { return };
         let Some(selector) = RequestSelector::from_request(request) else { return };
-        let Some((source, body)) = source_and_body(&basis, before.revision, answer) else { return };
-        let step = match (&source, &answer.body) {
-            (AnswerSource::Fresh { .. }, ProxyBody::Stored(body)) => body.request.mirrored.as_ref(),
+        let Some((source, body)) = source_and_body(&basis, counters.cache_revision, response)
+        else {
+            return;
+        };
+        let refetch_step = match (&source, &response.body) {
+            (AnswerSource::Fresh { .. }, ProxyBody::Stored(body)) => {
+                body.request.mirror_request.as_ref()
+            }
             _ => None,
         };
-        let step = step.map(|asked| (asked.step.clone(), asked.credentials.is_some()));
-        let (body_len, made_bytes) = match &body {
+        let refetch_step = refetch_step.map(|mirror_request| {
+            (mirror_request.step.clone(), mirror_request.credentials.is_some())
+        });
+        let (body_len, generated_bytes) = match &body {
             KnownBody::Stored(_, range) => (range.end - range.start, 0),
             KnownBody::Made(bytes) | KnownBody::Rewritten(_, bytes) => {
                 (bytes.len() as u64, bytes.len())
             }
         };
-        let status = answer.head.status();
-        let fields = answer.head.headers();
-        let field_bytes: usize =
-            fields.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let status = response.head.status();
+        let headers = response.head.headers();
+        let header_bytes: usize =
+            headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if !matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
             || request.method == Method::HEAD && body_len > 0
-            || made_bytes > MAX_GENERATED_PAGE_BYTES
-            || selector.text_len() + field_bytes > MAX_TEXT_BYTES
+            || generated_bytes > MAX_GENERATED_PAGE_BYTES
+            || selector.text_len() + header_bytes > MAX_TEXT_BYTES
         {
             return;
         }
         let sources = basis.head.iter().chain(&basis.body);
         let bytes = size_of::<HotAnswer>()
             + size_of::<MirrorHit>()
-            + hot::FIELD_BYTES * fields.capacity()
-            + field_bytes
-            + made_bytes
+            + hot::FIELD_BYTES * headers.capacity()
+            + header_bytes
+            + generated_bytes
             + 2 * selector.text_len()
-            + sources.map(|source| source.weight).sum::<usize>();
+            + sources.map(|source| source.memory_bytes).sum::<usize>();
         let now = now();
-        let make = || HotAnswer {
+        let make_entry = || HotAnswer {
             selector: selector.to_owned(),
-            routes: request.route.routes,
-            route: request.route.id(),
-            soft_purges: before.soft_purges,
-            until_ms: reuse_deadline_ms(&basis, now),
-            watches: basis.watches.into_iter().chain(before.records).collect(),
-            index: basis.index,
+            routes_version: request.route.table_id,
+            route_id: request.route.id(),
+            soft_purge_count: counters.soft_purge_count,
+            expires_ms: reuse_deadline_ms(&basis, now),
+            watches: basis.watches.into_iter().chain(counters.records_watch).collect(),
+            served_index: basis.served_index,
             source,
             body,
             status,
-            fields: fields.clone(),
+            headers: headers.clone(),
             valid_ms: now.unix_ms()..now.unix_ms(),
-            hit: Arc::new(MirrorHit { result: answer.result, step, pull: basis.pull }),
+            hit: Arc::new(MirrorHit { result: response.result, refetch_step, pull: basis.pull }),
         };
         ANSWERS.with_borrow_mut(|table| {
             let table = table.get_or_insert_with(|| hot::thread_table(&self.cache));
-            let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
+            let is_match = |response: &HotAnswer| selector.matches(&response.selector);
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-            table.replace(selector.table_hash(selector.url_hash()), fits, bytes, make);
+            table.replace(selector.table_hash(selector.url_hash()), is_match, bytes, make_entry);
         });
     }
 }
@@ -247,41 +260,43 @@ impl HotAnswer {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let AnswerSource::Fresh { head: FreshSource { head, known, .. }, .. } = &self.source else {
-            return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.until_ms;
+        let AnswerSource::Fresh { head: FreshSource { head, object_handle, .. }, .. } =
+            &self.source
+        else {
+            return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.expires_ms;
         };
         let store = &mirrors.store;
-        let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
+        let Some((valid_ms, cache_status)) = hot::status_at(head, now) else { return false };
         // Reopen the entry with the headers to mark it as used. Otherwise the cache would evict that entry while its body is still in
         // demand.
-        if now.unix_ms() >= self.until_ms || store.find_again(known, None).is_none() {
+        if now.unix_ms() >= self.expires_ms || store.find_again(object_handle, None).is_none() {
             return false;
         }
-        if let Some(index) = self.index.as_ref().and_then(Weak::upgrade) {
-            mirrors.versions.record_served_again(&index);
+        if let Some(index) = self.served_index.as_ref().and_then(Weak::upgrade) {
+            mirrors.index_versions.record_served_again(&index);
         }
         if let Some(age) = head.headers_at(now).remove(AGE) {
-            self.fields.insert(AGE, age);
+            self.headers.insert(AGE, age);
         }
-        if let Entry::Occupied(mut lines) = self.fields.entry(CACHE_STATUS)
-            && let Some(last) = lines.iter_mut().last()
+        if let Entry::Occupied(mut lines) = self.headers.entry(CACHE_STATUS)
+            && let Some(last_line) = lines.iter_mut().last()
         {
-            *last = status;
+            *last_line = cache_status;
         }
-        self.valid_ms = valid_ms.start..valid_ms.end.min(self.until_ms);
+        self.valid_ms = valid_ms.start..valid_ms.end.min(self.expires_ms);
         true
     }
 }
 
-/// Extracts the source and body of `answer`, to store them in this thread's table of recent responses. Returns `None` if `answer` cannot be
-/// reused. `revision` is the cache's change counter. The caller must read it before building `answer`.
+/// Extracts the source and body of `response`, to store them in this thread's table of recent responses. Returns `None` if `response` cannot be
+/// reused. `revision` is the cache's change counter. The caller must read it before building `response`.
 fn source_and_body(
     basis: &AnswerBasis,
     revision: Option<StoredRevision>,
-    answer: &ProxyResponse,
+    response: &ProxyResponse,
 ) -> Option<(AnswerSource, KnownBody)> {
     let Some(head) = &basis.head else {
-        let body = match &answer.body {
+        let body = match &response.body {
             ProxyBody::Stored(body) => KnownBody::Stored(body.object.known(), body.range.clone()),
             ProxyBody::Bytes(bytes) => KnownBody::Made(bytes.clone()),
             ProxyBody::Empty => KnownBody::Made(Bytes::new()),
@@ -289,15 +304,15 @@ fn source_and_body(
         };
         return Some((AnswerSource::Derived(revision?), body));
     };
-    let known = basis.body.as_ref().unwrap_or(head).known.clone();
-    let body = match &answer.body {
-        _ if answer.result.served != Served::Hit => return None,
-        ProxyBody::Stored(body) => KnownBody::Stored(known, body.range.clone()),
-        ProxyBody::Empty => KnownBody::Stored(known, 0..0),
+    let object_handle = basis.body.as_ref().unwrap_or(head).object_handle.clone();
+    let body = match &response.body {
+        _ if response.result.served != Served::Hit => return None,
+        ProxyBody::Stored(body) => KnownBody::Stored(object_handle, body.range.clone()),
+        ProxyBody::Empty => KnownBody::Stored(object_handle, 0..0),
         ProxyBody::Bytes(bytes)
-            if answer.head.extensions().get::<RewrittenFromStore>().is_some() =>
+            if response.head.extensions().get::<RewrittenFromStore>().is_some() =>
         {
-            KnownBody::Rewritten(known, bytes.clone())
+            KnownBody::Rewritten(object_handle, bytes.clone())
         }
         _ => return None,
     };
@@ -308,8 +323,8 @@ fn source_and_body(
 /// Returns the deadline for reusing a response, in Unix milliseconds. Two optional limits apply, and the earlier one wins:
 /// `now + basis.lifetime`, and the expiry of the body if it is stored separately. Returns `u64::MAX` if there is no limit.
 fn reuse_deadline_ms(basis: &AnswerBasis, now: Timestamp) -> u64 {
-    let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
-    let left = of_body.into_iter().chain(basis.lifetime).min();
-    let left_ms = left.and_then(|left| u64::try_from(left.as_millis()).ok());
-    now.unix_ms().saturating_add(left_ms.unwrap_or(u64::MAX))
+    let body_ttl = basis.body.as_ref().map(|body| body.time_to_live(now));
+    let remaining = body_ttl.into_iter().chain(basis.lifetime).min();
+    let remaining_ms = remaining.and_then(|remaining| u64::try_from(remaining.as_millis()).ok());
+    now.unix_ms().saturating_add(remaining_ms.unwrap_or(u64::MAX))
 }

@@ -47,8 +47,8 @@ impl<'a> RequestSelector<&'a [u8]> {
         let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
         // The pull statistics record the name of the client's token. So a response for a named token is reusable only if the selector
         // contains that token.
-        let is_told_apart = client.token_name.is_none() || token.is_some();
-        (is_told_apart && !client.is_member).then(|| Self {
+        let identifies_token = client.token_name.is_none() || token.is_some();
+        (identifies_token && !client.is_member).then(|| Self {
             authorization: token.or(selector.authorization),
             public_url: client.public_url.clone(),
             ..selector
@@ -63,11 +63,11 @@ impl<'a> RequestSelector<&'a [u8]> {
         is_https: bool,
     ) -> Option<Self> {
         // Allow only `Accept` to be repeated. Docker sends several `Accept` lines, and a mirror reads only the first.
-        let repeated = headers.len() - headers.keys_len();
-        let repeats_only_accept = || repeated + 1 == headers.get_all(ACCEPT).iter().count();
+        let duplicate_count = headers.len() - headers.keys_len();
+        let repeats_only_accept = || duplicate_count + 1 == headers.get_all(ACCEPT).iter().count();
         if !matches!(*method, Method::GET | Method::HEAD)
             || uri.authority().is_some()
-            || repeated > 0 && !repeats_only_accept()
+            || duplicate_count > 0 && !repeats_only_accept()
         {
             return None;
         }
@@ -84,17 +84,17 @@ impl<'a> RequestSelector<&'a [u8]> {
         };
         for (name, value) in headers {
             let value = value.as_bytes();
-            let is = |text: &str| value.eq_ignore_ascii_case(text.as_bytes());
+            let value_is = |text: &str| value.eq_ignore_ascii_case(text.as_bytes());
             match name.as_str() {
                 "accept" => selector.accept = selector.accept.or(Some(value)),
                 "authorization" => selector.authorization = Some(value),
                 "if-none-match" => selector.if_none_match = Some(value),
                 "if-modified-since" => selector.if_modified_since = Some(value),
                 // Other `Connection` values can name any header as hop-by-hop, and the mirror would then ignore that header.
-                "connection" if !is("keep-alive") && !is("close") => return None,
+                "connection" if !value_is("keep-alive") && !value_is("close") => return None,
                 // These two values do not affect the response, because a mirror obeys only `only-if-cached`. pip sends `max-age=0` for
                 // every page.
-                "cache-control" if !is("max-age=0") && !is("no-cache") => return None,
+                "cache-control" if !value_is("max-age=0") && !value_is("no-cache") => return None,
                 "if-match"
                 | "if-range"
                 | "if-unmodified-since"
@@ -113,9 +113,10 @@ impl<'a> RequestSelector<&'a [u8]> {
         url_hash(self.host, self.target)
     }
 
-    /// Combines the URL hash `of_url` with the credentials, so that different users of one URL do not collide in the table.
-    pub(super) fn table_hash(&self, of_url: u64) -> u64 {
-        self.authorization.map_or(of_url, |login| url_hash(&of_url.to_le_bytes(), login))
+    /// Combines the URL hash `base_hash` with the credentials, so that different users of one URL do not collide in the table.
+    pub(super) fn table_hash(&self, base_hash: u64) -> u64 {
+        self.authorization
+            .map_or(base_hash, |credentials| url_hash(&base_hash.to_le_bytes(), credentials))
     }
 
     pub(super) fn matches(&self, other: &OwnedSelector) -> bool {

@@ -32,36 +32,37 @@ pub struct PullCoverage {
 }
 
 impl PullCoverage {
-    /// Goes back through `length_ms` of the node's uptime, and returns the timestamp reached. A pull with an earlier timestamp is at least
-    /// `length_ms` old. If the wall clock jumped during that period, returns the period's lowest clock reading.
+    /// Goes back through `uptime_ms` of the node's uptime, and returns the timestamp reached. A pull with an earlier timestamp is at least
+    /// `uptime_ms` old. If the wall clock jumped during that period, returns the period's lowest clock reading.
     ///
     /// Returns `None` if pulls since then may be missing from the statistics. `members` holds the current cluster members' IDs.
-    pub fn cutoff_ms(&self, length_ms: u64, members: &[u64]) -> Option<u64> {
-        let cutoff_ms = self.earliest_within(length_ms)?;
-        let former = self.members.iter().filter(|(id, _)| !members.contains(id));
-        let mut losses =
-            former.map(|(_, left_ms)| left_ms.unwrap_or(u64::MAX)).chain(self.forgotten_ms);
-        losses.all(|lost_ms| lost_ms < cutoff_ms).then_some(cutoff_ms)
+    pub fn cutoff_ms(&self, uptime_ms: u64, members: &[u64]) -> Option<u64> {
+        let cutoff_ms = self.earliest_within(uptime_ms)?;
+        let former_members = self.members.iter().filter(|(id, _)| !members.contains(id));
+        let mut loss_times = former_members
+            .map(|(_, departed_ms)| departed_ms.unwrap_or(u64::MAX))
+            .chain(self.forgotten_ms);
+        loss_times.all(|lost_ms| lost_ms < cutoff_ms).then_some(cutoff_ms)
     }
 
-    fn earliest_within(&self, mut length_ms: u64) -> Option<u64> {
+    fn earliest_within(&self, mut uptime_ms: u64) -> Option<u64> {
         let mut earliest_ms = u64::MAX;
         for &(from_ms, to_ms) in self.runs.iter().rev() {
             let run_ms = to_ms.saturating_sub(from_ms);
-            if length_ms <= run_ms {
-                return Some(earliest_ms.min(to_ms - length_ms));
+            if uptime_ms <= run_ms {
+                return Some(earliest_ms.min(to_ms - uptime_ms));
             }
-            length_ms -= run_ms;
+            uptime_ms -= run_ms;
             earliest_ms = earliest_ms.min(from_ms);
         }
-        self.has_first_run.then(|| earliest_ms.saturating_sub(length_ms))
+        self.has_first_run.then(|| earliest_ms.saturating_sub(uptime_ms))
     }
 
     /// Records a restart at `time_ms`. Extends the last uptime period if the downtime was short, and otherwise starts a new period.
     pub(super) fn resume(&mut self, time_ms: u64) {
-        let recent = time_ms.saturating_sub(MAX_RESTART_MS)..=time_ms;
+        let restart_window = time_ms.saturating_sub(MAX_RESTART_MS)..=time_ms;
         match self.runs.back_mut() {
-            Some((_, to_ms)) if recent.contains(&*to_ms) => *to_ms = time_ms,
+            Some((_, to_ms)) if restart_window.contains(&*to_ms) => *to_ms = time_ms,
             _ => self.begin_run(time_ms),
         }
     }
@@ -93,19 +94,19 @@ impl PullCoverage {
     /// whether anything changed.
     pub(super) fn note_members(&mut self, members: &[u64], time_ms: u64) -> bool {
         let mut is_changed = false;
-        for (id, left_ms) in &mut self.members {
-            if left_ms.is_none() && !members.contains(id) {
-                *left_ms = Some(time_ms);
+        for (id, departed_ms) in &mut self.members {
+            if departed_ms.is_none() && !members.contains(id) {
+                *departed_ms = Some(time_ms);
                 is_changed = true;
             }
         }
         for id in members {
             is_changed |= self.members.insert(*id, None) != Some(None);
         }
-        let last_ms = self.members.values().copied().max().flatten();
+        let last_departure_ms = self.members.values().copied().max().flatten();
         if self.members.len() > members.len() + MAX_FORMER_MEMBERS {
-            self.forget_until(last_ms);
-            self.members.retain(|_, left_ms| left_ms.is_none());
+            self.forget_until(last_departure_ms);
+            self.members.retain(|_, departed_ms| departed_ms.is_none());
         }
         is_changed
     }

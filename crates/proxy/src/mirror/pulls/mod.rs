@@ -66,7 +66,7 @@ type VersionKey = (Cow<'static, str>, String, String);
 pub(super) struct Pull {
     version: VersionKey,
     /// For a model, the hash of the requested file's path. `None` for images and packages.
-    file: Option<u64>,
+    file_hash: Option<u64>,
     begins_download: bool,
     token_name: Option<Arc<str>>,
 }
@@ -110,7 +110,9 @@ impl PullCount {
     fn record(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
         // One pull of a model fetches many files, so count only the downloads of one file: the first that was ever fetched.
         if pull.begins_download
-            && pull.file.is_none_or(|file| *self.marker.get_or_insert(file) == file)
+            && pull
+                .file_hash
+                .is_none_or(|file_hash| *self.marker.get_or_insert(file_hash) == file_hash)
         {
             self.count += 1;
         }
@@ -118,20 +120,20 @@ impl PullCount {
         self.last_ms = Some(time_ms);
         self.last_address = address;
         set_token(&mut self.last_token, token);
-        let known = self.client_index(address, token);
-        let grows = known.is_none() && self.clients.len() < MAX_CLIENTS;
-        if grows {
+        let existing_index = self.client_index(address, token);
+        let adds_client = existing_index.is_none() && self.clients.len() < MAX_CLIENTS;
+        if adds_client {
             self.clients.push(PullClient::default());
         }
-        let place = known.unwrap_or(self.clients.len() - 1);
-        self.clients[..=place].rotate_right(1);
+        let index = existing_index.unwrap_or(self.clients.len() - 1);
+        self.clients[..=index].rotate_right(1);
         let client = &mut self.clients[0];
         client.last_ms = time_ms;
-        if known.is_none() {
+        if existing_index.is_none() {
             client.address = address;
             set_token(&mut client.token, token);
         }
-        grows
+        adds_client
     }
 }
 
@@ -149,42 +151,42 @@ impl Pull {
     pub(super) fn from_response(
         request: &ProxyRequest,
         preset: &dyn Preset,
-        place: &Place,
+        location: &Place,
         head: &Response<()>,
     ) -> Option<Self> {
-        let is_look = request
+        let is_cache_probe = request
             .headers
             .get(CACHE_CONTROL)
             .is_some_and(|value| value.as_bytes().starts_with(b"only-if-cached"));
-        let is_given = head.status().is_success() || head.status() == StatusCode::NOT_MODIFIED;
-        if !is_given || is_look || request.is_warming() {
+        let is_served = head.status().is_success() || head.status() == StatusCode::NOT_MODIFIED;
+        if !is_served || is_cache_probe || request.is_warming() {
             return None;
         }
-        let subject = preset.subject(place)?;
+        let subject = preset.subject(location)?;
         let is_image = preset.has_blobs() && !preset.is_hub();
-        let stated = match () {
+        let header_version = match () {
             () if preset.is_hub() => HubRequest::commit_of(head.headers()).map(str::to_owned),
             () if is_image => {
                 preset.promised_digest(head.headers()).map(|digest| digest.to_string())
             }
             () => None,
         };
-        let named = subject.version.filter(|_| subject.file.is_some() != is_image)?;
-        let version = stated.unwrap_or(named);
+        let path_version = subject.version.filter(|_| subject.file.is_some() != is_image)?;
+        let version = header_version.unwrap_or(path_version);
         if subject.repository.len() + version.len() > MAX_NAME_BYTES {
             return None;
         }
-        let is_first = request
+        let starts_at_zero = request
             .headers
             .get(RANGE)
             .is_none_or(|range| range.as_bytes().starts_with(b"bytes=0-"));
-        let file = preset
+        let file_hash = preset
             .is_hub()
             .then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&subject.file));
         Some(Self {
             version: (preset.about().name.into(), subject.repository, version),
-            file,
-            begins_download: request.method == Method::GET && is_first,
+            file_hash,
+            begins_download: request.method == Method::GET && starts_at_zero,
             token_name: request.client.token_name.clone(),
         })
     }

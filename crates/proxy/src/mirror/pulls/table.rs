@@ -35,21 +35,21 @@ type SavedCounts = Vec<(VersionKey, PullCount)>;
 #[derive(Debug)]
 pub struct PullTable {
     state: Mutex<TableState>,
-    has_news: Notify,
+    pending_notify: Notify,
 }
 
 #[derive(Debug)]
 struct TableState {
     versions: HashMap<Arc<VersionKey>, CountedVersion, DefaultHashBuilder>,
     /// The versions whose counts are queued for appending to the statistics file, without duplicates.
-    news: Vec<Arc<VersionKey>>,
+    pending_appends: Vec<Arc<VersionKey>>,
     /// The number of entries appended to the statistics file since it was last rewritten in full.
-    appended: usize,
+    appended_entries: usize,
     coverage: PullCoverage,
     covered_until: Instant,
     /// When the statistics file was last rewritten. `None` if this process has not written it yet, or if the last rewrite failed.
     saved_at: Option<Instant>,
-    is_changed: bool,
+    is_dirty: bool,
 }
 
 #[derive(Debug, Default)]
@@ -73,14 +73,14 @@ impl Default for PullTable {
         coverage.begin_run(now_ms());
         let state = TableState {
             versions: HashMap::default(),
-            news: Vec::new(),
-            appended: 0,
+            pending_appends: Vec::new(),
+            appended_entries: 0,
             coverage,
             covered_until: Instant::now(),
             saved_at: None,
-            is_changed: false,
+            is_dirty: false,
         };
-        Self { state: Mutex::new(state), has_news: Notify::new() }
+        Self { state: Mutex::new(state), pending_notify: Notify::new() }
     }
 }
 
@@ -89,16 +89,18 @@ impl PullTable {
         let time_ms = now_ms();
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        state.is_changed = true;
-        let has_room = state.appended < MAX_APPENDED;
-        let is_news = match state.versions.get_mut(&pull.version) {
-            Some(version) => version.record(pull, address, time_ms, has_room),
-            None => state.entry(pull.version.clone()).record(pull, address, time_ms, has_room),
+        state.is_dirty = true;
+        let may_append_repeats = state.appended_entries < MAX_APPENDED;
+        let needs_append = match state.versions.get_mut(&pull.version) {
+            Some(version) => version.record(pull, address, time_ms, may_append_repeats),
+            None => {
+                state.entry(pull.version.clone()).record(pull, address, time_ms, may_append_repeats)
+            }
         };
-        if is_news && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
-            state.news.push(Arc::clone(key));
+        if needs_append && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
+            state.pending_appends.push(Arc::clone(key));
             drop(guard);
-            self.has_news.notify_one();
+            self.pending_notify.notify_one();
         }
     }
 
@@ -106,10 +108,10 @@ impl PullTable {
     pub(crate) fn counts_for(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
         let mut selected = Vec::new();
         let state = self.state.lock();
-        for (key, counted) in &state.versions {
+        for (key, entry) in &state.versions {
             let (kind, repository, version) = &**key;
             if **kind == *name.kind.about().name && name.selects(repository) {
-                selected.push((repository.clone(), version.clone(), counted.pulls.clone()));
+                selected.push((repository.clone(), version.clone(), entry.pulls.clone()));
             }
         }
         selected
@@ -124,7 +126,7 @@ impl PullTable {
     pub fn note_members(&self, members: &[u64]) {
         let mut state = self.state.lock();
         let is_changed = state.coverage.note_members(members, now_ms());
-        state.is_changed |= is_changed;
+        state.is_dirty |= is_changed;
     }
 
     /// Records that this is the node's first start, so no earlier pulls can be missing from the statistics.
@@ -134,25 +136,26 @@ impl PullTable {
 
     /// Waits until there may be new pull counts to [append](Self::append) to the statistics file. Cancel safe.
     pub async fn await_news(&self) {
-        self.has_news.notified().await;
+        self.pending_notify.notified().await;
     }
 
     /// Loads the counts that an earlier run has saved. Blocks.
     pub fn load(&self, path: &Path) -> io::Result<()> {
         let bytes = std::fs::read(path)?;
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
-        let mut saved: SavedCounts = serde_json::from_slice(lines.next().unwrap_or_default())?;
+        let mut saved_counts: SavedCounts =
+            serde_json::from_slice(lines.next().unwrap_or_default())?;
         // The second line is optional, because files from earlier releases have only the first.
         let coverage = lines.next().map(serde_json::from_slice::<PullCoverage>).transpose()?;
         // Skip an unterminated last line, which a crash may have cut off.
         for line in lines.filter(|line| line.ends_with(b"\n")) {
-            saved.extend(serde_json::from_slice::<SavedCounts>(line)?);
+            saved_counts.extend(serde_json::from_slice::<SavedCounts>(line)?);
         }
         let mut state = self.state.lock();
         state.coverage = coverage.unwrap_or_default();
         state.coverage.resume(now_ms());
         state.covered_until = Instant::now();
-        for (key, mut pulls) in saved {
+        for (key, mut pulls) in saved_counts {
             if pulls.clients.is_empty() {
                 pulls.clients = pulls.last_client().into_iter().collect();
             }
@@ -165,25 +168,25 @@ impl PullTable {
     pub fn is_due(&self) -> bool {
         let mut state = self.state.lock();
         state.advance_coverage();
-        state.is_changed || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_SAVE_INTERVAL)
+        state.is_dirty || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_SAVE_INTERVAL)
     }
 
     /// Writes all statistics to the file at `path`, replacing its contents. Blocks.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         let coverage = state.advance_coverage().clone();
-        let mut all = SavedCounts::with_capacity(state.versions.len());
+        let mut counts = SavedCounts::with_capacity(state.versions.len());
         for (key, version) in &mut state.versions {
             version.save_state = SaveState::NoPull;
-            all.push((VersionKey::clone(key), version.pulls.clone()));
+            counts.push((VersionKey::clone(key), version.pulls.clone()));
         }
-        state.news.clear();
-        state.appended = 0;
-        state.is_changed = false;
+        state.pending_appends.clear();
+        state.appended_entries = 0;
+        state.is_dirty = false;
         state.saved_at = Some(Instant::now());
         drop(state);
         let text =
-            format!("{}\n{}\n", serde_json::to_string(&all)?, serde_json::to_string(&coverage)?);
+            format!("{}\n{}\n", serde_json::to_string(&counts)?, serde_json::to_string(&coverage)?);
         replace_file(path, text.as_bytes()).inspect_err(|_| {
             self.state.lock().saved_at = None;
             // Delete the outdated file. After a restart, it would wrongly show that there were no pulls since it was written.
@@ -193,11 +196,13 @@ impl PullTable {
 
     /// Appends the new pulls to the file, or replaces the file if that is not possible. Blocks.
     pub fn append(&self, path: &Path) -> io::Result<()> {
-        let Some(news) = self.state.lock().take_pending_counts() else { return self.save(path) };
-        if news.is_empty() {
+        let Some(pending_counts) = self.state.lock().take_pending_counts() else {
+            return self.save(path);
+        };
+        if pending_counts.is_empty() {
             return Ok(());
         }
-        let line = serde_json::to_string(&news)? + "\n";
+        let line = serde_json::to_string(&pending_counts)? + "\n";
         let file = File::options().append(true).open(path);
         file.and_then(|mut file| file.write_all(line.as_bytes())).or_else(|_| self.save(path))
     }
@@ -215,15 +220,15 @@ impl TableState {
     fn forget_oldest(&mut self) {
         let mut times: Vec<_> =
             self.versions.values().map(|version| version.pulls.last_ms).collect();
-        let until_ms = *times.select_nth_unstable(self.versions.len() / 8).1;
-        self.versions.retain(|_, version| version.pulls.last_ms > until_ms);
-        self.news.retain(|key| self.versions.contains_key(key));
-        self.coverage.forget_until(until_ms);
+        let cutoff_ms = *times.select_nth_unstable(self.versions.len() / 8).1;
+        self.versions.retain(|_, version| version.pulls.last_ms > cutoff_ms);
+        self.pending_appends.retain(|key| self.versions.contains_key(key));
+        self.coverage.forget_until(cutoff_ms);
     }
 
     fn advance_coverage(&mut self) -> &PullCoverage {
-        let earlier = std::mem::replace(&mut self.covered_until, Instant::now());
-        let elapsed = self.covered_until.saturating_duration_since(earlier);
+        let previous_end = std::mem::replace(&mut self.covered_until, Instant::now());
+        let elapsed = self.covered_until.saturating_duration_since(previous_end);
         self.coverage.advance(now_ms(), elapsed.as_millis().try_into().unwrap_or_default());
         &self.coverage
     }
@@ -231,39 +236,40 @@ impl TableState {
     /// Drains the counts that are queued for appending to the statistics file. Returns `None` if the file must first be rewritten in full.
     fn take_pending_counts(&mut self) -> Option<SavedCounts> {
         self.saved_at?;
-        let mut news = SavedCounts::new();
-        for key in self.news.drain(..) {
+        let mut pending_counts = SavedCounts::new();
+        for key in self.pending_appends.drain(..) {
             if let Some(version) = self.versions.get_mut(&key) {
                 version.save_state = SaveState::Appended;
-                news.push((VersionKey::clone(&key), version.pulls.clone()));
+                pending_counts.push((VersionKey::clone(&key), version.pulls.clone()));
             }
         }
-        self.appended += news.len();
-        Some(news)
+        self.appended_entries += pending_counts.len();
+        Some(pending_counts)
     }
 }
 
 impl CountedVersion {
     /// Counts a pull (download) of this version. Returns `true` if the caller must queue the new count for appending to the statistics
-    /// file. Pass `false` for `has_room` if the file has grown too long. Repeated pulls by the same clients are then no longer appended.
+    /// file. Pass `false` for `may_append_repeats` if the file has grown too long. Repeated pulls by the same clients are then no longer appended.
     fn record(
         &mut self,
         pull: &Pull,
         address: Option<IpAddr>,
         time_ms: u64,
-        has_room: bool,
+        may_append_repeats: bool,
     ) -> bool {
-        let is_later = self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
+        let is_new_second =
+            self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
         let has_more_clients = self.pulls.record(pull, address, time_ms);
-        let is_news = match self.save_state {
+        let needs_append = match self.save_state {
             SaveState::NoPull => true,
             SaveState::Waiting => false,
-            SaveState::Appended => has_more_clients || is_later && has_room,
+            SaveState::Appended => has_more_clients || is_new_second && may_append_repeats,
         };
-        if is_news {
+        if needs_append {
             self.save_state = SaveState::Waiting;
         }
-        is_news
+        needs_append
     }
 }
 
@@ -273,7 +279,7 @@ mod tests {
 
     fn pull(version: &str) -> Pull {
         let version = ("npm".into(), "demo".to_owned(), version.to_owned());
-        Pull { version, file: None, begins_download: true, token_name: Some("team".into()) }
+        Pull { version, file_hash: None, begins_download: true, token_name: Some("team".into()) }
     }
 
     fn versions_in(path: &Path) -> Vec<String> {

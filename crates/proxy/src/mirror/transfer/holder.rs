@@ -58,21 +58,25 @@ impl ResponseHolders {
     }
 
     /// Chooses the member that stores this byte range of an imported body. Prefers the key's owner, because requests go to the owner first.
-    pub(super) fn holder_of(&self, request: &ProxyRequest, bytes: Range<u64>) -> Holder {
+    pub(super) fn holder_of(&self, request: &ProxyRequest, range: Range<u64>) -> Holder {
         let owner = self.owner_of(request);
-        let placed = self.placement_holders(request, bytes).unwrap_or_default();
-        placed.first().copied().filter(|_| !placed.contains(&owner)).unwrap_or(owner)
+        let planned_holders = self.placement_holders(request, range).unwrap_or_default();
+        planned_holders
+            .first()
+            .copied()
+            .filter(|_| !planned_holders.contains(&owner))
+            .unwrap_or(owner)
     }
 
     pub(super) fn placement_holders(
         &self,
         request: &ProxyRequest,
-        bytes: Range<u64>,
+        range: Range<u64>,
     ) -> Option<Vec<Holder>> {
         self.placement
             .as_ref()
-            .filter(|_| !bytes.is_empty())?
-            .holders(request.placement_key(), bytes)
+            .filter(|_| !range.is_empty())?
+            .holders(request.placement_key(), range)
     }
 
     pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
@@ -96,27 +100,28 @@ impl ResponseHolders {
         Box::pin(async move {
             // Try the local cache first, because this member may have owned the key when the file was fetched.
             if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
-                && let Some(found) =
+                && let Some(result) =
                     run(&self.mirrors, request, &call, stream::empty().boxed()).await?
             {
-                return Ok(Some(found));
+                return Ok(Some(result));
             }
-            let found = self.send(self.owner_of(request), request, &call, None).await;
+            let result = self.send(self.owner_of(request), request, &call, None).await;
             let members = self.mirrors.origins.members.as_ref();
             // Try the other members that hold a copy, because a new owner may not have received its replica yet.
             if let Some(members) = members
                 && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
-                && !matches!(found, Ok(Some(_)))
+                && !matches!(result, Ok(Some(_)))
             {
                 for (holder, _) in members.holders(request.placement_key(), &request.route.settings)
                 {
-                    if let Ok(Some(held)) = self.ask_member(holder, request, &call, no_body()).await
+                    if let Ok(Some(holder_body)) =
+                        self.ask_member(holder, request, &call, no_body()).await
                     {
-                        return Ok(Some(held));
+                        return Ok(Some(holder_body));
                     }
                 }
             }
-            found
+            result
         })
     }
 
@@ -130,19 +135,19 @@ impl ResponseHolders {
     pub fn store<'a>(
         &'a self,
         request: &'a ProxyRequest,
-        (fields, digests): (&'a HeaderMap, &'a [Digest]),
+        (headers, digests): (&'a HeaderMap, &'a [Digest]),
         (len, body): (u64, TransferStream<'a>),
     ) -> BoxFuture<'a, Result<(), TransferError>> {
         Box::pin(async move {
-            let text = |(name, value): (&HeaderName, &HeaderValue)| {
+            let to_string_pair = |(name, value): (&HeaderName, &HeaderValue)| {
                 Some((name.to_string(), value.to_str().ok()?.to_owned()))
             };
-            let fields = fields.iter().filter_map(text).collect();
+            let headers = headers.iter().filter_map(to_string_pair).collect();
             if self.is_striped(request, len) {
-                return self.store_striped(request, (fields, digests), (len, body)).await;
+                return self.store_striped(request, (headers, digests), (len, body)).await;
             }
             let digests = digests.iter().map(ToString::to_string).collect();
-            let call = HolderCall::Store { fields, len, digests };
+            let call = HolderCall::Store { fields: headers, len, digests };
             self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
         })
     }
@@ -172,14 +177,16 @@ impl ResponseHolders {
             let (sender, mut receiver) = mpsc::channel(4);
             let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
             let upload = StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
-            let feeding = async move {
+            let feed_upload = async move {
                 // Ignore a failed send. If the member stops reading the upload, its response gives the reason.
                 while let Some(bytes) = body.try_next().await?
                     && sender.send(bytes).await.is_ok()
                 {}
                 Ok(())
             };
-            Ok(future::try_join(feeding, self.ask_member(member, request, call, upload)).await?.1)
+            Ok(future::try_join(feed_upload, self.ask_member(member, request, call, upload))
+                .await?
+                .1)
         })
     }
 
@@ -192,12 +199,14 @@ impl ResponseHolders {
     ) -> Result<Option<FoundBody>, TransferError> {
         let origins = &self.mirrors.origins;
         let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
-        let found = members.name_and_route(member, &request.route.settings);
-        let name =
-            found.as_ref().map_or(member.to_string(), |(name, _)| format!("{member} ({name})"));
-        let failed =
-            |why: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, why);
-        let (_, way) = found.ok_or_else(|| failed("it cannot be reached".into()))?;
+        let member_info = members.name_and_route(member, &request.route.settings);
+        let name = member_info
+            .as_ref()
+            .map_or(member.to_string(), |(name, _)| format!("{member} ({name})"));
+        let member_error =
+            |message: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, message);
+        let (_, member_route) =
+            member_info.ok_or_else(|| member_error("it cannot be reached".into()))?;
         let call =
             serde_json::to_vec(call).ok().and_then(|json| HeaderValue::from_bytes(&json).ok());
         let mut outgoing = request.to_member(&request.to_origin(
@@ -206,27 +215,29 @@ impl ResponseHolders {
             no_body(),
         ));
         *outgoing.body_mut() = body;
-        let sent = outgoing.headers_mut();
-        sent.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
-        sent.insert(NO_FORWARD_HEADER.0, HeaderValue::from_static(NO_FORWARD_HEADER.1));
+        let request_headers = outgoing.headers_mut();
+        request_headers.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
+        request_headers.insert(NO_FORWARD_HEADER.0, HeaderValue::from_static(NO_FORWARD_HEADER.1));
         let client = self.client.get_or_init(|| origins.client_for(request).another());
-        let client = members.authenticate_to(client, member, sent);
-        let response =
-            client.send(&way, outgoing).await.map_err(|error| failed(error.to_string()))?;
+        let client = members.authenticate_to(client, member, request_headers);
+        let response = client
+            .send(&member_route, outgoing)
+            .await
+            .map_err(|error| member_error(error.to_string()))?;
         let (head, body) = response.into_parts();
         if !head.headers.contains_key(BUNDLE_CALL) {
             let status = head.status;
-            return Err(failed(format!(
+            return Err(member_error(format!(
                 "it answers {status}; give all members this version and the same mirrors"
             )));
         }
         match head.status {
             StatusCode::OK => {
                 let len = parse_header(&head.headers, &LENGTH_HEADER).unwrap_or_default();
-                let broken = move |error: crate::upstream::OriginError| {
+                let body_error = move |error: crate::upstream::OriginError| {
                     TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, error.to_string())
                 };
-                Ok(Some((len, body.into_data_stream().map_err(broken).boxed())))
+                Ok(Some((len, body.into_data_stream().map_err(body_error).boxed())))
             }
             StatusCode::NO_CONTENT => Ok(None),
             status => {
@@ -251,9 +262,9 @@ pub(crate) async fn answer_member(
     let body = body.into_data_stream().map_err(|_| BundleError::Cut.into()).boxed();
     let mut head = Response::new(());
     let outcome = match parse_member_call(mirrors, request) {
-        Some((step, call)) => {
+        Some((step_request, call)) => {
             head.headers_mut().insert(BUNDLE_CALL, HeaderValue::from_static("1"));
-            run(mirrors, &step, &call, body)
+            run(mirrors, &step_request, &call, body)
                 .await
                 .map_err(|error| (error.status(), error.to_string()))
         }
@@ -269,7 +280,9 @@ pub(crate) async fn answer_member(
             (StatusCode::OK, ProxyBody::Stream(Delivery::from_stream(bytes, Some(len))))
         }
         Ok(None) => (StatusCode::NO_CONTENT, ProxyBody::Empty),
-        Err((status, text)) => (status, ProxyBody::Stream(Delivery::from_bytes(Bytes::from(text)))),
+        Err((status, message)) => {
+            (status, ProxyBody::Stream(Delivery::from_bytes(Bytes::from(message))))
+        }
     };
     *head.status_mut() = status;
     ProxyResponse::new(request, head, body, CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer))
@@ -277,28 +290,41 @@ pub(crate) async fn answer_member(
 
 fn parse_member_call(
     mirrors: &Arc<MirrorService>,
-    member: &ProxyRequest,
+    member_request: &ProxyRequest,
 ) -> Option<(ProxyRequest, HolderCall)> {
-    let sent = &member.headers;
-    let at = member.original.path_and_query.clone();
-    let call = sent.get(BUNDLE_CALL).filter(|_| member.client.is_member)?;
-    let accept = sent.get(ACCEPT)?.to_str().ok()?;
-    let MirrorRouting::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
+    let headers = &member_request.headers;
+    let path = member_request.original.path_and_query.clone();
+    let call = headers.get(BUNDLE_CALL).filter(|_| member_request.client.is_member)?;
+    let accept = headers.get(ACCEPT)?.to_str().ok()?;
+    let MirrorRouting::Cached(mut located) =
+        member_request.route.locate(&path.clone().into(), accept)
+    else {
         return None;
     };
-    let step = MirrorStep::from_member_headers(sent, &mut located)?;
-    let mirrored =
-        MirrorRequest { located: located.into(), step, credentials: None, listed: Arc::default() };
-    let request = keys::build_request(mirrors, member, at, mirrored, Method::GET, HeaderMap::new());
+    let step = MirrorStep::from_member_headers(headers, &mut located)?;
+    let mirror_request = MirrorRequest {
+        located: located.into(),
+        step,
+        credentials: None,
+        index_entry: Arc::default(),
+    };
+    let request = keys::build_request(
+        mirrors,
+        member_request,
+        path,
+        mirror_request,
+        Method::GET,
+        HeaderMap::new(),
+    );
     Some((request, serde_json::from_slice(call.as_bytes()).ok()?))
 }
 
 /// Reads a whole body into memory. Returns `None` if the body is missing, unreadable, or longer than `limit` bytes.
-pub async fn collect(found: Option<FoundBody>, limit: u64) -> Option<Vec<u8>> {
-    let (len, mut body) = found.filter(|(len, _)| *len <= limit)?;
-    let mut all = Vec::new();
+pub async fn collect(found_body: Option<FoundBody>, limit: u64) -> Option<Vec<u8>> {
+    let (len, mut body) = found_body.filter(|(len, _)| *len <= limit)?;
+    let mut buffer = Vec::new();
     while let Some(bytes) = body.try_next().await.ok_or_log("a file cannot be read")? {
-        all.extend_from_slice(&bytes);
+        buffer.extend_from_slice(&bytes);
     }
-    (all.len() as u64 == len).then_some(all)
+    (buffer.len() as u64 == len).then_some(buffer)
 }

@@ -36,47 +36,47 @@ pub(super) async fn run(
     call: &HolderCall,
     body: TransferStream<'_>,
 ) -> Result<Option<FoundBody>, TransferError> {
-    let counted = &mirrors.store;
-    let done = || (0, stream::empty().boxed());
-    let store = counted.uncounted();
-    let found = match call {
-        HolderCall::Store { fields, len, digests } => {
+    let counting_store = &mirrors.store;
+    let empty_body = || (0, stream::empty().boxed());
+    let store = counting_store.uncounted();
+    let found_entry = match call {
+        HolderCall::Store { fields: headers, len, digests } => {
             let digests: Vec<_> = digests.iter().filter_map(|digest| digest.parse().ok()).collect();
-            return Box::pin(store_here(mirrors, request, (fields, &digests), (*len, body)))
+            return Box::pin(store_here(mirrors, request, (headers, &digests), (*len, body)))
                 .await
                 .map(|()| None);
         }
-        HolderCall::StoreStriped { fields, len, slices: (number, slice_len), index } => {
-            let slices =
-                SliceLayout { number: *number, len: (*slice_len).max(1), is_striped: true };
+        HolderCall::StoreStriped { fields: headers, len, slices: (body_id, slice_len), index } => {
+            let layout =
+                SliceLayout { body_id: *body_id, len: (*slice_len).max(1), is_striped: true };
             let upload = ResponseUpload::striped(
                 &store,
                 request,
-                head_of(request, fields, *len)?,
-                (slices, *len),
+                head_of(request, headers, *len)?,
+                (layout, *len),
             );
             let bytes = body.scan((), |(), next| future::ready(next.ok()));
-            let stored = match index {
+            let result = match index {
                 Some(index) => upload.store_slice(*index, bytes).await,
                 None => upload.finish().await,
             };
-            return stored.map(|()| None).map_err(|error| {
+            return result.map(|()| None).map_err(|error| {
                 TransferError::Cache(request.original.path_and_query.path().to_owned(), error)
             });
         }
-        HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(done)),
-        HolderCall::Room { bytes, longest } => {
-            return check_capacity(mirrors, request, *bytes, *longest).map(|()| None);
+        HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(empty_body)),
+        HolderCall::Room { bytes, longest: max_file_len } => {
+            return check_capacity(mirrors, request, *bytes, *max_file_len).map(|()| None);
         }
-        HolderCall::Check { file, is_use } => {
-            let store = if *is_use { counted } else { &store };
+        HolderCall::Check { file, is_use: marks_used } => {
+            let store = if *marks_used { counting_store } else { &store };
             let entry =
                 store.reopen(request.key()).await.ok_or_log("a file cannot be opened").flatten();
             let Some(entry) = entry.filter(|entry| matches_wanted_file(entry, file.as_ref()))
             else {
                 return Ok(None);
             };
-            return Ok(is_complete(mirrors, request, &entry).await.then(done));
+            return Ok(is_complete(mirrors, request, &entry).await.then(empty_body));
         }
         HolderCall::Read => {
             let entry = store.reopen(request.key()).await.ok_or_log("a file cannot be opened");
@@ -86,14 +86,14 @@ pub(super) async fn run(
             find_any_variant(mirrors, request, file.as_ref(), *skip).await
         }
     };
-    let Some(entry) = found else { return Ok(None) };
+    let Some(entry) = found_entry else { return Ok(None) };
     let Some((request, body)) = prepare_striped_read(mirrors, request, &entry) else {
         return Ok(Some((entry.len(), store.stream_body(entry).map(Ok).boxed())));
     };
-    let opened =
+    let pending_delivery =
         mirrors.cache.read_stripes(&request, (&body.head, body.stripe_layout()), 0..body.len);
     let until_error = |bytes: Delivery| bytes.scan((), |(), next| future::ready(next.ok().map(Ok)));
-    Ok(opened.await.map(|bytes| (body.len, until_error(bytes).boxed())))
+    Ok(pending_delivery.await.map(|bytes| (body.len, until_error(bytes).boxed())))
 }
 
 /// Whether the whole body is stored: on this member or, for a striped body, across the cluster.
@@ -120,19 +120,19 @@ fn prepare_striped_read(
     entry: &StoredResponse,
 ) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
     let body = mirrors.cache.striped_body(entry)?;
-    let mut derived = request.subrequest(Method::GET, request.headers.clone());
-    derived.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+    let mut subrequest = request.subrequest(Method::GET, request.headers.clone());
+    subrequest.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
-        derived.mirrored.as_mut()?.step =
+        subrequest.mirror_request.as_mut()?.step =
             MirrorStep::Body(BodyName::from_headers(body.head.headers())?);
-        derived.target.key = body.head_key.to_string();
+        subrequest.target.key = body.head_key.to_string();
     }
-    (derived.key() == &*body.head_key).then(|| (Arc::new(derived), body))
+    (subrequest.key() == &*body.head_key).then(|| (Arc::new(subrequest), body))
 }
 
 fn matches_wanted_file(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
-    let has_digest = |wanted: &String| {
-        entry.head.headers().get(DIGEST_HEADER).is_some_and(|digest| digest == wanted)
+    let has_digest = |expected_digest: &String| {
+        entry.head.headers().get(DIGEST_HEADER).is_some_and(|digest| digest == expected_digest)
     };
     entry.head.status() == StatusCode::OK
         && file.is_none_or(|file| {
@@ -148,34 +148,34 @@ async fn find_any_variant(
     mut skip: usize,
 ) -> Option<StoredResponse> {
     let store = mirrors.store.uncounted();
-    let url = &request.mirrored.as_ref()?.located.target.key;
-    let whole_response = async |key: &str| {
+    let url = &request.mirror_request.as_ref()?.located.target.key;
+    let open_if_complete = async |key: &str| {
         let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
         (matches_wanted_file(&entry, file) && is_complete(mirrors, request, &entry).await)
             .then_some(entry)
     };
-    let seen_at = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
-    let mut is_next = || skip.checked_sub(1).map(|fewer| skip = fewer).is_none();
-    let exact = whole_response(request.key()).await.filter(|_| is_next());
+    let last_seen_key = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
+    let mut is_next = || skip.checked_sub(1).map(|remaining| skip = remaining).is_none();
+    let exact_match = open_if_complete(request.key()).await.filter(|_| is_next());
     // A blob is stored only under its digest, not under the URL, so there are no other keys to search.
-    if exact.is_some() || !request.key().starts_with(url) {
-        return exact;
+    if exact_match.is_some() || !request.key().starts_with(url) {
+        return exact_match;
     }
     let is_other_body = |key: &String| {
         let parsed = ResponseKey::parse(key);
         parsed.form != KeyForm::Name && !parsed.is_slice() && key != request.key()
     };
     let prefix = format!("{url}#");
-    if let Some(key) = seen_at.filter(|key| key.starts_with(&prefix) && is_other_body(key))
-        && let Some(entry) = whole_response(key).await
+    if let Some(key) = last_seen_key.filter(|key| key.starts_with(&prefix) && is_other_body(key))
+        && let Some(entry) = open_if_complete(key).await
     {
         return Some(entry);
     }
-    let mut others = store.sorted_keys(&prefix, MAX_SCANNED_KEYS).await;
-    others.push(url.clone());
-    others.retain(is_other_body);
-    for key in others {
-        if let Some(entry) = whole_response(&key).await.filter(|_| is_next()) {
+    let mut other_keys = store.sorted_keys(&prefix, MAX_SCANNED_KEYS).await;
+    other_keys.push(url.clone());
+    other_keys.retain(is_other_body);
+    for key in other_keys {
+        if let Some(entry) = open_if_complete(&key).await.filter(|_| is_next()) {
             return Some(entry);
         }
     }
@@ -185,45 +185,47 @@ async fn find_any_variant(
 async fn store_here(
     mirrors: &MirrorService,
     request: &ProxyRequest,
-    (lines, digests): (&[(String, String)], &[Digest]),
+    (header_lines, digests): (&[(String, String)], &[Digest]),
     (len, mut body): (u64, TransferStream<'_>),
 ) -> Result<(), TransferError> {
-    let name = request.original.path_and_query.path();
-    let failed = |error: CacheError| TransferError::Cache(name.to_owned(), error);
+    let path = request.original.path_and_query.path();
+    let cache_error = |error: CacheError| TransferError::Cache(path.to_owned(), error);
     let store = mirrors.store.uncounted();
-    let head = head_of(request, lines, len)?;
-    let mut upload = ResponseUpload::begin(&store, request, head, len).await.map_err(failed)?;
+    let head = head_of(request, header_lines, len)?;
+    let mut upload =
+        ResponseUpload::begin(&store, request, head, len).await.map_err(cache_error)?;
     let mut hasher = BodyHasher::new(digests, len);
     while let Some(bytes) = body.try_next().await? {
         hasher.update(bytes.clone()).await?;
-        upload.write(&bytes).await.map_err(failed)?;
+        upload.write(&bytes).await.map_err(cache_error)?;
     }
-    hasher.verify(name).await?;
-    upload.finish().await.map_err(failed)
+    hasher.verify(path).await?;
+    upload.finish().await.map_err(cache_error)
 }
 
 fn head_of(
     request: &ProxyRequest,
-    lines: &[(String, String)],
+    header_lines: &[(String, String)],
     len: u64,
 ) -> Result<Stored, TransferError> {
-    let mirrored = request.mirrored.as_ref().ok_or(TransferError::Interrupted)?;
-    let field = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
-    let mut fields: HeaderMap = lines.iter().filter_map(field).collect();
-    fields.insert(CONTENT_LENGTH, len.into());
+    let mirror_request = request.mirror_request.as_ref().ok_or(TransferError::Interrupted)?;
+    let parse_line =
+        |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
+    let mut headers: HeaderMap = header_lines.iter().filter_map(parse_line).collect();
+    headers.insert(CONTENT_LENGTH, len.into());
     if request.is_for_shared_body() {
-        fields.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
+        headers.insert(IMPORTED_HEADER, HeaderValue::from_static("1"));
     }
     let policy = request.policy();
     let status = StatusCode::OK;
-    let is_final = request.is_for_shared_body() || mirrored.class() == Class::Immutable;
+    let is_immutable = request.is_for_shared_body() || mirror_request.class() == Class::Immutable;
     let lifetime =
-        if is_final { IMMUTABLE_LIFETIME } else { policy.default_lifetime.unwrap_or_default() };
-    fields::set_lifetime(&mut fields, policy, status, Some(lifetime));
-    apply_response_headers(status, &mut fields, &request.route.settings.response_headers);
-    let stored =
-        policy.store(&request.head(), &ResponseHead { status, headers: &fields }, now(), now());
-    let Ok(Storable::Whole(head)) = stored else {
+        if is_immutable { IMMUTABLE_LIFETIME } else { policy.default_lifetime.unwrap_or_default() };
+    fields::set_lifetime(&mut headers, policy, status, Some(lifetime));
+    apply_response_headers(status, &mut headers, &request.route.settings.response_headers);
+    let storable =
+        policy.store(&request.head(), &ResponseHead { status, headers: &headers }, now(), now());
+    let Ok(Storable::Whole(head)) = storable else {
         return Err(TransferError::NotServed(request.original.path_and_query.path().to_owned()));
     };
     Ok(head)
@@ -233,35 +235,39 @@ fn check_capacity(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     bytes: u64,
-    longest: u64,
+    max_file_len: u64,
 ) -> Result<(), TransferError> {
     let bodies = &mirrors.bodies;
-    let kept = bodies.store.kept_bytes();
-    let limit = bodies.max_object_bytes(request, Some(longest));
-    let room = bodies.store.unkept_capacity();
+    let kept_bytes = bodies.store.kept_bytes();
+    let max_object_bytes = bodies.max_object_bytes(request, Some(max_file_len));
+    let available_bytes = bodies.store.unkept_capacity();
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    let why = if bytes > room {
+    let message = if bytes > available_bytes {
         // Suggest twice the required size, to leave room for other objects.
-        let all = bytes.saturating_add(kept);
-        let size = if all < 1 << 29 { format!("{}MiB", mib(2 * all)) } else { size_to_hold(all) };
-        let beside = if kept > 0 {
-            format!(" beside {} MiB that are kept", mib(kept))
+        let total_bytes = bytes.saturating_add(kept_bytes);
+        let suggested_size = if total_bytes < 1 << 29 {
+            format!("{}MiB", mib(2 * total_bytes))
+        } else {
+            size_to_hold(total_bytes)
+        };
+        let kept_note = if kept_bytes > 0 {
+            format!(" beside {} MiB that are kept", mib(kept_bytes))
         } else {
             String::new()
         };
         format!(
-            "the import needs {} MiB, but the cache has room for {} MiB{beside}; --size {size} would hold it",
+            "the import needs {} MiB, but the cache has room for {} MiB{kept_note}; --size {suggested_size} would hold it",
             mib(bytes),
-            room >> 20
+            available_bytes >> 20
         )
-    } else if longest > limit {
+    } else if max_file_len > max_object_bytes {
         format!(
             "a file has {} MiB, but the cache takes objects of up to {} MiB; raise --max-object, or max_object of the route",
-            mib(longest),
-            limit >> 20
+            mib(max_file_len),
+            max_object_bytes >> 20
         )
     } else {
         return Ok(());
     };
-    Err(TransferError::NoRoom(why))
+    Err(TransferError::NoRoom(message))
 }

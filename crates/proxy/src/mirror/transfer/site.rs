@@ -33,7 +33,7 @@ pub struct MirrorSite {
     mirrors: Arc<MirrorService>,
     routes: Arc<Routes>,
     /// An anonymous request that serves as the template for each file's cache request.
-    client: ProxyRequest,
+    template_request: ProxyRequest,
 }
 
 /// Selects one of the cache entries that a mirror may have for a path.
@@ -68,49 +68,50 @@ impl MirrorSite {
         let is_of_kind = |route: &&Arc<Route>| {
             route.preset().is_some_and(|preset| preset.about().name == kind.name())
         };
-        let reaches =
+        let is_reachable =
             |route: &Arc<Route>, host| is_chosen_route(routes, route, host, &route.settings.path);
-        let mut of_kind = routes.iter().filter(is_of_kind);
+        let mut candidates = routes.iter().filter(is_of_kind);
         let mut host = operator.host.as_str();
         let route = if let Some(name) = &operator.route {
             // Never fall back from the named route to another one, which different clients may be able to read.
-            let route = of_kind.find(|route| **route.name() == **name);
+            let route = candidates.find(|route| **route.name() == **name);
             let route = route.ok_or_else(|| TransferError::NoRoute(name.clone(), kind.name()))?;
             if let Some(HostPattern::Exact(route_host)) = &route.settings.host
-                && !reaches(route, host)
+                && !is_reachable(route, host)
             {
                 host = route_host;
             }
-            if !reaches(route, host) {
+            if !is_reachable(route, host) {
                 return Err(TransferError::OtherHost(name.clone(), host.to_owned()));
             }
             route
         } else {
-            of_kind
-                .filter(|route| reaches(route, host))
+            candidates
+                .filter(|route| is_reachable(route, host))
                 .min_by_key(|route| Some(&*route.settings.path) != path)
                 .ok_or(TransferError::NoMirror(kind.name()))?
         };
-        let info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
+        let client_info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
         let uri = route.settings.path.parse().unwrap_or_default();
-        let fields = HeaderMap::new();
-        let client = ProxyRequest::new(route.clone(), host, Method::GET, uri, fields, info);
-        Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), client })
+        let headers = HeaderMap::new();
+        let template_request =
+            ProxyRequest::new(route.clone(), host, Method::GET, uri, headers, client_info);
+        Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), template_request })
     }
 
     /// The mirror's route.
     pub fn route(&self) -> &Arc<Route> {
-        &self.client.route
+        &self.template_request.route
     }
 
     /// A host by which clients reach the mirror.
     pub fn host(&self) -> &str {
-        self.client.client_url().0
+        self.template_request.client_url().0
     }
 
     /// Returns the digest in the path of `request`, if the path is digest-addressed. `request` must come from [`Self::request`].
     pub fn digest_in(request: &ProxyRequest) -> Option<Digest> {
-        request.mirrored.as_ref()?.located.resource.digest.clone()
+        request.mirror_request.as_ref()?.located.resource.digest.clone()
     }
 
     /// The key prefix (stem) that decides which member stores the response to a request.
@@ -120,14 +121,14 @@ impl MirrorSite {
 
     /// Returns the cache key prefix of the mirrored service that `request` targets.
     pub fn root_of(request: &ProxyRequest) -> Option<String> {
-        Some(request.mirrored.as_ref()?.located.root.clone())
+        Some(request.mirror_request.as_ref()?.located.root.clone())
     }
 
     /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.
     pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
-        let located = request.mirrored.as_ref().map(|mirrored| &mirrored.located);
+        let located = request.mirror_request.as_ref().map(|mirror_request| &mirror_request.located);
         // A file from a host other than the origin is never shared, because its cache key includes the route.
-        let Some(located) = located.filter(|located| located.elsewhere.is_none()) else {
+        let Some(located) = located.filter(|located| located.external_url.is_none()) else {
             return Ok(());
         };
         self.routes.other_route_serving(self.route(), &located.target.key).map_or(Ok(()), |other| {
@@ -143,47 +144,52 @@ impl MirrorSite {
     /// Builds an anonymous cache request for each `Accept` variant of the page at `path`. If `link` is given, the requests use its scheme
     /// and host as the node's address.
     pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
-        let linked = link.and_then(|link| self.with_host_of_link(link));
-        let site = linked.as_ref().unwrap_or(self);
-        let usual = site.try_request(path, &ResponseForm::Any, "");
-        let other = usual.as_ref().and_then(|usual| {
-            let accept = usual.mirrored.as_ref()?.located.resource.accept;
-            site.try_request(path, &ResponseForm::Any, usual.preset()?.other_form(accept)?)
+        let linked_site = link.and_then(|link| self.with_host_of_link(link));
+        let site = linked_site.as_ref().unwrap_or(self);
+        let default_request = site.try_request(path, &ResponseForm::Any, "");
+        let alternate_request = default_request.as_ref().and_then(|default_request| {
+            let accept = default_request.mirror_request.as_ref()?.located.resource.accept;
+            site.try_request(
+                path,
+                &ResponseForm::Any,
+                default_request.preset()?.other_form(accept)?,
+            )
         });
-        usual.into_iter().chain(other).collect()
+        default_request.into_iter().chain(alternate_request).collect()
     }
 
     fn with_host_of_link(&self, link: &str) -> Option<Self> {
         let link: Uri = link.parse().ok()?;
         let is_https = link.scheme_str() == Some("https");
-        let info = ClientInfo {
+        let client_info = ClientInfo {
             is_https,
-            token: self.client.client.token.clone(),
+            token: self.template_request.client.token.clone(),
             ..ClientInfo::default()
         };
         let uri = self.route().settings.path.parse().ok()?;
-        let client = ProxyRequest::new(
+        let template_request = ProxyRequest::new(
             self.route().clone(),
             link.authority()?.as_str(),
             Method::GET,
             uri,
             HeaderMap::new(),
-            info,
+            client_info,
         );
-        Some(Self { mirrors: self.mirrors.clone(), routes: self.routes.clone(), client })
+        Some(Self { mirrors: self.mirrors.clone(), routes: self.routes.clone(), template_request })
     }
 
     fn try_request(&self, path: &str, form: &ResponseForm, accept: &str) -> Option<ProxyRequest> {
-        let route = &self.client.route;
-        let (host, _) = self.client.client_url();
+        let route = &self.template_request.route;
+        let (host, _) = self.template_request.client_url();
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-        let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
-        let at: PathAndQuery = at.parse().ok()?;
-        let MirrorRouting::Cached(located) = route.locate(&Uri::from(at.clone()), accept) else {
+        let node_path = format!("{}{}{query}", route.settings.path, spelling::path(path));
+        let node_path: PathAndQuery = node_path.parse().ok()?;
+        let MirrorRouting::Cached(located) = route.locate(&Uri::from(node_path.clone()), accept)
+        else {
             return None;
         };
         let step = match (form, located.resource.form) {
-            _ if !is_chosen_route(&self.routes, route, host, at.path()) => return None,
+            _ if !is_chosen_route(&self.routes, route, host, node_path.path()) => return None,
             (ResponseForm::Any, _) | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
             (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
             (ResponseForm::Bytes(digest, len), Form::Blob) => {
@@ -193,17 +199,17 @@ impl MirrorSite {
             }
             _ => return None,
         };
-        let mirrored = MirrorRequest {
+        let mirror_request = MirrorRequest {
             located: located.into(),
             step,
             credentials: None,
-            listed: Arc::default(),
+            index_entry: Arc::default(),
         };
         Some(keys::build_request(
             &self.mirrors,
-            &self.client,
-            at,
-            mirrored,
+            &self.template_request,
+            node_path,
+            mirror_request,
             Method::GET,
             HeaderMap::new(),
         ))
@@ -221,11 +227,11 @@ fn is_chosen_route(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) 
 
 /// Builds the headers that a mirror stores with a file: its `ETag`, digest, length and `Accept-Ranges`.
 pub fn file_fields(digest: &Digest, len: u64) -> HeaderMap {
-    let mut fields = HeaderMap::from_iter([
+    let mut headers = HeaderMap::from_iter([
         (ACCEPT_RANGES, HeaderValue::from_static("bytes")),
         (LENGTH_HEADER, len.into()),
     ]);
-    fields.extend(etag_of(digest).map(|tag| (ETAG, tag)));
-    set_header(&mut fields, DIGEST_HEADER, digest.to_string());
-    fields
+    headers.extend(etag_of(digest).map(|etag| (ETAG, etag)));
+    set_header(&mut headers, DIGEST_HEADER, digest.to_string());
+    headers
 }

@@ -40,15 +40,15 @@ impl ResponseHolders {
         }
         let bodies = &self.mirrors.bodies;
         let is_allowed = bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit);
-        let empty = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
-        let mut shares = BTreeMap::from([(head_holder, empty)]);
+        let empty_share = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
+        let mut shares = BTreeMap::from([(head_holder, empty_share)]);
         let slice_len = bodies.store.slice_len();
         let stride = len.div_ceil(slice_len).div_ceil(MAX_SAMPLES);
         for sample in 0..len.div_ceil(stride * slice_len) {
             let index = sample * stride;
             let holder = self.slice_holder(request, index, slice_len);
             let bytes = (stride * slice_len).min(len - index * slice_len);
-            shares.entry(holder).or_insert(empty).bytes += bytes;
+            shares.entry(holder).or_insert(empty_share).bytes += bytes;
         }
         shares
     }
@@ -64,10 +64,10 @@ impl ResponseHolders {
     }
 
     fn slice_holder(&self, request: &ProxyRequest, index: u64, slice_len: u64) -> Holder {
-        let mut slice = request.subrequest(Method::GET, request.headers.clone());
-        slice.stripe = StripeRole::Slice { index, is_use: false };
+        let mut slice_request = request.subrequest(Method::GET, request.headers.clone());
+        slice_request.stripe_role = StripeRole::Slice { index, is_use: false };
         let start = index * slice_len;
-        self.holder_of(&slice, start..start + 1)
+        self.holder_of(&slice_request, start..start + 1)
     }
 
     pub(super) fn is_striped(&self, request: &ProxyRequest, len: u64) -> bool {
@@ -84,36 +84,38 @@ impl ResponseHolders {
     pub(super) async fn store_striped(
         &self,
         request: &ProxyRequest,
-        (fields, digests): (Vec<(String, String)>, &[Digest]),
+        (headers, digests): (Vec<(String, String)>, &[Digest]),
         (len, mut body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
-        let slices =
+        let layout =
             self.mirrors.store.new_slice_layout(true).map_err(|_| TransferError::Interrupted)?;
         let call = |index| HolderCall::StoreStriped {
-            fields: fields.clone(),
+            fields: headers.clone(),
             len,
-            slices: (slices.number, slices.len),
+            slices: (layout.body_id, layout.len),
             index,
         };
         let mut hasher = BodyHasher::new(digests, len);
-        let mut held = Bytes::new();
+        let mut buffered = Bytes::new();
         let mut holders = BTreeSet::from([self.owner_of(request)]);
-        for index in 0..len.div_ceil(slices.len) {
-            let mut rest = slices.range(index, len);
-            let mut pieces = Vec::new();
-            while !rest.is_empty() {
-                if held.is_empty() {
-                    held = body.try_next().await?.ok_or(BundleError::Cut)?;
+        for index in 0..len.div_ceil(layout.len) {
+            let mut remaining = layout.range(index, len);
+            let mut chunks = Vec::new();
+            while !remaining.is_empty() {
+                if buffered.is_empty() {
+                    buffered = body.try_next().await?.ok_or(BundleError::Cut)?;
                 }
-                let piece = held.split_to(
-                    held.len().min((rest.end - rest.start).try_into().unwrap_or(usize::MAX)),
+                let chunk = buffered.split_to(
+                    buffered
+                        .len()
+                        .min((remaining.end - remaining.start).try_into().unwrap_or(usize::MAX)),
                 );
-                rest.start += piece.len() as u64;
-                hasher.update(piece.clone()).await?;
-                pieces.push(Ok(piece));
+                remaining.start += chunk.len() as u64;
+                hasher.update(chunk.clone()).await?;
+                chunks.push(Ok(chunk));
             }
-            let holder = self.slice_holder(request, index, slices.len);
-            self.send(holder, request, &call(Some(index)), Some(stream::iter(pieces).boxed()))
+            let holder = self.slice_holder(request, index, layout.len);
+            self.send(holder, request, &call(Some(index)), Some(stream::iter(chunks).boxed()))
                 .await?;
             holders.insert(holder);
         }

@@ -20,8 +20,8 @@ impl MirrorVisit<'_> {
     /// Whether the `warm` command is asking to cache the document with its original links, so that it can later be served under any host
     /// name.
     pub(super) fn warms_for_any_host(&self) -> bool {
-        matches!(self.mirrored.form(), Form::Document(Some(_)))
-            && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
+        matches!(self.mirror_request.form(), Form::Document(Some(_)))
+            && self.client_request.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
     }
 
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
@@ -48,26 +48,28 @@ impl MirrorVisit<'_> {
 
     fn unrewritten_path(&self) -> Option<NodePath> {
         Some(NodePath {
-            located: unrewritten_request(self.client, &self.mirrored)?.located,
+            located: unrewritten_request(self.client_request, &self.mirror_request)?.located,
             ..self.node_path()
         })
     }
 
     fn rewrite_links(&self, mut response: ProxyResponse) -> ProxyResponse {
-        let located = &self.mirrored.located;
+        let located = &self.mirror_request.located;
         let is_found = response.head.status() == StatusCode::OK;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
         for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }
-        let is_wanted = is_found && self.client.method == Method::GET;
-        let Some((body, rewrite)) = body.zip(located.resource.rewrite()).filter(|_| is_wanted)
+        let needs_body = is_found && self.client_request.method == Method::GET;
+        let Some((body, rewrite)) = body.zip(located.resource.rewrite()).filter(|_| needs_body)
         else {
             return response;
         };
-        let url =
-            located.url_of(&self.client.route, &located.target.key).parse().unwrap_or_default();
-        let links = link_map(self.client, rewrite, url);
+        let url = located
+            .url_of(&self.client_request.route, &located.target.key)
+            .parse()
+            .unwrap_or_default();
+        let links = link_map(self.client_request, rewrite, url);
         let rewriter = Rewriter::new(rewrite, "application/json", links);
         response.body = ProxyBody::Stream(rewrite_body(body, rewriter));
         response
@@ -79,15 +81,15 @@ impl MirrorVisit<'_> {
 /// absolute links to this node.
 pub(super) fn unrewritten_request(
     request: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
 ) -> Option<MirrorRequest> {
     let preset = request.preset()?;
-    let located = &*mirrored.located;
+    let located = &*mirror_request.located;
     located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
     let accept = preset.other_form(preset.classify(&located.place.path, "")?.accept)?;
     let resource = Resource { accept, form: Form::Document(None), ..located.resource.clone() };
     Some(MirrorRequest {
         located: Arc::new(LocatedResource { resource, ..located.clone() }),
-        ..mirrored.clone()
+        ..mirror_request.clone()
     })
 }

@@ -26,16 +26,17 @@ pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
 impl MirrorVisit<'_> {
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
     pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
-        let other = request_for_other_form(self.client, &self.mirrored)?;
-        let path = NodePath { located: other.located.clone(), ..self.node_path() };
+        let other_request = request_for_other_form(self.client_request, &self.mirror_request)?;
+        let path = NodePath { located: other_request.located.clone(), ..self.node_path() };
         for reader in self.reader().with_anonymous_fallback() {
             // Omit the client's conditional headers, because they refer to the format that the client requested.
             let request =
                 self.request_for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
             if let Some(response) = reader.get_stored_for(request).await {
-                let is_own = reader.credentials.is_some() == self.mirrored.credentials.is_some();
-                let holds = is_own || is_valid_for_all_clients(&response);
-                return self.adapt_if_acceptable(response, &other).filter(|_| holds);
+                let is_same_client =
+                    reader.credentials.is_some() == self.mirror_request.credentials.is_some();
+                let is_usable = is_same_client || is_valid_for_all_clients(&response);
+                return self.adapt_if_acceptable(response, &other_request).filter(|_| is_usable);
             }
         }
         None
@@ -43,29 +44,38 @@ impl MirrorVisit<'_> {
 
     /// Requests the document in its alternative `Accept` format, after the service has rejected the requested format.
     pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
-        let mirrored = request_for_other_form(self.client, &self.mirrored)?;
-        let other = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
-        let response =
-            other.run().await.ok().filter(|response| response.head.status().as_u16() < 400)?;
-        self.adapt_if_acceptable(response, &other.mirrored)
+        let mirror_request = request_for_other_form(self.client_request, &self.mirror_request)?;
+        let other_visit = MirrorVisit { mirror_request, source: self.source.clone(), ..*self };
+        let response = other_visit
+            .run()
+            .await
+            .ok()
+            .filter(|response| response.head.status().as_u16() < 400)?;
+        self.adapt_if_acceptable(response, &other_visit.mirror_request)
     }
 
     /// Returns a 404 if the client has a fallback path for this document and that path is cached. Clients try the fallback after a 404, but
     /// give up after a 5xx.
     pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
-        let preset = self.client.preset()?;
-        let LocatedResource { place, target, .. } = &*self.mirrored.located;
-        let is_offline = self.client.is_offline();
+        let preset = self.client_request.preset()?;
+        let LocatedResource { place, target, .. } = &*self.mirror_request.located;
+        let is_offline = self.client_request.is_offline();
         // If a kept (eviction-protected) file is missing, report the error instead of hiding it behind a 404.
         if self.mirrors.store.is_kept_anywhere(&target.key) {
             return None;
         }
-        for other in preset.alternatives(&place.path, is_offline) {
-            if other != place.path && self.is_stored(&other).await {
+        for alternative in preset.alternatives(&place.path, is_offline) {
+            if alternative != place.path && self.is_stored(&alternative).await {
                 let cause = if is_offline { "the node is offline" } else { "the service fails" };
-                let why = format!("this path is not stored, and {cause}; ask for {other}");
-                let absence = preset.absence(&place.path, &why);
-                return Some(local_response(self.client, preset, absence, Reason::OwnAnswer));
+                let message =
+                    format!("this path is not stored, and {cause}; ask for {alternative}");
+                let not_found = preset.absence(&place.path, &message);
+                return Some(local_response(
+                    self.client_request,
+                    preset,
+                    not_found,
+                    Reason::OwnAnswer,
+                ));
             }
         }
         None
@@ -87,12 +97,12 @@ impl MirrorVisit<'_> {
     fn adapt_if_acceptable(
         &self,
         mut response: ProxyResponse,
-        form: &MirrorRequest,
+        mirror_request: &MirrorRequest,
     ) -> Option<ProxyResponse> {
-        let accept = header_text(&self.client.headers, &ACCEPT);
+        let accept = header_text(&self.client_request.headers, &ACCEPT);
         let content_type = header_text(response.head.headers(), &CONTENT_TYPE);
         if response.head.status().is_success()
-            && !self.client.preset()?.is_readable(accept, content_type)
+            && !self.client_request.preset()?.is_readable(accept, content_type)
         {
             return None;
         }
@@ -100,7 +110,7 @@ impl MirrorVisit<'_> {
         for name in [ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }
-        response.head.extensions_mut().insert(OtherForm(form.located.resource.accept));
+        response.head.extensions_mut().insert(OtherForm(mirror_request.located.resource.accept));
         Some(response)
     }
 }
@@ -109,14 +119,16 @@ impl MirrorService {
     /// Invalidates a document's other cached formats after the service has refused `request`. These formats are fallbacks for outages, so
     /// the refused client could otherwise read the document again during the next outage.
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
-        let Some(mirrored) = request.mirrored.as_deref() else { return };
-        for other in
-            [request_for_other_form(request, mirrored), unrewritten_request(request, mirrored)]
-                .into_iter()
-                .flatten()
+        let Some(mirror_request) = request.mirror_request.as_deref() else { return };
+        for other_request in [
+            request_for_other_form(request, mirror_request),
+            unrewritten_request(request, mirror_request),
+        ]
+        .into_iter()
+        .flatten()
         {
             self.cache
-                .invalidate_stale(&keys::key(self, request, &other), request.is_personal())
+                .invalidate_stale(&keys::key(self, request, &other_request), request.is_personal())
                 .await;
         }
     }
@@ -124,17 +136,17 @@ impl MirrorService {
 
 fn request_for_other_form(
     request: &ProxyRequest,
-    mirrored: &MirrorRequest,
+    mirror_request: &MirrorRequest,
 ) -> Option<MirrorRequest> {
-    let located = &*mirrored.located;
+    let located = &*mirror_request.located;
     let accept = request.preset()?.other_form(located.resource.accept)?;
     let resource = Resource { accept, ..located.resource.clone() };
     Some(MirrorRequest {
         located: Arc::new(LocatedResource { resource, ..located.clone() }),
-        ..mirrored.clone()
+        ..mirror_request.clone()
     })
 }
 
-fn header_text<'a>(fields: &'a HeaderMap, name: &HeaderName) -> &'a str {
-    fields.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+fn header_text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

@@ -16,105 +16,108 @@ use crate::request::mirrored::{BodyName, LENGTH_HEADER, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
 
 impl MirrorVisit<'_> {
-    /// Fetches the body that `named` points to, and combines the two into the client's response. `named` is a name entry: a response that
+    /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a response that
     /// has only headers, and refers to a shared body that is stored separately.
-    pub(super) async fn fetch_named_body(&self, mut named: ProxyResponse) -> Answer {
-        if named.result.reason == Some(Reason::OriginError) {
-            Box::pin(self.use_complete_version(named.head.headers_mut())).await;
+    pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> Answer {
+        if name_entry.result.reason == Some(Reason::OriginError) {
+            Box::pin(self.use_complete_version(name_entry.head.headers_mut())).await;
         }
-        let mut is_confirmed = false;
+        let mut has_revalidated = false;
         loop {
-            if let Some(redirect) = self.redirect_to_seen_version(&named) {
+            if let Some(redirect) = self.redirect_to_seen_version(&name_entry) {
                 return Ok(redirect);
             }
-            if named.head.status() != StatusCode::OK {
-                return Ok(named);
+            if name_entry.head.status() != StatusCode::OK {
+                return Ok(name_entry);
             }
-            if self.client.method == Method::HEAD {
-                let fields = named.head.headers_mut();
-                fields.remove(CONTENT_LENGTH);
-                let mut len = fields.remove(LENGTH_HEADER);
+            if self.client_request.method == Method::HEAD {
+                let headers = name_entry.head.headers_mut();
+                headers.remove(CONTENT_LENGTH);
+                let mut len = headers.remove(LENGTH_HEADER);
                 // If the origin stated no length, take it from the cached body, because some clients refuse a file without a length.
                 if len.is_none() {
-                    let body = Box::pin(self.stored_body_of(fields)).await;
+                    let body = Box::pin(self.stored_body_of(headers)).await;
                     len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
-                    AnswerBasis::prevent_reuse(&mut named);
+                    AnswerBasis::prevent_reuse(&mut name_entry);
                 }
-                named.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
-                return Ok(named);
+                name_entry.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
+                return Ok(name_entry);
             }
-            let Some(name) = BodyName::from_headers(named.head.headers()) else {
+            let Some(name) = BodyName::from_headers(name_entry.head.headers()) else {
                 return self.fetch_unshared().await;
             };
             if !self.satisfies_if_match(&name) {
-                *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
-                return Ok(named);
+                *name_entry.head.status_mut() = StatusCode::PRECONDITION_FAILED;
+                return Ok(name_entry);
             }
-            let request = self.request_for_body(name, named.head.headers());
-            if matches!(self.mirrored.form(), Form::File)
+            let request = self.request_for_body(name, name_entry.head.headers());
+            if matches!(self.mirror_request.form(), Form::File)
                 && !self.mirrors.store.may_hold(request.key())
-                && let Some(whole) =
-                    Box::pin(self.public_body(&request, named.head.headers())).await
+                && let Some(public_body) =
+                    Box::pin(self.public_body(&request, name_entry.head.headers())).await
             {
-                return Ok(join_name_and_body(named, whole));
+                return Ok(join_name_and_body(name_entry, public_body));
             }
             let body = self.get(&request).await?;
-            if !grants_access(&named.head, &body.head) {
+            if !grants_access(&name_entry.head, &body.head) {
                 drop(body);
                 return self.fetch_unshared().await;
             }
             if !is_outdated(&body) {
-                return Ok(join_name_and_body(named, body));
+                return Ok(join_name_and_body(name_entry, body));
             }
-            if std::mem::replace(&mut is_confirmed, true) {
+            if std::mem::replace(&mut has_revalidated, true) {
                 let is_changing = body.head.status() == StatusCode::CONFLICT;
                 return if is_changing { Err(OriginError::Replaced.into()) } else { Ok(body) };
             }
-            named = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
+            name_entry = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         }
     }
 
     /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so
     /// that it can be shared. This is the fallback for when the origin's headers do not identify the body.
     async fn fetch_unshared(&self) -> Answer {
-        let (_, mut whole) = self.get_or_stale(MirrorStep::Whole, None).await?;
-        AnswerBasis::prevent_reuse(&mut whole);
-        Ok(whole)
+        let (_, mut response) = self.get_or_stale(MirrorStep::Whole, None).await?;
+        AnswerBasis::prevent_reuse(&mut response);
+        Ok(response)
     }
 
     /// Builds the request for the body that `name` identifies. It targets that exact version even if the branch has moved, because the
     /// client may already have seen the version in a `HEAD` response.
-    fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
-        let located = &self.mirrored.located;
-        let preset = self.client.preset();
+    fn request_for_body(&self, mut name: BodyName, name_headers: &HeaderMap) -> Arc<ProxyRequest> {
+        let located = &self.mirror_request.located;
+        let preset = self.client_request.preset();
         name.versioned_path = preset
-            .filter(|_| located.elsewhere.is_none())
-            .and_then(|preset| preset.versioned_path(&located.place.path, named));
+            .filter(|_| located.external_url.is_none())
+            .and_then(|preset| preset.versioned_path(&located.place.path, name_headers));
         self.request(MirrorStep::Body(name), None)
     }
 
-    /// Handles a file that has changed since the client's `HEAD` request. If the response `named` refers to a different version than the
+    /// Handles a file that has changed since the client's `HEAD` request. If the response `name_entry` refers to a different version than the
     /// client saw, returns a redirect to the version that the client saw.
-    fn redirect_to_seen_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
-        let preset = self.client.preset()?;
-        let client = as_client(self.client, "");
-        let current = || preset.versioned_path(client.path, named.head.headers());
-        let bound = preset.bound_path(&client).filter(|bound| current().as_ref() != Some(bound))?;
-        let location = format!("{}{bound}", self.client.route_path()).try_into().ok()?;
+    fn redirect_to_seen_version(&self, name_entry: &ProxyResponse) -> Option<ProxyResponse> {
+        let preset = self.client_request.preset()?;
+        let client = as_client(self.client_request, "");
+        let current_path = || preset.versioned_path(client.path, name_entry.head.headers());
+        let bound_path = preset
+            .bound_path(&client)
+            .filter(|bound_path| current_path().as_ref() != Some(bound_path))?;
+        let location =
+            format!("{}{bound_path}", self.client_request.route_path()).try_into().ok()?;
         let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         let mut response =
-            ProxyResponse::new(self.client, Response::new(()), ProxyBody::Empty, result);
+            ProxyResponse::new(self.client_request, Response::new(()), ProxyBody::Empty, result);
         *response.head.status_mut() = StatusCode::TEMPORARY_REDIRECT;
         response.head.headers_mut().extend([(LOCATION, location), (CONTENT_LENGTH, 0.into())]);
         Some(response)
     }
 
     pub(super) fn satisfies_if_match(&self, name: &BodyName) -> bool {
-        let lines = self.client.headers.get_all(IF_MATCH);
-        let mut tags =
+        let lines = self.client_request.headers.get_all(IF_MATCH);
+        let mut etags =
             lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();
-        tags.peek().is_none()
-            || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
+        etags.peek().is_none()
+            || etags.any(|etag| [b"*", name.etag.as_bytes()].contains(&etag.trim_ascii()))
     }
 }
 

@@ -22,47 +22,53 @@ impl MirrorVisit<'_> {
     /// Looks up the entry that maps this file's URL to a shared body for clients without credentials. The entry is a bodiless response, and
     /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
-        let stored = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
+        let stored_entry = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
         // If the index lists a digest, require one in the entry too. An entry that was stored only to answer a `HEAD` was never checked
         // against the index.
-        let is_listed =
-            self.mirrored.located.listing.as_ref().is_some_and(|listing| listing.digest.is_some());
-        let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST_HEADER);
-        if lacks_digest || !self.has_body(&stored.head).await || self.has_whole().await {
+        let has_listed_digest = self
+            .mirror_request
+            .located
+            .listing
+            .as_ref()
+            .is_some_and(|listing| listing.digest.is_some());
+        let lacks_digest =
+            has_listed_digest && !stored_entry.head.headers().contains_key(DIGEST_HEADER);
+        if lacks_digest || !self.has_body(&stored_entry.head).await || self.has_whole().await {
             return None;
         }
-        let name = MirrorRequest { step: MirrorStep::Name, ..self.mirrored.clone() };
-        if let Some(fresh) = self.find_stored(name, false).await
-            && fresh.head.headers().get(ETAG) == stored.head.headers().get(ETAG)
+        let name_request = MirrorRequest { step: MirrorStep::Name, ..self.mirror_request.clone() };
+        if let Some(fresh_entry) = self.find_stored(name_request, false).await
+            && fresh_entry.head.headers().get(ETAG) == stored_entry.head.headers().get(ETAG)
         {
-            return Some(fresh);
+            return Some(fresh_entry);
         }
-        let confirmed = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await.ok()?;
-        self.has_body(&confirmed.head).await.then_some(confirmed)
+        let revalidated_entry =
+            self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await.ok()?;
+        self.has_body(&revalidated_entry.head).await.then_some(revalidated_entry)
     }
 
     /// Whether any version of the file is cached directly under its URL. Such a copy must be refreshed rather than bypassed, because the
     /// node treats it as the index version that clients have received.
     async fn has_whole(&self) -> bool {
         let located =
-            Arc::new(LocatedResource { listing: None, ..(*self.mirrored.located).clone() });
+            Arc::new(LocatedResource { listing: None, ..(*self.mirror_request.located).clone() });
         let reader = self.reader();
         let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
         reader.get_stored_for(request).await.is_some()
     }
 
-    /// Whether the shared body that `named` points to is cached or being downloaded. `named` is a bodiless response whose headers identify
+    /// Whether the shared body that `name_entry` points to is cached or being downloaded. `name_entry` is a bodiless response whose headers identify
     /// that body.
-    async fn has_body(&self, named: &Response<()>) -> bool {
-        let is_found = named.status() == StatusCode::OK;
-        let Some(name) = BodyName::from_headers(named.headers()).filter(|_| is_found) else {
+    async fn has_body(&self, name_entry: &Response<()>) -> bool {
+        let is_found = name_entry.status() == StatusCode::OK;
+        let Some(name) = BodyName::from_headers(name_entry.headers()).filter(|_| is_found) else {
             return false;
         };
         let reader = self.reader();
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
-        let len = parse_header::<u64>(named.headers(), &LENGTH_HEADER);
+        let len = parse_header::<u64>(name_entry.headers(), &LENGTH_HEADER);
         if let Some(body) =
             self.mirrors.bodies.in_flight.find_arriving_body(request.key(), |_| true)
         {
@@ -70,7 +76,7 @@ impl MirrorVisit<'_> {
         }
         let body = reader.get_stored_for(request).await;
         body.is_some_and(|body| {
-            grants_access(named, &body.head) && lengths_may_match(len, content_length(&body))
+            grants_access(name_entry, &body.head) && lengths_may_match(len, content_length(&body))
         })
     }
 
@@ -79,30 +85,33 @@ impl MirrorVisit<'_> {
     pub(super) async fn public_body(
         &self,
         request: &ProxyRequest,
-        named: &HeaderMap,
+        name_headers: &HeaderMap,
     ) -> Option<ProxyResponse> {
-        let step = &request.mirrored.as_ref()?.step;
+        let step = &request.mirror_request.as_ref()?.step;
         let MirrorStep::Body(name) = step else { return None };
-        let everybody = self.reader().anonymous();
+        let anonymous_reader = self.reader().anonymous();
         let path = self.node_path();
-        let head = everybody.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
+        let head_request =
+            anonymous_reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
         if !lengths_may_match(
-            parse_header(named, &LENGTH_HEADER),
-            content_length(&everybody.get_stored_for(head).await?),
+            parse_header(name_headers, &LENGTH_HEADER),
+            content_length(&anonymous_reader.get_stored_for(head_request).await?),
         ) {
             return None;
         }
         let whole = self.request_for_client(
-            everybody,
+            anonymous_reader,
             &path,
             MirrorStep::Whole,
             self.range_and_conditions(step),
         );
-        let whole = everybody.get_stored_for(whole).await?;
-        let fields = whole.head.headers();
+        let whole = anonymous_reader.get_stored_for(whole).await?;
+        let headers = whole.head.headers();
         let is_same = match &name.digest {
-            Some(digest) => parse_header::<Digest>(fields, &DIGEST_HEADER).as_ref() == Some(digest),
-            None => fields.get(ETAG) == Some(&name.etag),
+            Some(digest) => {
+                parse_header::<Digest>(headers, &DIGEST_HEADER).as_ref() == Some(digest)
+            }
+            None => headers.get(ETAG) == Some(&name.etag),
         };
         (is_same && matches!(whole.head.status().as_u16(), 200 | 206 | 304)).then_some(whole)
     }

@@ -72,53 +72,58 @@ impl MirrorService {
         let body = body.map(|body| read_all(body, MAX_QUERY_BYTES));
         Box::pin(async move {
             let preset = client.preset().ok_or(OriginError::OwnModel)?;
-            let typed = as_client(client, "");
+            let client_view = as_client(client, "");
             // Treat `raw/` paths as ordinary file requests, because an imported folder has no Git LFS pointer files.
-            let file = preset.bound_path(&typed).or_else(|| file_of_raw(typed.path));
-            let path = spelling::path(file.as_deref().unwrap_or(typed.path)).into_owned();
+            let file = preset.bound_path(&client_view).or_else(|| file_of_raw(client_view.path));
+            let path = spelling::path(file.as_deref().unwrap_or(client_view.path)).into_owned();
             let query = client.original.path_and_query.query().map(str::to_owned);
-            let reader =
-                OwnReader { mirrors: self, client, host: None, credentials: None, source: &source };
+            let reader = OwnReader {
+                mirrors: self,
+                client_request: client,
+                host: None,
+                credentials: None,
+                source: &source,
+            };
             let visit = OwnModelVisit { reader, preset, place: Place { host: None, path, query } };
-            let mut asked = HubRequest::of(preset, &visit.place);
+            let mut hub_request = HubRequest::of(preset, &visit.place);
             if let Some(body) = body {
                 if !is_query(client) {
-                    return Ok(visit.respond(preset.refusal(typed.path, ONLY_FILES_MESSAGE)));
+                    return Ok(visit.respond(preset.refusal(client_view.path, ONLY_FILES_MESSAGE)));
                 }
                 let body = timeout(client.route.settings.response_timeout, body).await;
-                let body = body.map_err(|late| OriginError::Request(late.into()))?;
+                let body = body.map_err(|elapsed| OriginError::Request(elapsed.into()))?;
                 let body = body.map_err(OriginError::Request)?;
-                asked = asked.and_then(|asked| asked.with_body(&body));
+                hub_request = hub_request.and_then(|hub_request| hub_request.with_body(&body));
             }
-            match asked {
-                Some(asked) => visit.answer(&asked).await,
-                None if HubRequest::of_auth_check(preset, typed.path).is_some() => {
+            match hub_request {
+                Some(hub_request) => visit.answer(&hub_request).await,
+                None if HubRequest::of_auth_check(preset, client_view.path).is_some() => {
                     Ok(visit.respond(HubRequest::access_granted()))
                 }
-                None => Ok(visit.respond(preset.absence(typed.path, ONLY_FILES_MESSAGE))),
+                None => Ok(visit.respond(preset.absence(client_view.path, ONLY_FILES_MESSAGE))),
             }
         })
     }
 }
 
 impl OwnModelVisit<'_> {
-    async fn answer(&self, asked: &HubRequest) -> Answer {
-        let records = RecordReader::load_for_model(self.reader, &asked.repository).await;
+    async fn answer(&self, hub_request: &HubRequest) -> Answer {
+        let records = RecordReader::load_for_model(self.reader, &hub_request.repository).await;
         // If the records cannot be read, fail instead of returning a 404, because clients cache a 404.
         let records =
             records.filter(|records| !records.all().is_empty()).ok_or(OriginError::OwnModel)?;
-        let Some(model) = find_version(records.all(), &asked.revision) else {
-            let mut absence = self.preset.absence(&self.place.path, NO_REVISION_MESSAGE);
-            absence
+        let Some(model) = find_version(records.all(), &hub_request.revision) else {
+            let mut not_found = self.preset.absence(&self.place.path, NO_REVISION_MESSAGE);
+            not_found
                 .headers_mut()
                 .insert("x-error-code", HeaderValue::from_static("RevisionNotFound"));
-            return Ok(self.respond(absence));
+            return Ok(self.respond(not_found));
         };
-        if let HubQuestion::File(name) = &asked.question {
+        if let HubQuestion::File(name) = &hub_request.question {
             let name = percent_decode_str(name).decode_utf8_lossy();
             if let Some(file) = model.files.iter().find(|file| file.name == name) {
                 let mut response = self.stored_file(&model.path_of(file)).await?;
-                if asked.commit().is_none() {
+                if hub_request.commit().is_none() {
                     response.head.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
                 }
                 return Ok(response);
@@ -126,37 +131,42 @@ impl OwnModelVisit<'_> {
         }
         // Check that this route can read the model's files. Routes to the same service share their records, but may not share the files.
         records.version(&model.version).await.ok_or(OriginError::OwnModel)?;
-        Ok(self.respond(hub_answer(model, asked, self.reader.client.route.xet_from())))
+        Ok(self.respond(hub_answer(
+            model,
+            hub_request,
+            self.reader.client_request.route.xet_from(),
+        )))
     }
 
     /// Serves the cached file at `path`, relative to the mirror's route. Applies the client's range and conditional headers.
     async fn stored_file(&self, path: &str) -> Answer {
-        let OwnReader { mirrors, client, source, .. } = self.reader;
+        let OwnReader { mirrors, client_request: client, source, .. } = self.reader;
         let uri = format!("{}{}", client.route.settings.path, spelling::path(path)).parse();
-        let mut fields = client.headers.clone();
-        fields.remove(AUTHORIZATION);
-        let pinned = ProxyRequest::new(
+        let mut headers = client.headers.clone();
+        headers.remove(AUTHORIZATION);
+        let file_request = ProxyRequest::new(
             client.route.clone(),
             client.client_url().0,
             client.method.clone(),
             uri.map_err(|_| OriginError::OwnModel)?,
-            fields,
+            headers,
             client.client.clone(),
         );
-        let MirrorRouting::Cached(located) = locate(&pinned) else {
+        let MirrorRouting::Cached(located) = locate(&file_request) else {
             return Err(OriginError::OwnModel.into());
         };
-        let (visit, _) = MirrorVisit::new(mirrors, &pinned, self.preset, *located, source.clone());
+        let (visit, _) =
+            MirrorVisit::new(mirrors, &file_request, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
         let pull = Pull::from_response(client, self.preset, &self.place, &response.head);
         visit.count_pull(pull.as_ref());
         Ok(mark_as_derived(response, pull))
     }
 
-    fn respond(&self, mut answer: Response<String>) -> ProxyResponse {
-        answer.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
+    fn respond(&self, mut response: Response<String>) -> ProxyResponse {
+        response.headers_mut().insert(CACHE_CONTROL, MUTABLE_CACHE_CONTROL);
         mark_as_derived(
-            local_response(self.reader.client, self.preset, answer, Reason::OwnAnswer),
+            local_response(self.reader.client_request, self.preset, response, Reason::OwnAnswer),
             None,
         )
     }

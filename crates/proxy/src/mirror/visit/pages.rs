@@ -44,81 +44,89 @@ type Page = Box<dyn PackagePage>;
 struct AddedRecords {
     is_changed: bool,
     /// Whether the page now lists all recorded files.
-    has_each_file: bool,
+    lists_all_files: bool,
 }
 
 impl MirrorVisit<'_> {
     /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
     /// upstream page needs no changes, or if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
-        let client = self.client;
-        let located = &self.mirrored.located;
+        let client = self.client_request;
+        let located = &self.mirror_request.located;
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
-        let making = Box::pin(self.make_page(page, records).map(Some));
+        let build_page = Box::pin(self.make_page(page, records).map(Some));
         // Allow a briefly outdated page only on an offline mirror. An online service may revoke the client's access at any time.
-        let reuse = self.mirrors.reuse_policy(client.is_offline());
+        let reuse_policy = self.mirrors.reuse_policy(client.is_offline());
         let key =
             (records.result_cache_key(), self.request(MirrorStep::Whole, None).key().to_owned());
-        let made = self.mirrors.recent.pages.get_or_compute(key, reuse, making).await;
-        Some(self.respond_with(made??))
+        let response =
+            self.mirrors.recent_results.pages.get_or_compute(key, reuse_policy, build_page).await;
+        Some(self.respond_with(response??))
     }
 
-    /// Adds kept (eviction-protected) files that are missing from the service's package page. `fields` holds that page's headers. Returns
+    /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` holds that page's headers. Returns
     /// `None` if nothing was added.
-    pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
+    pub(super) async fn with_kept_versions(&self, headers: &HeaderMap) -> Option<ProxyResponse> {
         let reader = self.reader();
         let path = self.node_path();
         let records = RecordReader::load(reader, &path.located.place).await?;
-        let mut kept = records.all();
-        kept.retain(|record| record.is_kept);
-        kept.first()?;
+        let mut kept_records = records.all();
+        kept_records.retain(|record| record.is_kept);
+        kept_records.first()?;
         let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let whole = &self.mirrors.recent.whole_pages;
-        let tag = fields.get(ETAG);
-        let key = page_version(&records, &request, fields);
+        let complete_pages = &self.mirrors.recent_results.unmodified_pages;
+        let etag = headers.get(ETAG);
+        let key = page_version(&records, &request, headers);
         // Trust an earlier result only if the page has an `ETag`, because `Date` cannot show a change within the same second.
-        if tag.is_some() && whole.get(&key).is_some() {
+        if etag.is_some() && complete_pages.get(&key).is_some() {
             return None;
         }
-        let reuse =
-            if tag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
+        let reuse_policy =
+            if etag.is_some() { self.mirrors.reuse_policy(true) } else { ReusePolicy::default() };
         // Read the page separately, because the response for the client may be a 304 or have no body.
-        let sent = match reader.get_stored(&path, MirrorStep::Whole).await {
+        let page_response = match reader.get_stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await.ok_or_log("a page cannot be fetched")?,
             Some(stored) => stored,
         };
-        let making = Box::pin(async {
-            let bytes =
-                read_to_vec(sent, MAX_PAGE_BYTES).await.ok_or_log("a page cannot be read")?;
+        let build_page = Box::pin(async {
+            let bytes = read_to_vec(page_response, MAX_PAGE_BYTES)
+                .await
+                .ok_or_log("a page cannot be read")?;
             let mut page = self.parse_page(page, bytes).await?;
-            let added = self.add_records(&mut page, &records, kept, PageEdit::Complete).await;
-            if !added.is_changed {
-                whole.insert(&key, added.has_each_file);
+            let outcome =
+                self.add_records(&mut page, &records, kept_records, PageEdit::Complete).await;
+            if !outcome.is_changed {
+                complete_pages.insert(&key, outcome.lists_all_files);
                 return None;
             }
             self.render_page(page).await.map(Some)
         });
-        let mut response = self
-            .respond_with(self.mirrors.recent.pages.get_or_compute(&key, reuse, making).await??);
+        let mut response = self.respond_with(
+            self.mirrors
+                .recent_results
+                .pages
+                .get_or_compute(&key, reuse_policy, build_page)
+                .await??,
+        );
         response.override_result(Served::Stale, Reason::OwnAnswer);
         Some(response)
     }
 
-    /// Whether the package page with the headers `fields` already lists every kept file, according to an earlier call of
+    /// Whether the package page with the headers `headers` already lists every kept file, according to an earlier call of
     /// [`Self::with_kept_versions`].
-    pub(super) async fn lists_kept_files(&self, fields: &HeaderMap) -> bool {
+    pub(super) async fn lists_kept_files(&self, headers: &HeaderMap) -> bool {
         let reader = self.reader();
         let path = self.node_path();
         let Some(records) = RecordReader::load(reader, &path.located.place).await else {
             return false;
         };
         let request = || reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let whole = &self.mirrors.recent.whole_pages;
+        let complete_pages = &self.mirrors.recent_results.unmodified_pages;
         records.all().iter().all(|record| !record.is_kept)
-            || whole
-                .get(page_version(&records, &request(), fields))
-                .is_some_and(|(has_each_file, _)| has_each_file)
+            || complete_pages
+                .get(page_version(&records, &request(), headers))
+                .is_some_and(|(lists_all_files, _)| lists_all_files)
     }
 
     async fn make_page(
@@ -126,33 +134,35 @@ impl MirrorVisit<'_> {
         mut page: Page,
         records: &RecordReader<'_>,
     ) -> Option<Response<Bytes>> {
-        let is_offline = self.client.is_offline();
-        let imported = self.imported_document().await;
-        let mut is_changed = imported.is_some();
+        let is_offline = self.client_request.is_offline();
+        let imported_page = self.imported_document().await;
+        let mut is_changed = imported_page.is_some();
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
         }
-        let last = Box::pin(self.last_page(None)).await;
-        let has_page = last.is_some() || Box::pin(self.has_page_at_former_path()).await;
-        let mut visible = records.all();
+        let last_page = Box::pin(self.last_page(None)).await;
+        let has_page = last_page.is_some() || Box::pin(self.has_page_at_former_path()).await;
+        let mut visible_records = records.all();
         // Unless this client has a cached copy of the page, list only imported files. A private index may store its files on a public host,
         // under paths that only its page reveals.
-        visible.retain(|record| has_page || record.reason == RecordReason::Imported);
-        for bytes in [last, imported].into_iter().flatten() {
+        visible_records.retain(|record| has_page || record.reason == RecordReason::Imported);
+        for bytes in [last_page, imported_page].into_iter().flatten() {
             page = self.parse_page(page, bytes).await?;
         }
         if is_offline {
             is_changed |= self.remove_uncached_links(&mut page, records).await;
         }
-        is_changed |=
-            self.add_records(&mut page, records, visible, PageEdit::Overrule).await.is_changed;
+        is_changed |= self
+            .add_records(&mut page, records, visible_records, PageEdit::Overrule)
+            .await
+            .is_changed;
         self.render_page(Some(page).filter(|_| is_changed)?).await
     }
 
     async fn has_page_at_former_path(&self) -> bool {
-        let places = (0..u8::MAX).take(self.client.route.former_link_paths().count());
-        for place in places {
-            if self.last_page(Some(place)).await.is_some() {
+        let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
+        for index in indices {
+            if self.last_page(Some(index)).await.is_some() {
                 return true;
             }
         }
@@ -162,49 +172,49 @@ impl MirrorVisit<'_> {
     /// Reads the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
     async fn last_page(&self, former_links: Option<u8>) -> Option<Vec<u8>> {
-        let mut get = self.client.subrequest(Method::GET, HeaderMap::new());
-        get.client.takes_mapped = false;
-        get.client.former_links = former_links;
+        let mut request = self.client_request.subrequest(Method::GET, HeaderMap::new());
+        request.client.takes_mapped = false;
+        request.client.former_links = former_links;
         let visit = MirrorVisit {
-            client: &get,
-            mirrored: self.mirrored.clone(),
+            client_request: &request,
+            mirror_request: self.mirror_request.clone(),
             source: self.source.clone(),
             ..*self
         };
-        let stored =
+        let response =
             match visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await {
                 None => visit.stored_elsewhere().await?,
-                Some(stored) => stored,
+                Some(response) => response,
             };
-        read_to_vec(stored, MAX_PAGE_BYTES).await.ok_or_log("a stored page cannot be read")
+        read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("a stored page cannot be read")
     }
 
     /// Reads an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
     /// links are relative.
     async fn imported_document(&self) -> Option<Vec<u8>> {
         let reader = self.reader().anonymous();
-        let located = &self.mirrored.located;
+        let located = &self.mirror_request.located;
         located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
-        let full = reader.locate(&located.place.path)?;
-        let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
-        let located = Arc::new(LocatedResource { resource, ..(*full.located).clone() });
-        let stored = reader.get_stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
-        read_to_vec(stored, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
+        let path = reader.locate(&located.place.path)?;
+        let resource = Resource { form: Form::Document(None), ..path.located.resource.clone() };
+        let located = Arc::new(LocatedResource { resource, ..(*path.located).clone() });
+        let response = reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await?;
+        read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
     }
 
-    /// Adds the files of the records in `added` to `page`, if they are cached and this client may read them.
+    /// Adds the files of the records in `records_to_add` to `page`, if they are cached and this client may read them.
     async fn add_records(
         &self,
         page: &mut Page,
         records: &RecordReader<'_>,
-        mut added: Vec<&StoredRecord>,
+        mut records_to_add: Vec<&StoredRecord>,
         edit: PageEdit,
     ) -> AddedRecords {
-        added.retain(|record| page.lists(&record.artifact));
+        records_to_add.retain(|record| page.lists(&record.artifact));
         let base = self.link_base();
         let mut candidates = Vec::new();
         let mut links = Vec::new();
-        for record in added {
+        for record in records_to_add {
             for file in &record.artifact.files {
                 for path in record.artifact.places_of(file) {
                     links.push(format!("{base}{path}"));
@@ -212,24 +222,24 @@ impl MirrorVisit<'_> {
                 }
             }
         }
-        let stored = self.check_links_stored(records, links).await;
+        let stored_by_link = self.check_links_stored(records, links).await;
         let mut is_changed = false;
         let name_of = |record: &StoredRecord, file: &RecordedFile| {
             (record.artifact.version.clone(), file.name.clone())
         };
-        let mut left_out: HashSet<_> =
+        let mut omitted_files: HashSet<_> =
             candidates.iter().map(|(record, file, _)| name_of(record, file)).collect();
         for (record, file, path) in candidates {
             let link = format!("{base}{path}");
-            if stored.get(&link) == Some(&true) && records.may_read(&path).await {
+            if stored_by_link.get(&link) == Some(&true) && records.may_read(&path).await {
                 // Take tags only from imported records, because only an import can be more up to date than the service's last page.
                 let tags = record.tags.keys().filter(|_| record.reason == RecordReason::Imported);
                 let tags: Vec<_> = tags.map(String::as_str).collect();
                 is_changed |= page.add(&record.artifact, file, link, &tags, edit);
-                left_out.remove(&name_of(record, file));
+                omitted_files.remove(&name_of(record, file));
             }
         }
-        AddedRecords { is_changed, has_each_file: left_out.is_empty() }
+        AddedRecords { is_changed, lists_all_files: omitted_files.is_empty() }
     }
 
     /// Removes links to uncached mirror files from `page`. Returns whether any link was removed.
@@ -239,9 +249,9 @@ impl MirrorVisit<'_> {
             links.push(link.to_owned());
             true
         });
-        let stored = self.check_links_stored(records, links).await;
-        page.retain(&mut |link| stored.get(link) != Some(&false));
-        stored.values().any(|is_stored| !is_stored)
+        let stored_by_link = self.check_links_stored(records, links).await;
+        page.retain(&mut |link| stored_by_link.get(link) != Some(&false));
+        stored_by_link.values().any(|is_stored| !is_stored)
     }
 
     /// Maps each link to whether its file is stored. Omits links that do not point to a file on this mirror.
@@ -250,12 +260,12 @@ impl MirrorVisit<'_> {
         records: &RecordReader<'_>,
         links: Vec<String>,
     ) -> HashMap<String, bool> {
-        let route = &self.client.route;
-        let node = self.client.node_url();
+        let route = &self.client_request.route;
+        let node_url = self.client_request.node_url();
         let mut node_links = Vec::new();
         let mut urls = Vec::new();
         for link in links {
-            let path = link.strip_prefix(&node).unwrap_or(&link);
+            let path = link.strip_prefix(&node_url).unwrap_or(&link);
             if path.starts_with(&route.settings.path)
                 && let Ok(uri) = path.parse()
                 && let MirrorRouting::Cached(located) = route.locate(&uri, "")
@@ -264,10 +274,11 @@ impl MirrorVisit<'_> {
                 // Check two more keys. A signed link is stored without its query, and earlier releases stored a file under the client's
                 // unnormalized URL.
                 let key = located.target.key;
-                let unsigned = key.split_once('?').map(|(url, _)| url.to_owned());
-                for url in [Some(key), unsigned, located.spelled.map(|spelled| spelled.key)]
-                    .into_iter()
-                    .flatten()
+                let unsigned_url = key.split_once('?').map(|(url, _)| url.to_owned());
+                for url in
+                    [Some(key), unsigned_url, located.client_spelling.map(|spelled| spelled.key)]
+                        .into_iter()
+                        .flatten()
                 {
                     node_links.push(link.clone());
                     urls.push(url);
@@ -275,19 +286,21 @@ impl MirrorVisit<'_> {
             }
             tokio::task::coop::consume_budget().await;
         }
-        let mut stored = HashMap::new();
+        let mut stored_by_link = HashMap::new();
         for (link, is_stored) in node_links.into_iter().zip(records.source.are_stored(&urls).await)
         {
-            *stored.entry(link).or_default() |= is_stored;
+            *stored_by_link.entry(link).or_default() |= is_stored;
         }
-        stored
+        stored_by_link
     }
 
     /// The URL prefix of links to this mirror's files.
     fn link_base(&self) -> String {
-        let names_node = self.mirrored.resource().rewrite().is_some_and(Rewrite::names_node);
-        let node = if names_node { self.client.node_url() } else { String::new() };
-        node + self.client.route_path()
+        let has_absolute_links =
+            self.mirror_request.resource().rewrite().is_some_and(Rewrite::names_node);
+        let node_url =
+            if has_absolute_links { self.client_request.node_url() } else { String::new() };
+        node_url + self.client_request.route_path()
     }
 
     async fn parse_page(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
@@ -296,36 +309,37 @@ impl MirrorVisit<'_> {
     }
 
     async fn render_page(&self, page: Page) -> Option<Response<Bytes>> {
-        let accept = self.mirrored.resource().accept;
-        let writing = spawn_blocking(move || {
-            let mut made = page.write(accept)?;
-            let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);
-            set_header(made.headers_mut(), ETAG, format!("\"{tag}\""));
-            Some(made.map(|text| text.into_bytes().into_boxed_slice().into()))
+        let accept = self.mirror_request.resource().accept;
+        let render_task = spawn_blocking(move || {
+            let mut response = page.write(accept)?;
+            let etag = HEXLOWER.encode(&Sha256::digest(response.body())[..16]);
+            set_header(response.headers_mut(), ETAG, format!("\"{etag}\""));
+            Some(response.map(|text| text.into_bytes().into_boxed_slice().into()))
         });
-        writing.await.ok()?
+        render_task.await.ok()?
     }
 
-    fn respond_with(&self, mut made: Response<Bytes>) -> ProxyResponse {
+    fn respond_with(&self, mut response: Response<Bytes>) -> ProxyResponse {
         if self.range_and_conditions(&MirrorStep::Whole).get(IF_NONE_MATCH)
-            == made.headers().get(ETAG)
+            == response.headers().get(ETAG)
         {
-            *made.status_mut() = StatusCode::NOT_MODIFIED;
-            *made.body_mut() = Bytes::new();
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            *response.body_mut() = Bytes::new();
         }
-        let fields = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
-        made.headers_mut()
-            .extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
-        to_stale_response(self.client, made)
+        let headers = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
+        response
+            .headers_mut()
+            .extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        to_stale_response(self.client_request, response)
     }
 }
 
-/// Returns a key that changes whenever the service's page (identified by its headers, `fields`) or the artifact records change.
+/// Returns a key that changes whenever the service's page (identified by its headers, `headers`) or the artifact records change.
 fn page_version<'a>(
     records: &'a RecordReader<'_>,
     request: &ProxyRequest,
-    fields: &'a HeaderMap,
+    headers: &'a HeaderMap,
 ) -> impl Hash + use<'a> {
-    let version = (fields.get(ETAG).or(fields.get(DATE)), fields.get(CONTENT_LENGTH));
+    let version = (headers.get(ETAG).or(headers.get(DATE)), headers.get(CONTENT_LENGTH));
     (records.result_cache_key(), request.key().to_owned(), version)
 }

@@ -45,17 +45,21 @@ impl PassedVisit<'_> {
     pub(super) async fn answer(&self) -> Answer {
         let path = as_client(self.client, "").path;
         let token_name = self.client.client.token_name.as_deref();
-        if let Some(mut user) = self.preset.whoami(path, token_name.unwrap_or(UNVERIFIED_USER_NAME))
+        if let Some(mut whoami_response) =
+            self.preset.whoami(path, token_name.unwrap_or(UNVERIFIED_USER_NAME))
         {
             if token_name.is_some() {
-                return Ok(self.respond(user));
+                return Ok(self.respond(whoami_response));
             }
             if !self.client.headers.contains_key(AUTHORIZATION) {
-                user = self.preset.refusal(path, NO_LOGIN_MESSAGE);
-                *user.status_mut() = StatusCode::UNAUTHORIZED;
+                whoami_response = self.preset.refusal(path, NO_LOGIN_MESSAGE);
+                *whoami_response.status_mut() = StatusCode::UNAUTHORIZED;
             }
             return self
-                .forward_or_substitute(async { Some(self.respond(user)) }.boxed(), indicates_outage)
+                .forward_or_substitute(
+                    async { Some(self.respond(whoami_response)) }.boxed(),
+                    indicates_outage,
+                )
                 .await;
         }
         if let Some(pong) = self.preset.ping(path) {
@@ -83,8 +87,8 @@ impl PassedVisit<'_> {
 
     /// Passes the request on to the service, never with the route's credentials.
     async fn forward(&self) -> Answer {
-        let passed = self.source.bypass(&self.mirrors.cache, self.client).await?;
-        Ok(finish(self.client, self.preset, passed))
+        let response = self.source.bypass(&self.mirrors.cache, self.client).await?;
+        Ok(finish(self.client, self.preset, response))
     }
 
     /// Forwards the request to the service. Falls back to `substitute` if the service is unreachable or times out, or if `is_useless`
@@ -94,13 +98,13 @@ impl PassedVisit<'_> {
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
         is_useless: fn(&ProxyResponse) -> bool,
     ) -> Answer {
-        let mut passing = pin!(self.forward());
-        match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, passing.as_mut()).await {
+        let mut forward_future = pin!(self.forward());
+        match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, forward_future.as_mut()).await {
             Ok(Ok(response)) if !is_useless(&response) => Ok(response),
             Ok(failure) => substitute.await.map_or(failure, Ok),
             Err(_) => match substitute.await {
                 Some(response) => Ok(response),
-                None => passing.await,
+                None => forward_future.await,
             },
         }
     }
@@ -114,7 +118,7 @@ impl PassedVisit<'_> {
         }
         let reader = OwnReader {
             mirrors: self.mirrors,
-            client: self.client,
+            client_request: self.client,
             host: None,
             credentials: credentials.as_ref(),
             source: &self.source,
@@ -132,17 +136,17 @@ impl PassedVisit<'_> {
     /// Answers a request for a model hub's `raw/` URL by fetching the same file through the mirror. `file` is the file's download
     /// (`resolve/`) path.
     async fn answer_raw(&self, file: &str) -> Option<ProxyResponse> {
-        let mut unconditional = self.client.headers.clone();
+        let mut headers = self.client.headers.clone();
         for name in RANGE_AND_ETAG_HEADERS.into_iter().chain(OTHER_CONDITIONAL_HEADERS) {
-            unconditional.remove(name);
+            headers.remove(name);
         }
-        let mut response = self.fetch_file(file, Method::HEAD, unconditional).await?;
+        let mut response = self.fetch_file(file, Method::HEAD, headers).await?;
         // If the model was renamed, make the redirect point to `raw/`, as requested, instead of `resolve/`.
         if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
-            let mirror = self.client.route_path();
-            let moved = location.to_str().ok()?.strip_prefix(mirror)?;
-            let raw = format!("{mirror}{}", moved.replacen("/resolve/", "/raw/", 1));
-            *location = raw.try_into().ok()?;
+            let route_path = self.client.route_path();
+            let new_path = location.to_str().ok()?.strip_prefix(route_path)?;
+            let raw_path = format!("{route_path}{}", new_path.replacen("/resolve/", "/raw/", 1));
+            *location = raw_path.try_into().ok()?;
         }
         if response.head.status() != StatusCode::OK {
             set_body(self.client, &mut response, Bytes::new());
@@ -161,7 +165,7 @@ impl PassedVisit<'_> {
         &self,
         path: &str,
         method: Method,
-        fields: HeaderMap,
+        headers: HeaderMap,
     ) -> Option<ProxyResponse> {
         let route = self.client.route.clone();
         let uri = format!("{}{path}", route.settings.path).parse().ok()?;
@@ -171,7 +175,7 @@ impl PassedVisit<'_> {
             host,
             method,
             uri,
-            fields,
+            headers,
             self.client.client.clone(),
         ));
         if !matches!(locate(&request), MirrorRouting::Cached(_)) {
@@ -188,23 +192,23 @@ impl PassedVisit<'_> {
 
     /// Applies the client's `Range` header to a generated response. Needed because the hub's JavaScript client reads a file's length only
     /// from `Content-Range`.
-    fn apply_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
-        let len = whole.body().len() as u64;
-        if let Some(asked) = self.client.headers.get(RANGE)
+    fn apply_range(&self, mut response: Response<String>) -> Option<Response<String>> {
+        let len = response.body().len() as u64;
+        if let Some(range_header) = self.client.headers.get(RANGE)
             && !self.client.headers.contains_key(IF_RANGE)
-            && let Decision::Single(range) = decide(asked.as_bytes(), len)
+            && let Decision::Single(range) = decide(range_header.as_bytes(), len)
         {
             let part = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
-            let text = whole.body().get(part)?.to_owned();
-            *whole.status_mut() = StatusCode::PARTIAL_CONTENT;
-            whole.headers_mut().insert(CONTENT_RANGE, content_range(&range, len));
-            return Some(whole.map(|_| text));
+            let text = response.body().get(part)?.to_owned();
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+            response.headers_mut().insert(CONTENT_RANGE, content_range(&range, len));
+            return Some(response.map(|_| text));
         }
-        Some(whole)
+        Some(response)
     }
 
-    fn respond(&self, answer: Response<String>) -> ProxyResponse {
-        local_response(self.client, self.preset, answer, Reason::OwnAnswer)
+    fn respond(&self, response: Response<String>) -> ProxyResponse {
+        local_response(self.client, self.preset, response, Reason::OwnAnswer)
     }
 }
 

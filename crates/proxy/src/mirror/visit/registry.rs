@@ -26,16 +26,16 @@ impl MirrorVisit<'_> {
         records: &RecordReader<'_>,
         last: Option<&HeaderMap>,
     ) -> Option<ProxyResponse> {
-        let place = &self.mirrored.located.place;
+        let place = &self.mirror_request.located.place;
         if let Some(tag) = &records.name.version {
-            let last = last.and_then(|fields| parse_header::<String>(fields, &DIGEST_HEADER));
+            let last = last.and_then(|headers| parse_header::<String>(headers, &DIGEST_HEADER));
             let digest = records
                 .resolve_tag(tag, last.as_deref())
                 .await
                 .filter(|digest| Some(digest) != last.as_ref())?;
             let path = records.locate(&manifest_path(records, &digest))?;
-            let named = self.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
-            return self.stored_body(named, &[path]).await;
+            let name_entry = self.reader().get_stored_or_public(&path, MirrorStep::Name).await?;
+            return self.stored_body(name_entry, &[path]).await;
         }
         // Use the registry's last list unless a version was imported, because only an import can add entries to it.
         if last.is_some()
@@ -46,13 +46,13 @@ impl MirrorVisit<'_> {
         let query = place.query.as_deref().unwrap_or_default();
         let list = if let Some(name) = place.path.strip_suffix("/tags/list") {
             let tags = self.stored_tags(records).await?;
-            let path = self.client.original.path_and_query.path();
+            let path = self.client_request.original.path_and_query.path();
             tag_list(name, &tags, path, query)
         } else {
             let (_, digest) = place.path.rsplit_once("/referrers/")?;
             self.stored_referrers(records, &digest.replace("%3A", ":"), query).await?
         };
-        Some(to_stale_response(self.client, list))
+        Some(to_stale_response(self.client_request, list))
     }
 
     /// Returns the tags in the registry's cached tag list, plus the tags whose manifests are cached for this client. Returns `None` if
@@ -80,26 +80,26 @@ impl MirrorVisit<'_> {
         if !records.may_read(&manifest_path(records, subject)).await {
             return None;
         }
-        let mut recorded = Vec::new();
+        let mut descriptors = Vec::new();
         for record in records.all() {
             for (digest, referrer) in &record.artifact.referrers {
                 if referrer.subject == subject
                     && records.may_read(&manifest_path(records, digest)).await
                 {
-                    recorded.push(referrer.descriptor.clone());
+                    descriptors.push(referrer.descriptor.clone());
                 }
             }
         }
         let tag = referrers_tag(subject);
         let reference = records.resolve_tag(&tag, None).await.unwrap_or(tag);
         let lists = [self.last_list().await, read_manifest(records, &reference).await];
-        Some(referrer_list(&lists.map(Option::unwrap_or_default), recorded, query))
+        Some(referrer_list(&lists.map(Option::unwrap_or_default), descriptors, query))
     }
 
     /// Reads the cached registry response for the requested path without its query.
     async fn last_list(&self) -> Option<Vec<u8>> {
         let reader = self.reader();
-        let path = self.mirrored.path();
+        let path = self.mirror_request.path();
         read_to_vec(
             reader.get_stored_or_public(&reader.locate(path)?, MirrorStep::Whole).await?,
             MAX_LIST_BYTES,
@@ -116,9 +116,11 @@ fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {
 async fn read_manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
     let reader = records.reader;
     let path = records.locate(&manifest_path(records, reference))?;
-    let named = reader.get_stored_or_public(&path, MirrorStep::Name).await?.head;
-    let step = MirrorStep::Body(BodyName::from_headers(named.headers())?);
-    let body =
-        reader.get_stored(&path, step).await.filter(|body| grants_access(&named, &body.head))?;
+    let name_entry = reader.get_stored_or_public(&path, MirrorStep::Name).await?.head;
+    let step = MirrorStep::Body(BodyName::from_headers(name_entry.headers())?);
+    let body = reader
+        .get_stored(&path, step)
+        .await
+        .filter(|body| grants_access(&name_entry, &body.head))?;
     read_to_vec(body, MAX_LIST_BYTES).await.ok_or_log("a stored manifest cannot be read")
 }

@@ -22,42 +22,42 @@ use crate::request::mirrored::{
 /// body.
 const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
-/// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `named`, the header-only cache
+/// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `name_entry`, the header-only cache
 /// entry for the client's URL. Always true if `body` is not a 2xx response.
-pub(super) fn grants_access(named: &Response<()>, body: &Response<()>) -> bool {
-    name_grants_access(named.headers(), body.headers()) || !body.status().is_success()
+pub(super) fn grants_access(name_entry: &Response<()>, body: &Response<()>) -> bool {
+    name_grants_access(name_entry.headers(), body.headers()) || !body.status().is_success()
 }
 
-/// Builds one response from a mirror's two cache entries for a file. `named` is the per-URL entry, and supplies the headers. `body` is the
+/// Builds one response from a mirror's two cache entries for a file. `name_entry` is the per-URL entry, and supplies the headers. `body` is the
 /// shared entry that it points to, and supplies the status and content.
 pub(super) fn join_name_and_body(
-    mut named: ProxyResponse,
+    mut name_entry: ProxyResponse,
     mut body: ProxyResponse,
 ) -> ProxyResponse {
-    AnswerBasis::link_name_to_body(&mut named, &mut body);
+    AnswerBasis::link_name_to_body(&mut name_entry, &mut body);
     let status = body.head.status();
     if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
         return body;
     }
-    let mut fields = named.head.into_parts().0.headers;
+    let mut headers = name_entry.head.into_parts().0.headers;
     for name in BODY_HEADERS {
-        fields.remove(name);
+        headers.remove(name);
     }
-    fields.extend(select_headers(body.head.headers(), &BODY_HEADERS));
-    if is_multipart(status, &fields) {
-        fields.extend(select_headers(body.head.headers(), &["content-type"]));
+    headers.extend(select_headers(body.head.headers(), &BODY_HEADERS));
+    if is_multipart(status, &headers) {
+        headers.extend(select_headers(body.head.headers(), &["content-type"]));
     }
     // If both came from the cache, report the name entry's cache status, because that entry's freshness decides how long the client may use
     // the body.
-    if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
-        body.result = named.result;
+    if !name_entry.result.served.waits_for_origin() && body.result.served == Served::Hit {
+        body.result = name_entry.result;
     } else {
-        fields.extend(select_headers(body.head.headers(), &[CACHE_STATUS.as_str()]));
+        headers.extend(select_headers(body.head.headers(), &[CACHE_STATUS.as_str()]));
     }
-    *body.head.headers_mut() = fields;
-    if named.result.served.waits_for_origin()
+    *body.head.headers_mut() = headers;
+    if name_entry.result.served.waits_for_origin()
         && body.result.served == Served::Hit
-        && let Some(reason) = named.result.reason
+        && let Some(reason) = name_entry.result.reason
     {
         let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
         body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
@@ -66,7 +66,7 @@ pub(super) fn join_name_and_body(
     body
 }
 
-pub(super) fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<'a> {
+pub(super) fn as_client<'a>(request: &'a ProxyRequest, node_url: &'a str) -> Client<'a> {
     let target = &request.original.path_and_query;
     Client {
         method: &request.method,
@@ -74,21 +74,21 @@ pub(super) fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<
         target: target.as_str(),
         authorization: request.headers.get(AUTHORIZATION),
         has_node_token: request.client.token.is_some(),
-        node,
+        node: node_url,
     }
 }
 
 pub(super) fn local_response(
     request: &ProxyRequest,
     preset: &dyn Preset,
-    answer: Response<String>,
+    generated_response: Response<String>,
     reason: Reason,
 ) -> ProxyResponse {
-    let (head, text) = answer.into_parts();
+    let (head, body) = generated_response.into_parts();
     let head = Response::from_parts(head, ());
     let result = CacheResult::bypass(Forward::Bypass, reason);
     let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
-    set_body(request, &mut response, text);
+    set_body(request, &mut response, body);
     finish(request, preset, response)
 }
 
@@ -100,8 +100,8 @@ pub(super) fn finish(
     mut response: ProxyResponse,
 ) -> ProxyResponse {
     restore_status(&mut response.head);
-    let fields = response.head.headers_mut();
-    let node = request.node_url();
+    let headers = response.head.headers_mut();
+    let node_url = request.node_url();
     for name in [
         DIGEST_HEADER,
         FORMER_VERSION_HEADER,
@@ -110,20 +110,22 @@ pub(super) fn finish(
         VERIFIED_HEADER,
         WITNESS_HEADER,
     ] {
-        fields.remove(name);
+        headers.remove(name);
     }
     // Make the `Link` URLs absolute, because some clients do not resolve relative links.
-    if fields.contains_key(LINK) {
+    if headers.contains_key(LINK) {
         let route_path = &request.route.settings.path;
-        map_links(fields, |link| link.starts_with(route_path).then(|| format!("{node}{link}")));
+        map_links(headers, |link| {
+            link.starts_with(route_path).then(|| format!("{node_url}{link}"))
+        });
     }
-    let client = as_client(request, &node);
-    if let Some(from) = request.route.xet_from() {
-        announce_xet(&client, &mut response.head, from);
+    let client = as_client(request, &node_url);
+    if let Some(xet_threshold) = request.route.xet_from() {
+        announce_xet(&client, &mut response.head, xet_threshold);
     }
     let has_body = !matches!(response.body, ProxyBody::Empty);
-    if let Some(text) = preset.finish(&client, &mut response.head).filter(|_| !has_body) {
-        set_body(request, &mut response, text);
+    if let Some(body) = preset.finish(&client, &mut response.head).filter(|_| !has_body) {
+        set_body(request, &mut response, body);
     }
     response
 }
@@ -131,11 +133,11 @@ pub(super) fn finish(
 pub(super) fn set_body(
     request: &ProxyRequest,
     response: &mut ProxyResponse,
-    text: impl Into<Bytes>,
+    body: impl Into<Bytes>,
 ) {
-    let text = text.into();
-    response.head.headers_mut().insert(CONTENT_LENGTH, text.len().into());
+    let body = body.into();
+    response.head.headers_mut().insert(CONTENT_LENGTH, body.len().into());
     if request.method != Method::HEAD {
-        response.body = ProxyBody::Bytes(text);
+        response.body = ProxyBody::Bytes(body);
     }
 }

@@ -87,9 +87,9 @@ enum Shortfall {
 impl MirrorVisit<'_> {
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> Answer {
-        let mut running = pin!(self.run());
+        let mut response_future = pin!(self.run());
         // Poll once first, so that a cache hit avoids the cost of the timer and the boxed fallback future.
-        match poll_immediate(running.as_mut()).await {
+        match poll_immediate(response_future.as_mut()).await {
             Some(Ok(response))
                 if response.result.reason.is_none()
                     && response.head.status().as_u16() < 400
@@ -97,7 +97,7 @@ impl MirrorVisit<'_> {
             {
                 Ok(response)
             }
-            early => Box::pin(self.await_or_substitute(early, running)).await,
+            early_result => Box::pin(self.await_or_substitute(early_result, response_future)).await,
         }
     }
 
@@ -106,65 +106,66 @@ impl MirrorVisit<'_> {
     fn may_differ_from_service(&self) -> bool {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
-        self.mirrored.class() == Class::Revalidate
-            && (self.client.is_offline()
-                || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
+        self.mirror_request.class() == Class::Revalidate
+            && (self.client_request.is_offline()
+                || self.client_request.preset().is_some_and(Preset::has_index_pages)
+                    && has_records())
     }
 
     async fn await_or_substitute(
         &self,
-        early: Option<Answer>,
-        mut running: Pin<&mut impl Future<Output = Answer>>,
+        early_result: Option<Answer>,
+        mut response_future: Pin<&mut impl Future<Output = Answer>>,
     ) -> Answer {
-        let in_time = match early {
-            None => tokio::time::timeout(SUBSTITUTE_DELAY, running.as_mut()).await.ok(),
-            early => early,
+        let timely_result = match early_result {
+            None => tokio::time::timeout(SUBSTITUTE_DELAY, response_future.as_mut()).await.ok(),
+            early_result => early_result,
         };
-        let mut answer = if let Some(answer) = in_time {
-            answer
+        let mut result = if let Some(result) = timely_result {
+            result
         } else {
             tokio::select! {
                 biased;
-                answer = running => answer,
-                Some(known) = self.find_substitute(&Shortfall::Outage) => {
+                result = response_future => result,
+                Some(substitute) = self.find_substitute(&Shortfall::Outage) => {
                     self.continue_in_background();
-                    return Ok(known);
+                    return Ok(substitute);
                 }
             }
         };
-        for shortfall in self.shortfalls(&answer) {
+        for shortfall in self.shortfalls(&result) {
             if let Some(mut response) = self.find_substitute(&shortfall).await {
-                if let (Shortfall::Answered(_), Ok(page)) = (&shortfall, &answer) {
+                if let (Shortfall::Answered(_), Ok(page)) = (&shortfall, &result) {
                     AnswerBasis::mark_derived_from(page, &mut response);
                 }
                 return Ok(response);
             }
             // Do not reuse this response, because the next request may find a fallback.
-            if !matches!(&shortfall, Shortfall::Answered(fields) if self.lists_kept_files(fields).await)
-                && let Ok(response) = &mut answer
+            if !matches!(&shortfall, Shortfall::Answered(headers) if self.lists_kept_files(headers).await)
+                && let Ok(response) = &mut result
             {
                 AnswerBasis::prevent_reuse(response);
             }
         }
-        answer
+        result
     }
 
-    /// Returns the reasons why `answer` may need a fallback, in the order in which to handle them. Empty if it can be sent as it is.
-    fn shortfalls(&self, answer: &Answer) -> Vec<Shortfall> {
-        let Ok(response) = answer else {
-            return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
+    /// Returns the reasons why `result` may need a fallback, in the order in which to handle them. Empty if it can be sent as it is.
+    fn shortfalls(&self, result: &Answer) -> Vec<Shortfall> {
+        let Ok(response) = result else {
+            return vec![if is_refusal(result) { Shortfall::Refused } else { Shortfall::Outage }];
         };
         let status = response.head.status();
-        let fields = response.head.headers();
-        let is_offline = self.client.is_offline();
-        let plain = match () {
+        let headers = response.head.headers();
+        let is_offline = self.client_request.is_offline();
+        let shortfall = match () {
             // Skip the fallbacks if the node generated this error itself. It would refuse a fallback too, after the same wait.
             () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
                 None
             }
             () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
-            () if is_refusal(answer)
-                && (self.mirrored.credentials.is_some() || !indicates_outage(response)) =>
+            () if is_refusal(result)
+                && (self.mirror_request.credentials.is_some() || !indicates_outage(response)) =>
             {
                 Some(Shortfall::Refused)
             }
@@ -172,18 +173,20 @@ impl MirrorVisit<'_> {
             () if response.result.reason == Some(Reason::OriginError)
                 || is_offline && status.is_client_error() =>
             {
-                Some(Shortfall::Stale(status, fields.clone()))
+                Some(Shortfall::Stale(status, headers.clone()))
             }
             () if !self.may_differ_from_service() => None,
-            () if is_offline => Some(Shortfall::Stale(status, fields.clone())),
-            () => matches!(status.as_u16(), 200 | 304).then(|| Shortfall::Answered(fields.clone())),
+            () if is_offline => Some(Shortfall::Stale(status, headers.clone())),
+            () => {
+                matches!(status.as_u16(), 200 | 304).then(|| Shortfall::Answered(headers.clone()))
+            }
         };
         // It is not a withdrawal if the hub still serves the repository and only reports that the file does not exist.
         let is_withdrawn = status.is_client_error()
-            && !HubRequest::is_absent(status, fields)
+            && !HubRequest::is_absent(status, headers)
             && self.mirrors.store.has_keeps()
             && is_withdrawal(&self.request(self.first_steps().0, None), status);
-        is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(plain).collect()
+        is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(shortfall).collect()
     }
 
     /// Tries the fallbacks in order, and returns the first response.
@@ -198,14 +201,14 @@ impl MirrorVisit<'_> {
                 _ => {}
             }
             for substitute in SUBSTITUTES {
-                let Some(trying) = self.try_substitute(substitute, shortfall) else { continue };
-                let found = trying.await.filter(|response| match shortfall {
+                let Some(attempt) = self.try_substitute(substitute, shortfall) else { continue };
+                let fallback = attempt.await.filter(|response| match shortfall {
                     Shortfall::Withdrawn(status) => self.may_serve_withdrawn(response, *status),
                     _ => true,
                 });
-                if let Some(mut found) = found {
-                    AnswerBasis::prevent_reuse(&mut found);
-                    return Some(found);
+                if let Some(mut fallback) = fallback {
+                    AnswerBasis::prevent_reuse(&mut fallback);
+                    return Some(fallback);
                 }
             }
             None
@@ -219,21 +222,21 @@ impl MirrorVisit<'_> {
         shortfall: &'b Shortfall,
     ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
         use Shortfall::{Answered, NotAcceptable, Outage, Refused, Stale, Withdrawn};
-        let mark = |found: Option<_>| found.map(|response| self.mark_as_substitute(response));
+        let mark = |fallback: Option<_>| fallback.map(|response| self.mark_as_substitute(response));
         Some(match (substitute, shortfall) {
             (Substitute::Record, Outage | Withdrawn(_)) => {
                 self.answer_from_records(None).map(mark).boxed()
             }
-            (Substitute::Record, Stale(status, last)) => self
-                .answer_from_records(Some(last).filter(|_| status.as_u16() < 400))
+            (Substitute::Record, Stale(status, last_headers)) => self
+                .answer_from_records(Some(last_headers).filter(|_| status.as_u16() < 400))
                 .map(mark)
                 .boxed(),
-            (Substitute::Record, Answered(fields)) => self.with_kept_versions(fields).boxed(),
+            (Substitute::Record, Answered(headers)) => self.with_kept_versions(headers).boxed(),
             (Substitute::OtherRevision, Outage | Withdrawn(_)) => {
                 self.answer_from_known_files().map(mark).boxed()
             }
-            (Substitute::OtherRevision, Stale(_, last)) => {
-                self.file_in_newer_commit(last).map(mark).boxed()
+            (Substitute::OtherRevision, Stale(_, last_headers)) => {
+                self.file_in_newer_commit(last_headers).map(mark).boxed()
             }
             (Substitute::OtherForm, Outage | Withdrawn(_)) => {
                 self.stored_elsewhere().map(mark).boxed()
@@ -248,7 +251,7 @@ impl MirrorVisit<'_> {
             (Substitute::NoRepository, Outage) => {
                 async { self.reader().not_found_if_entry(&self.hub_request()?).await }.boxed()
             }
-            (Substitute::Absent, Outage) if self.client.is_offline() => {
+            (Substitute::Absent, Outage) if self.client_request.is_offline() => {
                 async { self.not_found_if_absent(&OriginError::Offline.to_string()).await }.boxed()
             }
             (Substitute::Absent, Outage) => self.not_found_if_unsigned().boxed(),
@@ -256,15 +259,15 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// Builds a response from the artifact records. `last` holds the headers of the service's last non-error response. Returns `None` if
+    /// Builds a response from the artifact records. `last_headers` holds the headers of the service's last non-error response. Returns `None` if
     /// the records cannot answer the request, or would only repeat that last response.
-    async fn answer_from_records(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
-        let located = &self.mirrored.located;
+    async fn answer_from_records(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
+        let located = &self.mirror_request.located;
         let records = RecordReader::load(self.reader(), &located.place).await?;
         match (records.kind.shape(), located.resource.form) {
             (ArtifactShape::Model, _) if records.all().is_empty() => None,
-            (ArtifactShape::Model, _) => self.recorded_model(last).boxed().await,
-            (ArtifactShape::Image, _) => self.recorded_image(&records, last).boxed().await,
+            (ArtifactShape::Model, _) => self.recorded_model(last_headers).boxed().await,
+            (ArtifactShape::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
             (ArtifactShape::Package, Form::Document(_)) => {
                 self.recorded_page(&records).boxed().await
             }
@@ -278,24 +281,29 @@ impl MirrorVisit<'_> {
     }
 
     async fn stored_for_anonymous(&self) -> Option<ProxyResponse> {
-        let whole =
-            self.first_steps().1.filter(|mirrored| matches!(mirrored.step, MirrorStep::Whole));
-        Some(self.find_last_good(None, whole.as_ref()).await?.1)
+        let whole_request = self
+            .first_steps()
+            .1
+            .filter(|mirror_request| matches!(mirror_request.step, MirrorStep::Whole));
+        Some(self.find_last_good(None, whole_request.as_ref()).await?.1)
     }
 
     async fn answer_anonymously(&self) -> Option<ProxyResponse> {
-        self.mirrored.credentials.as_ref()?;
-        let mirrored =
-            MirrorRequest { credentials: None, listed: Arc::default(), ..self.mirrored.clone() };
-        let everybody = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
-        everybody.answer().await.ok().filter(is_valid_for_all_clients)
+        self.mirror_request.credentials.as_ref()?;
+        let mirror_request = MirrorRequest {
+            credentials: None,
+            index_entry: Arc::default(),
+            ..self.mirror_request.clone()
+        };
+        let anonymous_visit = MirrorVisit { mirror_request, source: self.source.clone(), ..*self };
+        anonymous_visit.answer().await.ok().filter(is_valid_for_all_clients)
     }
 
     /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try
     /// its next package index, so use this for package pages only with `--offline`.
-    async fn not_found_if_absent(&self, why: &str) -> Option<ProxyResponse> {
-        let located = &self.mirrored.located;
-        let preset = self.client.preset()?;
+    async fn not_found_if_absent(&self, message: &str) -> Option<ProxyResponse> {
+        let located = &self.mirror_request.located;
+        let preset = self.client_request.preset()?;
         let records = RecordReader::load(self.reader(), &located.place).await?;
         let name = &records.name.repository;
         let bodies = &self.mirrors.bodies;
@@ -305,30 +313,32 @@ impl MirrorVisit<'_> {
             records.may_read(&format!("{name}/manifests/{image}")).await
         } else {
             let page = records.kind.rules().page(name, &located.place.path)?;
-            let may_be_away = members.is_some_and(Peers::has_unreachable_member)
+            let may_be_unreachable = members.is_some_and(Peers::has_unreachable_member)
                 && records.all().iter().any(|record| page.lists(&record.artifact));
-            matches!(located.resource.form, Form::Document(_)) && !may_be_away
+            matches!(located.resource.form, Form::Document(_)) && !may_be_unreachable
         };
         // Send a 404 only if this node knows what is stored. It cannot know that without a serve lease, or while its disk is stalled.
         let may_serve =
             |members: &Peers| members.is_surely_current() || members.serves_without_majority();
-        let is_sure = !bodies.store.is_stalled() && members.is_none_or(may_serve);
-        let answer = preset.absence(&located.place.path, why);
-        (is_probe && is_sure && !bodies.store.is_kept_anywhere(&located.target.key))
-            .then(|| local_response(self.client, preset, answer, Reason::OwnAnswer))
+        let is_view_current = !bodies.store.is_stalled() && members.is_none_or(may_serve);
+        let response = preset.absence(&located.place.path, message);
+        (is_probe && is_view_current && !bodies.store.is_kept_anywhere(&located.target.key))
+            .then(|| local_response(self.client_request, preset, response, Reason::OwnAnswer))
     }
 
     /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. Only a cluster needs this fallback.
     /// It replicates the records of kept images but not the registry's cached 404s, so the original 404 may be unavailable.
     async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.origins.members.as_ref()?;
-        let records = RecordReader::load(self.reader(), &self.mirrored.located.place).await?;
+        let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
         let tag = records.name.version.as_ref()?;
-        let all = records.all();
+        let all_records = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
-        let is_recorded =
-            all.iter().flat_map(|record| &record.artifact.files).any(|file| file.name == manifest);
-        if !is_recorded || all.iter().any(|record| record.tags.contains_key(tag)) {
+        let is_recorded = all_records
+            .iter()
+            .flat_map(|record| &record.artifact.files)
+            .any(|file| file.name == manifest);
+        if !is_recorded || all_records.iter().any(|record| record.tags.contains_key(tag)) {
             return None;
         }
         self.not_found_if_absent("the registry fails, and the stored image has no such signature")
@@ -338,8 +348,8 @@ impl MirrorVisit<'_> {
     /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
-            _ if self.mirrors.store.is_kept_anywhere(self.mirrored.key()) => true,
-            Some(hub) => self.reader().is_kept_commit(&hub).await,
+            _ if self.mirrors.store.is_kept_anywhere(self.mirror_request.key()) => true,
+            Some(hub_request) => self.reader().is_kept_commit(&hub_request).await,
             None => false,
         }
     }
@@ -352,23 +362,24 @@ impl MirrorVisit<'_> {
         }
         // Do not answer a file request from the file list alone, because a gated model shows its list to clients that may not read its
         // files.
-        let is_file = !matches!(self.mirrored.form(), Form::Document(_));
-        let is_open = !is_file || response.head.extensions().get::<FromList>().is_none();
-        if is_open && !matches!(self.source, StepSource::DryRun(_)) {
+        let is_file = !matches!(self.mirror_request.form(), Form::Document(_));
+        let may_serve = !is_file || response.head.extensions().get::<FromList>().is_none();
+        if may_serve && !matches!(self.source, StepSource::DryRun(_)) {
             self.mirrors.cache.note_withdrawn(&self.request(self.first_steps().0, None), status);
         }
-        is_open
+        may_serve
     }
 
     /// Removes the cache entry that maps the file's URL to its stored body for anonymous clients. Called after the service has refused the
     /// file, so that the node does not serve the file during the next outage.
     async fn forget_name(&self) {
-        let is_beside = self.mirrored.form() == Form::File && self.mirrored.credentials.is_none();
-        if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
-            let name = self.request(MirrorStep::Name, None);
+        let is_anonymous_file =
+            self.mirror_request.form() == Form::File && self.mirror_request.credentials.is_none();
+        if is_anonymous_file && !matches!(self.source, StepSource::DryRun(_)) {
+            let name_request = self.request(MirrorStep::Name, None);
             let store = &self.mirrors.store;
-            if !store.is_kept_anywhere(name.key()) {
-                store.remove(name.key()).await;
+            if !store.is_kept_anywhere(name_request.key()) {
+                store.remove(name_request.key()).await;
             }
         }
     }
@@ -377,8 +388,8 @@ impl MirrorVisit<'_> {
     fn continue_in_background(&self) {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
-        let getting = self.source.clone().get(cache, request);
-        self.mirrors.bodies.background.spawn(async move { drop(getting.await) });
+        let response_future = self.source.clone().get(cache, request);
+        self.mirrors.bodies.background.spawn(async move { drop(response_future.await) });
     }
 }
 
@@ -388,14 +399,14 @@ impl MirrorVisit<'_> {
 /// name. A `no-store` response is not shared either, because it can be a login page.
 pub(super) fn is_valid_for_all_clients(response: &ProxyResponse) -> bool {
     let status = response.head.status();
-    let fields = response.head.headers();
+    let headers = response.head.headers();
     let is_about_content = matches!(status.as_u16(), ..400 | 412 | 416);
-    is_about_content && !ResponseDirectives::of(fields, &[]).no_store
-        || HubRequest::is_absent(status, fields)
+    is_about_content && !ResponseDirectives::of(headers, &[]).no_store
+        || HubRequest::is_absent(status, headers)
 }
 
-fn is_refusal(answer: &Answer) -> bool {
-    match answer {
+fn is_refusal(result: &Answer) -> bool {
+    match result {
         Ok(response) => StatusClass::from_status(response.head.status()) == StatusClass::Denied,
         Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
             matches!(**error, OriginError::NotLinked(_) | OriginError::Forbidden(_))

@@ -56,7 +56,7 @@ const SEARCH_RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct FileCheck {
     /// Identifies the version of the file, in the same way on all members.
-    name: String,
+    file_id: String,
     layout: TermLayout,
     bodies: Arc<BodyService>,
     state: watch::Sender<CheckState>,
@@ -73,10 +73,10 @@ pub(super) enum MissingLedger {
 #[derive(Debug)]
 struct CheckState {
     ledger: TermLedger,
-    file: SaveState,
+    save_state: SaveState,
     loss: LedgerLoss,
     /// The verification attempt (`TermLedger::round`) for which a [`ReadingTask`] is running, if any.
-    task: Option<u64>,
+    task_round: Option<u64>,
 }
 
 /// The background task for one verification attempt. It reads the file and computes the checksums, unless another member is doing so.
@@ -89,62 +89,71 @@ impl FileCheck {
     /// Creates the verifier for a file, and restores its saved checksums, if any. `lost_ms` is the latest time at which this node may have
     /// lost checksums for the file.
     pub(super) fn new(
-        name: String,
+        file_id: String,
         layout: TermLayout,
         bodies: Arc<BodyService>,
         lost_ms: u64,
     ) -> Self {
-        let files = bodies.store.xet_ledgers.as_ref();
-        let content = files.and_then(|files| files.take(&saved_name(&name, layout)));
+        let ledger_files = bodies.store.xet_ledgers.as_ref();
+        let content =
+            ledger_files.and_then(|ledger_files| ledger_files.take(&saved_name(&file_id, layout)));
         let saved: SavedLedger =
             content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        let writer = if files.is_some() { WriterState::Idle } else { WriterState::Off };
+        let writer = if ledger_files.is_some() { WriterState::Idle } else { WriterState::Off };
         let ledger = TermLedger::restore(&saved);
         let loss = LedgerLoss::new(lost_ms, &ledger);
-        let state = CheckState { ledger, file: SaveState::new(saved, writer), loss, task: None };
-        Self { name, layout, bodies, state: watch::Sender::new(state) }
+        let state = CheckState {
+            ledger,
+            save_state: SaveState::new(saved, writer),
+            loss,
+            task_round: None,
+        };
+        Self { file_id, layout, bodies, state: watch::Sender::new(state) }
     }
 
     /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
-    /// the first byte, pass its token as `starter`. That token may then request later parts of the file.
+    /// the first byte, pass its token as `starting_token`. That token may then request later parts of the file.
     ///
     /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
-    pub(super) async fn issue_ledger_id(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
+    pub(super) async fn issue_ledger_id(
+        self: &Arc<Self>,
+        starting_token: Option<TokenId>,
+    ) -> Option<u64> {
         self.sync_with_members().await;
-        let new = getrandom::u64().ok()?;
+        let new_id = getrandom::u64().ok()?;
         let has_changed = self.state.send_if_modified(|CheckState { ledger, .. }| {
-            let is_new_token = starter.is_some_and(|token| ledger.tokens.insert(token));
-            let is_new_number = ledger.numbers.is_empty() && ledger.numbers.insert(new);
-            is_new_token || is_new_number
+            let is_new_token = starting_token.is_some_and(|token| ledger.tokens.insert(token));
+            let is_new_id = ledger.ids.is_empty() && ledger.ids.insert(new_id);
+            is_new_token || is_new_id
         });
         if has_changed {
             self.sync_with_members().await;
         }
-        let number = self.state.borrow().ledger.numbers.first().copied()?;
-        self.save(number, 0).await;
-        self.has_ledger_id(number).then_some(number)
+        let ledger_id = self.state.borrow().ledger.ids.first().copied()?;
+        self.save(ledger_id, 0).await;
+        self.has_ledger_id(ledger_id).then_some(ledger_id)
     }
 
-    /// Whether `number` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
+    /// Whether `ledger_id` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
     /// `false`, the download must fail.
-    pub(super) fn has_ledger_id(&self, number: u64) -> bool {
-        self.state.borrow().ledger.numbers.contains(&number)
+    pub(super) fn has_ledger_id(&self, ledger_id: u64) -> bool {
+        self.state.borrow().ledger.ids.contains(&ledger_id)
     }
 
-    /// Checks whether `number` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
+    /// Checks whether `ledger_id` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
     /// result is unknown because a member does not respond.
-    pub(super) async fn find_ledger_id(self: &Arc<Self>, number: u64) -> Option<bool> {
-        let began = Instant::now();
-        while !self.has_ledger_id(number)
+    pub(super) async fn find_ledger_id(self: &Arc<Self>, ledger_id: u64) -> Option<bool> {
+        let started_at = Instant::now();
+        while !self.has_ledger_id(ledger_id)
             && !self.sync_with_members().await
-            && !self.has_ledger_id(number)
+            && !self.has_ledger_id(ledger_id)
         {
-            if began.elapsed() >= SEARCH_TIMEOUT {
+            if started_at.elapsed() >= SEARCH_TIMEOUT {
                 return None;
             }
             sleep(SEARCH_RETRY_DELAY).await;
         }
-        Some(self.has_ledger_id(number))
+        Some(self.has_ledger_id(ledger_id))
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -154,9 +163,9 @@ impl FileCheck {
     /// Checks that the download with `token` was checksummed from its first byte, and so may continue in mid-file. Returns the number of
     /// the current verification attempt. Retries for up to `SEARCH_TIMEOUT`, because the download's first request may still be in flight.
     pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let is_complete = self.sync_with_members().await;
+            let all_responded = self.sync_with_members().await;
             let mut round = None;
             self.state.send_modify(|CheckState { ledger, loss, .. }| {
                 loss.observe(ledger, now_ms());
@@ -165,8 +174,8 @@ impl FileCheck {
             if let Some(round) = round {
                 return Ok(round);
             }
-            if began.elapsed() >= SEARCH_TIMEOUT {
-                return Err(if is_complete {
+            if started_at.elapsed() >= SEARCH_TIMEOUT {
+                return Err(if all_responded {
                     MissingLedger::Lost
                 } else {
                     MissingLedger::Unreachable
@@ -176,56 +185,61 @@ impl FileCheck {
         }
     }
 
-    /// Requests verification of the file up to the byte range with the index `term`. `number` is the ID of the download's checksum list.
+    /// Requests verification of the file up to the byte range with the index `term`. `ledger_id` is the ID of the download's checksum list.
     ///
-    /// `whole` opens the whole file, and is awaited only if this member does the reading. `was_wrong` decides whether a read error was a
+    /// `open_file` opens the whole file, and is awaited only if this member does the reading. `is_digest_mismatch` decides whether a read error was a
     /// digest mismatch.
     pub(super) async fn request_verification(
         self: &Arc<Self>,
-        number: u64,
+        ledger_id: u64,
         term: u64,
-        whole: BoxFuture<'static, Option<Delivery>>,
-        was_wrong: impl FnOnce(&ProxyError) -> bool + Send + 'static,
+        open_file: BoxFuture<'static, Option<Delivery>>,
+        is_digest_mismatch: impl FnOnce(&ProxyError) -> bool + Send + 'static,
     ) {
         if self.state.borrow().ledger.checksum_count() >= self.layout.count() {
             return;
         }
-        let mut new = None;
-        self.state.send_modify(|CheckState { ledger, task, .. }| {
+        let mut new_round = None;
+        self.state.send_modify(|CheckState { ledger, task_round: task, .. }| {
             // Ignore a late request from a failed download. It would fetch the wrong bytes again, and so make the next download fail too.
-            if !ledger.numbers.contains(&number) {
+            if !ledger.ids.contains(&ledger_id) {
                 return;
             }
-            ledger.wanted = ledger.wanted.max(term);
-            new = (task.replace(ledger.round) != Some(ledger.round)).then_some(ledger.round);
+            ledger.max_requested_term = ledger.max_requested_term.max(term);
+            new_round = (task.replace(ledger.round) != Some(ledger.round)).then_some(ledger.round);
         });
-        if let Some(round) = new {
+        if let Some(round) = new_round {
             let task = ReadingTask { check: self.clone(), round };
-            self.bodies.background.spawn(task.run(whole, was_wrong));
+            self.bodies.background.spawn(task.run(open_file, is_digest_mismatch));
         }
         self.sync_with_members().await;
     }
 
-    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `number` is the ID of the
+    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `ledger_id` is the ID of the
     /// download's checksum list. The origin timeouts bound the wait. Returns `None` if verification has failed.
-    pub(super) async fn wait_for_checksum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
-        let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
+    pub(super) async fn wait_for_checksum(
+        self: &Arc<Self>,
+        ledger_id: u64,
+        term: u64,
+    ) -> Option<u64> {
+        let is_decided = |CheckState { ledger, task_round: task, .. }: &CheckState| {
             term < ledger.checksum_count()
                 || *task != Some(ledger.round)
-                || !ledger.numbers.contains(&number)
+                || !ledger.ids.contains(&ledger_id)
         };
-        let sum = self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.checksum(term);
-        if sum.is_some() {
-            self.save(number, term + 1).await;
+        let checksum =
+            self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.checksum(term);
+        if checksum.is_some() {
+            self.save(ledger_id, term + 1).await;
         }
         self.sync_with_members().await;
-        sum.filter(|_| self.has_ledger_id(number))
+        checksum.filter(|_| self.has_ledger_id(ledger_id))
     }
 
     /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
     /// from corrupt data, which only the final digest check can reveal. Without that check, every later download would fail too.
     pub(super) fn verify_to_end(&self) {
-        self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
+        self.state.send_modify(|state| state.ledger.max_requested_term = self.layout.count() - 1);
     }
 
     /// Merges the checksums that another member has sent, and returns this member's reply.
@@ -238,40 +252,42 @@ impl FileCheck {
     /// Synchronizes the file's checksums with all other members. Returns whether every member responded.
     async fn sync_with_members(self: &Arc<Self>) -> bool {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
-        let lacks_member =
+        let has_unreachable =
             self.bodies.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
-        let others = self.other_members();
-        let calls: Vec<_> = others.iter().map(|id| self.sync_with_member(*id)).collect();
-        let answers: Vec<_> = join_all(calls)
+        let other_members = self.other_members();
+        let calls: Vec<_> = other_members.iter().map(|id| self.sync_with_member(*id)).collect();
+        let replies: Vec<_> = join_all(calls)
             .await
             .into_iter()
-            .filter_map(|answer| answer.ok_or_log("Xet checksums are not exchanged with a member"))
+            .filter_map(|reply| reply.ok_or_log("Xet checksums are not exchanged with a member"))
             .collect();
-        let is_complete = !lacks_member && answers.len() == others.len();
-        if is_complete {
-            self.state.send_if_modified(|state| state.ledger.reactivate_ids(&others, &answers));
+        let all_responded = !has_unreachable && replies.len() == other_members.len();
+        if all_responded {
+            self.state
+                .send_if_modified(|state| state.ledger.reactivate_ids(&other_members, &replies));
         }
         self.on_ledger_change();
-        is_complete
+        all_responded
     }
 
     /// Exchanges checksums with `member` until both sides agree. Returns the member's last message.
     async fn sync_with_member(&self, member: u64) -> Result<LedgerPage, MemberError> {
         let members = self.bodies.origins.members.as_ref().ok_or(MemberError::NoMember)?;
-        let mut last = None;
+        let mut last_reply = None;
         for _ in 0..MAX_SYNC_CALLS {
-            let sent = self.state.borrow().ledger.next_page(last.as_ref());
-            let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent))?;
-            let answer = members
-                .call_member(member, ProxyCall::XetLedger(page))
+            let sent_page = self.state.borrow().ledger.next_page(last_reply.as_ref());
+            let payload =
+                serde_json::to_value((&self.file_id, self.layout.file_bytes(), &sent_page))?;
+            let reply = members
+                .call_member(member, ProxyCall::XetLedger(payload))
                 .await
                 .ok_or(MemberError::Unanswered)?;
-            let answer: LedgerPage = serde_json::from_value(answer)?;
-            self.state.send_modify(|state| state.ledger.merge(&answer));
-            if self.state.borrow().ledger.is_synced(&sent, &answer) {
-                return Ok(answer);
+            let reply: LedgerPage = serde_json::from_value(reply)?;
+            self.state.send_modify(|state| state.ledger.merge(&reply));
+            if self.state.borrow().ledger.is_synced(&sent_page, &reply) {
+                return Ok(reply);
             }
-            last = Some(answer);
+            last_reply = Some(reply);
         }
         Err(MemberError::NotSynced)
     }
@@ -280,20 +296,21 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Waits until the checksums of the first `terms` byte ranges are on disk, or cannot be saved. `number` is the ID of the checksum list.
+    /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `ledger_id` is the ID of the checksum list.
     /// Concurrent callers share disk writes, so each caller waits for at most two writes.
-    async fn save(self: &Arc<Self>, number: u64, terms: u64) {
-        let mut states = self.state.subscribe();
+    async fn save(self: &Arc<Self>, ledger_id: u64, term_count: u64) {
+        let mut state_rx = self.state.subscribe();
         loop {
             let mut step = SaveStep::Done;
-            self.state
-                .send_modify(|state| step = state.file.next_step(&mut state.ledger, number, terms));
+            self.state.send_modify(|state| {
+                step = state.save_state.next_step(&mut state.ledger, ledger_id, term_count);
+            });
             match step {
                 SaveStep::Done => return,
                 SaveStep::Write => self.write(),
                 SaveStep::Wait => {}
             }
-            drop(states.wait_for(|state| state.file.writer != WriterState::Writing).await);
+            drop(state_rx.wait_for(|state| state.save_state.writer != WriterState::Writing).await);
         }
     }
 
@@ -305,7 +322,7 @@ impl FileCheck {
     fn write_if_due(self: &Arc<Self>) {
         let members = self.other_members();
         let state = self.state.borrow();
-        let is_due = state.file.is_due(&state.ledger, &members, Instant::now());
+        let is_due = state.save_state.is_due(&state.ledger, &members, Instant::now());
         drop(state);
         if is_due {
             self.write();
@@ -315,50 +332,50 @@ impl FileCheck {
     /// Starts writing the checksums to disk, unless a write is running. The write is a separate task, so that a client disconnect cannot
     /// reorder two writes.
     fn write(self: &Arc<Self>) {
-        let Some(files) = self.bodies.store.xet_ledgers.clone() else { return };
+        let Some(ledger_files) = self.bodies.store.xet_ledgers.clone() else { return };
         let members = self.other_members();
         let mut content = None;
         self.state.send_if_modified(|state| {
-            content = state.file.begin_write(&state.ledger, members);
+            content = state.save_state.begin_write(&state.ledger, members);
             content.is_some()
         });
         let Some(content) = content else { return };
         let check = self.clone();
         boxed::spawn(async move {
             let bytes = serde_json::to_vec(&content).unwrap_or_default();
-            let name = saved_name(&check.name, check.layout);
-            let mut writing = pin!(files.write(&name, bytes));
-            let outcome = if let Ok(outcome) = timeout(WRITE_TIMEOUT, &mut writing).await {
+            let file_name = saved_name(&check.file_id, check.layout);
+            let mut write_future = pin!(ledger_files.write(&file_name, bytes));
+            let outcome = if let Ok(outcome) = timeout(WRITE_TIMEOUT, &mut write_future).await {
                 outcome
             } else {
                 tracing::warn!(
                     "a download by Xet was not saved in time, and may fail; check the disk of --data-dir"
                 );
-                check.state.send_modify(|state| state.file.stop_waiting());
-                writing.await
+                check.state.send_modify(|state| state.save_state.stop_waiting());
+                write_future.await
             };
-            check
-                .state
-                .send_modify(|state| state.file.finish_write(content, outcome, Instant::now()));
+            check.state.send_modify(|state| {
+                state.save_state.finish_write(content, outcome, Instant::now());
+            });
             check.write_if_due();
         });
     }
 }
 
-/// Returns the file name for a file's saved checksums. `name` is hashed because it may come from another member.
-fn saved_name(name: &str, layout: TermLayout) -> String {
-    hash([0; 16], &[name.as_bytes(), &layout.file_bytes().to_le_bytes()])
+/// Returns the file name for a file's saved checksums. `file_id` is hashed because it may come from another member.
+fn saved_name(file_id: &str, layout: TermLayout) -> String {
+    hash([0; 16], &[file_id.as_bytes(), &layout.file_bytes().to_le_bytes()])
 }
 
 impl ReadingTask {
     async fn run(
         self,
-        whole: BoxFuture<'static, Option<Delivery>>,
-        was_wrong: impl FnOnce(&ProxyError) -> bool,
+        open_file: BoxFuture<'static, Option<Delivery>>,
+        is_digest_mismatch: impl FnOnce(&ProxyError) -> bool,
     ) {
         if self.wait_for_turn().await
-            && let Some(body) = whole.await
-            && self.read(body).await.is_err_and(|error| was_wrong(&error))
+            && let Some(body) = open_file.await
+            && self.read(body).await.is_err_and(|error| is_digest_mismatch(&error))
         {
             self.update_ledger(TermLedger::invalidate);
             self.check.sync_with_members().await;
@@ -368,16 +385,20 @@ impl ReadingTask {
     /// Waits until a client needs a new checksum and no other member is reading the file. Returns `false` if this member does not need to
     /// read it.
     async fn wait_for_turn(&self) -> bool {
-        let mut patience = Duration::ZERO;
-        while self.wait_until(IDLE_TIMEOUT, |ledger| ledger.checksum_count() <= ledger.wanted).await
+        let mut takeover_timeout = Duration::ZERO;
+        while self
+            .wait_until(IDLE_TIMEOUT, |ledger| ledger.checksum_count() <= ledger.max_requested_term)
+            .await
         {
-            let known = self.check.state.borrow().ledger.checksum_count();
-            if !self.wait_until(patience, |ledger| ledger.checksum_count() > known).await
+            let checksum_count = self.check.state.borrow().ledger.checksum_count();
+            if !self
+                .wait_until(takeover_timeout, |ledger| ledger.checksum_count() > checksum_count)
+                .await
                 && self.claim().await
             {
                 return true;
             }
-            patience = TAKEOVER_TIMEOUT;
+            takeover_timeout = TAKEOVER_TIMEOUT;
         }
         false
     }
@@ -397,38 +418,44 @@ impl ReadingTask {
 
     async fn read(&self, mut body: Delivery) -> Result<(), ProxyError> {
         let layout = self.check.layout;
-        let mut unread = Bytes::new();
+        let mut buffer = Bytes::new();
         for term in 0..layout.count() {
             if !self
                 .wait_until(IDLE_TIMEOUT, |ledger| {
-                    term.saturating_sub(TERMS_AHEAD) <= ledger.wanted
+                    term.saturating_sub(TERMS_AHEAD) <= ledger.max_requested_term
                 })
                 .await
             {
                 return Ok(());
             }
-            let mut sum = new_checksum();
-            let mut rest = layout.bytes(term);
-            while !rest.is_empty() {
-                let bytes = read_up_to(&mut body, &mut unread, rest.end - rest.start).await?;
-                sum.update(&bytes);
-                rest.start += bytes.len() as u64;
+            let mut checksum = new_checksum();
+            let mut remaining = layout.bytes(term);
+            while !remaining.is_empty() {
+                let bytes =
+                    read_up_to(&mut body, &mut buffer, remaining.end - remaining.start).await?;
+                checksum.update(&bytes);
+                remaining.start += bytes.len() as u64;
             }
             let is_last = term + 1 == layout.count();
-            if is_last && (!unread.is_empty() || body.next().await.transpose()?.is_some()) {
+            if is_last && (!buffer.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.update_ledger(|ledger| ledger.record_checksum(term, sum.finalize()));
+            self.update_ledger(|ledger| ledger.record_checksum(term, checksum.finalize()));
             self.check.sync_with_members().await;
         }
         Ok(())
     }
 
-    /// Waits until `holds` returns true. Returns `false` if `limit` elapses first, or if this verification attempt has ended.
-    async fn wait_until(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
-        let mut states = self.check.state.subscribe();
-        let waiting = states.wait_for(|state| self.is_over(&state.ledger) || holds(&state.ledger));
-        matches!(timeout(limit, waiting).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
+    /// Waits until `condition` returns true. Returns `false` if `max_wait` elapses first, or if this verification attempt has ended.
+    async fn wait_until(
+        &self,
+        max_wait: Duration,
+        condition: impl Fn(&TermLedger) -> bool,
+    ) -> bool {
+        let mut state_rx = self.check.state.subscribe();
+        let wait_future =
+            state_rx.wait_for(|state| self.is_over(&state.ledger) || condition(&state.ledger));
+        matches!(timeout(max_wait, wait_future).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
     }
 
     fn is_over(&self, ledger: &TermLedger) -> bool {
@@ -450,20 +477,20 @@ impl Drop for ReadingTask {
     fn drop(&mut self) {
         self.update_ledger(|state| state.claim = ReaderClaim::None);
         self.check.state.send_modify(|state| {
-            state.task.take_if(|round| *round == self.round);
+            state.task_round.take_if(|round| *round == self.round);
         });
     }
 }
 
-/// Reads up to `limit` bytes from `body`, and fails if the body has ended. `unread` buffers the rest of the last chunk between calls.
+/// Reads up to `max_bytes` bytes from `body`, and fails if the body has ended. `buffer` buffers the rest of the last chunk between calls.
 pub(super) async fn read_up_to(
     body: &mut Delivery,
-    unread: &mut Bytes,
-    limit: u64,
+    buffer: &mut Bytes,
+    max_bytes: u64,
 ) -> Result<Bytes, ProxyError> {
-    while unread.is_empty() {
+    while buffer.is_empty() {
         tokio::task::coop::consume_budget().await;
-        *unread = body.next().await.ok_or(OriginError::Replaced)??;
+        *buffer = body.next().await.ok_or(OriginError::Replaced)??;
     }
-    Ok(unread.split_to(unread.len().min(usize::try_from(limit).unwrap_or(usize::MAX))))
+    Ok(buffer.split_to(buffer.len().min(usize::try_from(max_bytes).unwrap_or(usize::MAX))))
 }

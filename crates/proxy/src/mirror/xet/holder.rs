@@ -81,12 +81,13 @@ impl TicketHolder<'_> {
         hash: Option<&str>,
     ) -> Result<XetFile, XetRefusal> {
         let XetRevision { repository, name } = revision;
-        let mut next = Some(repository.list_path(name));
+        let mut next_page = Some(repository.list_path(name));
         for _ in 0..if hash.is_some() { MAX_PAGES } else { 1 } {
-            let Some(target) = next else { break };
+            let Some(target) = next_page else { break };
             let response = self.send_request(Method::GET, &target, HeaderMap::new()).await?;
-            next =
-                repository.next_page(name, response.head.headers()).filter(|next| *next != target);
+            next_page = repository
+                .next_page(name, response.head.headers())
+                .filter(|next_page| *next_page != target);
             let page = read_to_vec(response, ListSearch::MAX_PAGE_BYTES).await;
             let page = page.map_err(|_| XetRefusal::UNREADABLE_LIST)?;
             if let Some((path, sha256)) = revision.find(&page, hash) {
@@ -100,27 +101,31 @@ impl TicketHolder<'_> {
         Err(XetRefusal::UNKNOWN_FILE)
     }
 
-    /// Starts reading the file version whose `ETag` is `tag`. If `range` is `None`, the body is verified and ends with an error on a digest
+    /// Starts reading the file version whose `ETag` is `etag`. If `range` is `None`, the body is verified and ends with an error on a digest
     /// mismatch.
     pub(super) async fn read(
         &self,
         target: &str,
-        tag: &str,
+        etag: &str,
         range: Option<&Range<u64>>,
     ) -> Result<FilePart, XetRefusal> {
-        let mut fields = HeaderMap::from_iter([(COMPARED_HEADER, HeaderValue::from_static("1"))]);
-        fields.extend(tag.try_into().ok().map(|tag| (IF_MATCH, tag)));
-        fields.extend(range.map(|range| (RANGE, range_field(range))));
+        let mut headers = HeaderMap::from_iter([(COMPARED_HEADER, HeaderValue::from_static("1"))]);
+        headers.extend(etag.try_into().ok().map(|etag| (IF_MATCH, etag)));
+        headers.extend(range.map(|range| (RANGE, range_field(range))));
         let ProxyResponse { head, body, result } =
-            self.send_request(Method::GET, target, fields).await?;
-        let part = content_range_of(head.status(), head.headers());
+            self.send_request(Method::GET, target, headers).await?;
+        let content_range = content_range_of(head.status(), head.headers());
         // Check the `ETag`, because during an outage the mirror may fall back to another version of the file.
-        let is_same = head.headers().get(ETAG).is_some_and(|value| value == tag);
+        let is_same_version = head.headers().get(ETAG).is_some_and(|value| value == etag);
         let body = body
             .into_delivery()
-            .filter(|_| is_same)
+            .filter(|_| is_same_version)
             .ok_or(ProxyError::from(OriginError::Replaced))?;
-        Ok(FilePart { body, start: part.map_or(0, |part| part.bytes().start), result })
+        Ok(FilePart {
+            body,
+            start: content_range.map_or(0, |content_range| content_range.bytes().start),
+            result,
+        })
     }
 
     /// Sends a request to the mirror with the credentials from the client's Xet token. Fails unless the status is 2xx.
@@ -128,33 +133,33 @@ impl TicketHolder<'_> {
         &self,
         method: Method,
         target: &str,
-        mut fields: HeaderMap,
+        mut headers: HeaderMap,
     ) -> Result<ProxyResponse, XetRefusal> {
         let route = &self.request.route;
         let (host, _) = self.request.client_url();
-        let secret = |text: &Option<String>| {
+        let sensitive_value = |text: &Option<String>| {
             let mut value = HeaderValue::try_from(text.as_ref()?).ok()?;
             value.set_sensitive(true);
             Some(value)
         };
-        fields.extend(secret(&self.login.at_hub).map(|login| (AUTHORIZATION, login)));
-        fields.extend(select_headers(&self.request.headers, &["via"]));
+        headers.extend(sensitive_value(&self.login.at_hub).map(|login| (AUTHORIZATION, login)));
+        headers.extend(select_headers(&self.request.headers, &["via"]));
         let client = ClientInfo {
-            token: secret(&self.login.at_node),
+            token: sensitive_value(&self.login.at_node),
             is_member: false,
             // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
             takes_mapped: false,
             ..self.request.client.clone()
         };
         let method = &method;
-        let fields = &fields;
+        let headers = &headers;
         let client = &client;
         let get = move |uri: Option<Uri>| async move {
             let (uri, preset) = uri.zip(self.request.preset()).ok_or(XetRefusal::UNKNOWN_FILE)?;
             let method = method.clone();
-            let fields = fields.clone();
+            let headers = headers.clone();
             let client = client.clone();
-            let request = ProxyRequest::new(route.clone(), host, method, uri, fields, client);
+            let request = ProxyRequest::new(route.clone(), host, method, uri, headers, client);
             Ok::<_, XetRefusal>(
                 self.mirrors.get(&Arc::new(request), preset, StepSource::Cache).await?,
             )
@@ -162,24 +167,25 @@ impl TicketHolder<'_> {
         let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;
         // If the branch has moved, the mirror redirects to the file's path in a specific commit. Follow that redirect.
         if response.head.status() == StatusCode::TEMPORARY_REDIRECT {
-            let moved = response.head.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-            let moved = moved.filter(|moved| moved.starts_with(&route.settings.path));
-            let moved = moved.and_then(|moved| moved.parse().ok());
-            response = get(moved).await?;
+            let location =
+                response.head.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+            let location = location.filter(|location| location.starts_with(&route.settings.path));
+            let location = location.and_then(|location| location.parse().ok());
+            response = get(location).await?;
         }
         match response.head.status() {
             status if status.is_success() => Ok(response),
             status => {
-                let mut fields = select_headers(response.head.headers(), &FORWARDED_ERROR_HEADERS);
-                fields.extend(advisory_headers(response.head.headers()));
-                let why = if response.result.reason == Some(Reason::Denied) {
+                let mut headers = select_headers(response.head.headers(), &FORWARDED_ERROR_HEADERS);
+                headers.extend(advisory_headers(response.head.headers()));
+                let message = if response.result.reason == Some(Reason::Denied) {
                     "the node's allow or deny rules refuse the file"
                 } else if is_outage(status) {
                     "the file cannot be fetched from the hub now"
                 } else {
                     "the hub refuses the file"
                 };
-                Err(XetRefusal::OfMirror(status, fields, why))
+                Err(XetRefusal::OfMirror(status, headers, message))
             }
         }
     }

@@ -21,12 +21,12 @@ const MAX_LEDGER_IDS: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct TermLedger {
     pub(super) round: u64,
-    pub(super) numbers: BTreeSet<u64>,
+    pub(super) ids: BTreeSet<u64>,
     pub(super) tokens: CoveredTokens,
     /// The ledger IDs restored from disk. Downloads cannot use them until the other members confirm them, because the saved ledger may lack
     /// the checksums of ranges that those members sent.
-    dormant: BTreeSet<u64>,
-    /// The download tokens restored from disk. They are accepted once an ID in `dormant` is active again.
+    dormant_ids: BTreeSet<u64>,
+    /// The download tokens restored from disk. They are accepted once an ID in `dormant_ids` is active again.
     dormant_tokens: CoveredTokens,
     /// The IDs of the other members when the restored ledger was saved.
     former_members: Vec<u64>,
@@ -34,7 +34,7 @@ pub(super) struct TermLedger {
     /// agree on all earlier entries.
     chain: Vec<u64>,
     /// The index of the highest term (a byte range of the file) that a client has requested.
-    pub(super) wanted: u64,
+    pub(super) max_requested_term: u64,
     /// This member's bid in the election of the member that reads and verifies the file. If another member bids higher, this bid is
     /// withdrawn.
     pub(super) claim: ReaderClaim,
@@ -82,9 +82,9 @@ pub(super) struct SavedLedger {
 }
 
 impl SavedLedger {
-    /// Whether the saved state includes the ledger ID `number` and at least `terms` checksums.
-    pub(super) fn covers(&self, number: u64, terms: u64) -> bool {
-        self.numbers.contains(&number) && terms <= self.chain.len() as u64
+    /// Whether the saved state includes the ledger ID `ledger_id` and at least `term_count` checksums.
+    pub(super) fn covers(&self, ledger_id: u64, term_count: u64) -> bool {
+        self.numbers.contains(&ledger_id) && term_count <= self.chain.len() as u64
     }
 }
 
@@ -92,7 +92,7 @@ impl TermLedger {
     pub(super) fn restore(saved: &SavedLedger) -> Self {
         Self {
             round: saved.round,
-            dormant: saved.numbers.clone(),
+            dormant_ids: saved.numbers.clone(),
             dormant_tokens: saved.tokens.clone(),
             former_members: saved.members.clone(),
             chain: saved.chain.clone(),
@@ -103,7 +103,7 @@ impl TermLedger {
     pub(super) fn to_saved(&self, members: Vec<u64>) -> SavedLedger {
         SavedLedger {
             round: self.round,
-            numbers: self.numbers.clone(),
+            numbers: self.ids.clone(),
             tokens: self.tokens.clone(),
             members,
             chain: self.chain.clone(),
@@ -111,22 +111,23 @@ impl TermLedger {
     }
 
     /// Lets downloads use the ledger IDs from before a restart again, and returns whether any ID was reactivated. All members from before
-    /// the restart must be in `members`. An ID is then reactivated if every other member has also restored it from disk. `answers` holds
+    /// the restart must be in `members`. An ID is then reactivated if every other member has also restored it from disk. `replies` holds
     /// each member's final synchronization message, which lists its restored IDs.
-    pub(super) fn reactivate_ids(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
+    pub(super) fn reactivate_ids(&mut self, members: &[u64], replies: &[LedgerPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;
         }
-        let before = self.numbers.len();
-        let is_common = |number: &u64| answers.iter().all(|page| page.dormant.contains(number));
-        let common = self.dormant.iter().copied().filter(is_common);
-        self.numbers.extend(common.take(MAX_LEDGER_IDS.saturating_sub(before)));
-        self.numbers.len() > before
+        let previous_count = self.ids.len();
+        let is_common =
+            |ledger_id: &u64| replies.iter().all(|page| page.dormant.contains(ledger_id));
+        let common_ids = self.dormant_ids.iter().copied().filter(is_common);
+        self.ids.extend(common_ids.take(MAX_LEDGER_IDS.saturating_sub(previous_count)));
+        self.ids.len() > previous_count
     }
 
     /// Accepts the download tokens restored from disk, once a ledger ID that was saved with them is active again.
     pub(super) fn reactivate_tokens(&mut self) {
-        if !self.numbers.is_disjoint(&self.dormant) {
+        if !self.ids.is_disjoint(&self.dormant_ids) {
             self.tokens.merge(&std::mem::take(&mut self.dormant_tokens));
         }
     }
@@ -137,17 +138,17 @@ impl TermLedger {
     }
 
     pub(super) fn checksum(&self, term: u64) -> Option<u64> {
-        let (link, earlier) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
-        Some(link ^ scramble_last(earlier))
+        let (link, earlier_links) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
+        Some(link ^ scramble_last(earlier_links))
     }
 
     /// Records the checksum of the next term (a byte range of the file). If `term` already has a different checksum, invalidates all
     /// current downloads.
-    pub(super) fn record_checksum(&mut self, term: u64, sum: u64) {
+    pub(super) fn record_checksum(&mut self, term: u64, checksum: u64) {
         match self.checksum(term) {
-            Some(earlier) if earlier != sum => self.invalidate(),
+            Some(existing) if existing != checksum => self.invalidate(),
             Some(_) => {}
-            None => self.chain.push(sum ^ scramble_last(&self.chain)),
+            None => self.chain.push(checksum ^ scramble_last(&self.chain)),
         }
     }
 
@@ -156,26 +157,26 @@ impl TermLedger {
         *self = Self { round: self.round.saturating_add(1), ..Self::default() };
     }
 
-    /// Builds the next synchronization message for a member whose last message was `last`. If `last` is `None`, assumes that the member
+    /// Builds the next synchronization message for a member whose last message was `last_page`. If `last_page` is `None`, assumes that the member
     /// lacks at most the newest checksum.
-    pub(super) fn next_page(&self, last: Option<&LedgerPage>) -> LedgerPage {
-        let Self { round, wanted, claim, .. } = self;
-        let known = self.chain.len();
-        let common = match last {
-            Some(last) if last.round == *round => last.known.min(known),
+    pub(super) fn next_page(&self, last_page: Option<&LedgerPage>) -> LedgerPage {
+        let Self { round, max_requested_term: wanted, claim, .. } = self;
+        let checksum_count = self.chain.len();
+        let common_count = match last_page {
+            Some(last_page) if last_page.round == *round => last_page.known.min(checksum_count),
             Some(_) => 0,
-            None => known.saturating_sub(1),
+            None => checksum_count.saturating_sub(1),
         };
-        let from = common.saturating_sub(1);
-        let numbers = self.numbers.clone();
-        let chain = self.chain.iter().skip(from).take(MAX_SUMS_PER_PAGE).copied().collect();
+        let start_index = common_count.saturating_sub(1);
+        let ids = self.ids.clone();
+        let chain = self.chain.iter().skip(start_index).take(MAX_SUMS_PER_PAGE).copied().collect();
         LedgerPage {
             round: *round,
-            numbers,
-            dormant: self.dormant.clone(),
+            numbers: ids,
+            dormant: self.dormant_ids.clone(),
             tokens: self.tokens.clone(),
-            known,
-            from,
+            known: checksum_count,
+            from: start_index,
             chain,
             wanted: *wanted,
             claim: *claim,
@@ -189,30 +190,29 @@ impl TermLedger {
         if page.round > self.round {
             *self = Self { round: page.round, ..Self::default() };
         }
-        self.wanted = self.wanted.max(page.wanted);
+        self.max_requested_term = self.max_requested_term.max(page.wanted);
         if page.claim > self.claim {
             self.claim = ReaderClaim::None;
         }
-        let common =
+        let overlap =
             self.chain.get(page.from..).filter(|links| page.from == 0 || !links.is_empty());
-        let Some(common) = common else { return };
-        if common.iter().zip(&page.chain).any(|(local, other)| local != other) {
+        let Some(overlap) = overlap else { return };
+        if overlap.iter().zip(&page.chain).any(|(local, other)| local != other) {
             return self.invalidate();
         }
-        let new = page.chain.iter().skip(common.len());
-        self.chain.extend(new);
+        let new_links = page.chain.iter().skip(overlap.len());
+        self.chain.extend(new_links);
         if page.is_last() {
             self.tokens.merge(&page.tokens);
-            self.numbers =
-                self.numbers.union(&page.numbers).take(MAX_LEDGER_IDS).copied().collect();
+            self.ids = self.ids.union(&page.numbers).take(MAX_LEDGER_IDS).copied().collect();
         }
     }
 
     /// Whether synchronization with another member is complete, so that each side has all of the other's checksums. Call it after merging
-    /// `answer`, the reply to `sent`.
-    pub(super) fn is_synced(&self, sent: &LedgerPage, answer: &LedgerPage) -> bool {
-        answer.known >= sent.known
-            && [sent, answer].iter().all(|page| page.round == self.round && page.is_last())
+    /// `reply`, the reply to `sent_page`.
+    pub(super) fn is_synced(&self, sent_page: &LedgerPage, reply: &LedgerPage) -> bool {
+        reply.known >= sent_page.known
+            && [sent_page, reply].iter().all(|page| page.round == self.round && page.is_last())
     }
 }
 
@@ -233,7 +233,7 @@ mod tests {
 
     /// Only its first checksum depends on `first`.
     fn ledger(number: u64, first: u64, terms: u64) -> TermLedger {
-        let mut ledger = TermLedger { numbers: [number].into(), ..TermLedger::default() };
+        let mut ledger = TermLedger { ids: [number].into(), ..TermLedger::default() };
         (0..terms)
             .for_each(|term| ledger.record_checksum(term, if term == 0 { first } else { !term }));
         ledger
@@ -269,7 +269,7 @@ mod tests {
             assert_eq!(exchange(&mut local, &mut other), calls, "{here} {there}");
             for merged in [local, other] {
                 assert_eq!(merged.chain, ledger(0, 7, here.max(there)).chain);
-                assert_eq!(merged.numbers, [1, 2].into());
+                assert_eq!(merged.ids, [1, 2].into());
             }
         }
     }
@@ -282,7 +282,7 @@ mod tests {
             exchange(&mut local, &mut other);
             let mut returned = ledger(1, 7, 0);
             exchange(&mut returned, &mut local);
-            assert!([local, other, returned].iter().all(|merged| merged.numbers.is_empty()));
+            assert!([local, other, returned].iter().all(|merged| merged.ids.is_empty()));
         }
     }
 
@@ -292,7 +292,7 @@ mod tests {
         let other = ledger(1, 7, 5000);
         for last in [None, Some(local.next_page(None))] {
             local.merge(&other.next_page(last.as_ref()));
-            assert!(local.numbers.is_empty());
+            assert!(local.ids.is_empty());
         }
     }
 
@@ -317,10 +317,10 @@ mod tests {
             (TermLedger::default(), 2, false),
         ] {
             let mut here = restored(7, 3);
-            assert!(here.numbers.is_empty());
+            assert!(here.ids.is_empty());
             exchange(&mut here, &mut other);
             here.reactivate_ids(&[member], &[other.next_page(None)]);
-            assert_eq!(here.numbers.contains(&1), wakes, "{member} {other:?}");
+            assert_eq!(here.ids.contains(&1), wakes, "{member} {other:?}");
             assert!(!wakes || here.checksum_count() == 9);
         }
     }

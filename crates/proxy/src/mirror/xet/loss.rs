@@ -80,11 +80,11 @@ mod tests {
     #[test]
     fn tokens_outlast_a_restart_only_with_their_number() {
         let mut before = TermLedger::default();
-        before.numbers.insert(1);
+        before.ids.insert(1);
         before.tokens.insert(token(5));
         for number in [1, 2] {
             let mut ledger = TermLedger::restore(&before.to_saved(Vec::new()));
-            ledger.numbers.insert(number);
+            ledger.ids.insert(number);
             LedgerLoss::new(10, &ledger).observe(&mut ledger, 20);
             let mut other = TermLedger::default();
             other.merge(&ledger.next_page(None));

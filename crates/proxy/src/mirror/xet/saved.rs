@@ -20,9 +20,9 @@ pub(super) struct SaveState {
     /// The state that was last written to, or loaded from, the checksum file.
     saved: SavedLedger,
     /// When the file was last written. `None` if this run has not written it.
-    written: Option<Instant>,
+    written_at: Option<Instant>,
     /// When the last write failed. `None` if it succeeded, or while a retry is running.
-    failed: Option<Instant>,
+    failed_at: Option<Instant>,
     pub(super) writer: WriterState,
 }
 
@@ -48,19 +48,19 @@ pub(super) enum SaveStep {
 
 impl SaveState {
     pub(super) fn new(saved: SavedLedger, writer: WriterState) -> Self {
-        Self { saved, written: None, failed: None, writer }
+        Self { saved, written_at: None, failed_at: None, writer }
     }
 
-    /// Returns the next action needed to save at least `terms` checksums. `ledger` is the file's list of range checksums, and `number` is
+    /// Returns the next action needed to save at least `term_count` checksums. `ledger` is the file's list of range checksums, and `ledger_id` is
     /// the ID by which a download refers to that list. If the disk may hold outdated checksums that cannot be replaced or removed, resets
     /// `ledger`. Downloads that depend on it then fail.
     pub(super) fn next_step(
         &mut self,
         ledger: &mut TermLedger,
-        number: u64,
-        terms: u64,
+        ledger_id: u64,
+        term_count: u64,
     ) -> SaveStep {
-        if !ledger.numbers.contains(&number) || self.saved.covers(number, terms) {
+        if !ledger.ids.contains(&ledger_id) || self.saved.covers(ledger_id, term_count) {
             return SaveStep::Done;
         }
         match self.writer {
@@ -78,18 +78,20 @@ impl SaveState {
     /// Whether the checksum file should be written even though no response is waiting for it. `members` holds the IDs of the other
     /// reachable members.
     pub(super) fn is_due(&self, ledger: &TermLedger, members: &[u64], now: Instant) -> bool {
-        if let Some(failed) = self.failed {
-            return now.duration_since(failed) >= RETRY_DELAY;
+        if let Some(failed_at) = self.failed_at {
+            return now.duration_since(failed_at) >= RETRY_DELAY;
         }
         // If no ledger ID is active, write only after verification has restarted. A write would drop the restored IDs that still await
         // confirmation from the other members.
-        if ledger.numbers.is_empty() {
+        if ledger.ids.is_empty() {
             return ledger.round != self.saved.round;
         }
-        ledger.numbers != self.saved.numbers
+        ledger.ids != self.saved.numbers
             || ledger.tokens != self.saved.tokens
             || members != self.saved.members
-            || self.written.is_none_or(|then| now.duration_since(then) >= REWRITE_AFTER)
+            || self
+                .written_at
+                .is_none_or(|written_at| now.duration_since(written_at) >= REWRITE_AFTER)
     }
 
     /// Starts a write of the checksum file, and returns the content to write. Returns `None` if a write is running or saving is disabled.
@@ -102,7 +104,7 @@ impl SaveState {
         if self.writer == WriterState::Idle {
             self.writer = WriterState::Writing;
         } else {
-            self.failed.take()?;
+            self.failed_at.take()?;
             // Save no ledger IDs. This retry only tests the disk and responses do not wait for it, so the saved checksums may be
             // incomplete.
             content.numbers.clear();
@@ -124,10 +126,10 @@ impl SaveState {
         outcome: WriteOutcome,
         now: Instant,
     ) {
-        self.failed = Some(now);
+        self.failed_at = Some(now);
         match outcome {
             WriteOutcome::Written => {
-                *self = Self { saved: content, written: Some(now), ..Self::default() };
+                *self = Self { saved: content, written_at: Some(now), ..Self::default() };
             }
             WriteOutcome::Absent => self.writer = WriterState::Off,
             WriteOutcome::Unknown => self.stop_waiting(),
@@ -143,7 +145,7 @@ mod tests {
     fn half_saved(now: Instant) -> (TermLedger, SaveState) {
         let mut ledger = TermLedger::default();
         let mut state = SaveState::default();
-        ledger.numbers.insert(1);
+        ledger.ids.insert(1);
         ledger.record_checksum(0, 7);
         state.finish_write(ledger.to_saved(vec![2]), WriteOutcome::Written, now);
         ledger.record_checksum(1, 8);
@@ -160,11 +162,11 @@ mod tests {
             assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Wait);
             state.finish_write(ledger.to_saved(vec![2]), outcome, Instant::now());
             assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Done);
-            assert_eq!(ledger.numbers.is_empty(), outcome == WriteOutcome::Unknown);
+            assert_eq!(ledger.ids.is_empty(), outcome == WriteOutcome::Unknown);
 
-            ledger.numbers.insert(5);
+            ledger.ids.insert(5);
             state.next_step(&mut ledger, 5, 0);
-            assert!(ledger.numbers.contains(&5), "the next download goes on");
+            assert!(ledger.ids.contains(&5), "the next download goes on");
         }
     }
 
@@ -176,7 +178,7 @@ mod tests {
             let content = state.begin_write(&ledger, vec![2]).unwrap();
             state.finish_write(content, failure, now);
             state.next_step(&mut ledger, 1, 2);
-            ledger.numbers.insert(5);
+            ledger.ids.insert(5);
             for outcome in [failure, WriteOutcome::Written] {
                 assert!(!state.is_due(&ledger, &[2], now));
                 now += RETRY_DELAY;

@@ -68,7 +68,7 @@ pub(crate) struct XetService {
     /// The checksum verification state of each file, keyed by route, `ETag` and length. The lock ensures that concurrent requests for a new
     /// file create only one entry.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
-    seen: Mutex<SeenFiles>,
+    seen_files: Mutex<SeenFiles>,
 }
 
 /// Parses a request of the Xet protocol. `None` for another request, or if the route does not serve Xet.
@@ -83,15 +83,15 @@ pub(crate) fn xet_request<'a>(
 
 impl XetService {
     pub(crate) fn new(mirrors: Arc<MirrorService>) -> Self {
-        Self { mirrors, checks: Mutex::default(), seen: Mutex::new(SeenFiles::new(now_ms())) }
+        Self { mirrors, checks: Mutex::default(), seen_files: Mutex::new(SeenFiles::new(now_ms())) }
     }
 
     /// Decrypts the Xet token in `request`, and returns the URI and `Authorization` header stored in the token. The node uses them for its
     /// access check. The token's expiry is checked later, when the request is answered.
     pub(crate) fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
-        let asked = xet_request(route, &request.method, &request.uri)?;
+        let parsed_request = xet_request(route, &request.method, &request.uri)?;
         let XetTicket { target, login, .. } =
-            self.decrypt_ticket(route, &asked, &request.headers)?;
+            self.decrypt_ticket(route, &parsed_request, &request.headers)?;
         let token = login.at_node.and_then(|token| Some((AUTHORIZATION, token.try_into().ok()?)));
         Some((
             format!("{}{target}", route.settings.path).parse().ok()?,
@@ -100,12 +100,12 @@ impl XetService {
     }
 
     /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
-    /// member's reply. Fails if `sent` is malformed.
+    /// member's reply. Fails if `payload` is malformed.
     pub(crate) fn answer_member(
         &self,
-        sent: serde_json::Value,
+        payload: serde_json::Value,
     ) -> serde_json::Result<serde_json::Value> {
-        let (name, len, page) = serde_json::from_value(sent)?;
+        let (name, len, page) = serde_json::from_value(payload)?;
         let layout = TermLayout::of(len)
             .ok_or_else(|| serde_json::Error::custom("no Xet file has this length"))?;
         serde_json::to_value(self.get_or_create_check(name, layout).answer(&page))
@@ -114,11 +114,11 @@ impl XetService {
     pub(crate) fn answer<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
-        asked: XetRequest<'a>,
+        parsed_request: XetRequest<'a>,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            let ticket = self.decrypt_ticket(&request.route, &asked, &request.headers);
-            let answer = match asked {
+            let ticket = self.decrypt_ticket(&request.route, &parsed_request, &request.headers);
+            let result = match parsed_request {
                 XetRequest::FileToken(target) => self.file_token(request, &target).await,
                 XetRequest::RevisionToken(revision) => {
                     self.revision_token(request, &revision).await
@@ -131,16 +131,16 @@ impl XetService {
                 }
                 XetRequest::Term(term, _) => self.send_term(request, ticket, term).await,
             };
-            let (status, fields, why) = match answer {
+            let (status, headers, message) = match result {
                 Ok(response) => return Ok(response),
                 Err(XetRefusal::Failed(error)) => return Err(error),
-                Err(XetRefusal::Own(status, why)) => (status, HeaderMap::new(), why),
-                Err(XetRefusal::OfMirror(status, fields, why)) => (status, fields, why),
+                Err(XetRefusal::Own(status, message)) => (status, HeaderMap::new(), message),
+                Err(XetRefusal::OfMirror(status, headers, message)) => (status, headers, message),
             };
-            let body = Delivery::from_bytes(json!({ "error": why }).to_string().into());
+            let body = Delivery::from_bytes(json!({ "error": message }).to_string().into());
             let mut response = json_response(request, body);
             *response.head.status_mut() = status;
-            response.head.headers_mut().extend(fields);
+            response.head.headers_mut().extend(headers);
             Ok(response)
         })
     }
@@ -157,10 +157,10 @@ impl XetService {
         let holder = self.holder(request, login_of(request));
         // Check access with an actual file, because a gated repository shows its file list to all clients.
         match holder.find(revision, None).await {
-            Err(XetRefusal::OfMirror(status, fields, why))
+            Err(XetRefusal::OfMirror(status, headers, message))
                 if matches!(status.as_u16(), 401..=404) =>
             {
-                Err(XetRefusal::OfMirror(status, fields, why))
+                Err(XetRefusal::OfMirror(status, headers, message))
             }
             _ => {
                 let path = request.uri.path().strip_prefix(&request.route.settings.path);
@@ -175,14 +175,14 @@ impl XetService {
 
     fn issue_token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
         let token = self.seal(&request.route, ticket)?;
-        let expires = ticket.expires;
+        let expires_at = ticket.expires;
         let url = format!("{}{XET_FOLDER}", mirror_url(request));
-        let text = json!({ "casUrl": url, "accessToken": token, "exp": expires }).to_string();
-        let mut response = json_response(request, Delivery::from_bytes(text.into()));
+        let body = json!({ "casUrl": url, "accessToken": token, "exp": expires_at }).to_string();
+        let mut response = json_response(request, Delivery::from_bytes(body.into()));
         for (name, value) in [
             ("x-xet-cas-url", url),
             ("x-xet-access-token", token),
-            ("x-xet-token-expiration", expires.to_string()),
+            ("x-xet-token-expiration", expires_at.to_string()),
         ] {
             set_header(response.head.headers_mut(), HeaderName::from_static(name), value);
         }
@@ -206,18 +206,18 @@ impl XetService {
             _ => return Err(UNKNOWN_TOKEN),
         };
         let len = file.layout.file_bytes();
-        let bytes = match evaluate_range(request, len) {
-            Decision::Single(bytes) => bytes,
+        let range = match evaluate_range(request, len) {
+            Decision::Single(range) => range,
             Decision::Whole | Decision::Multi(_) => 0..len,
             Decision::Unsatisfiable => {
-                let why = "the range begins behind the end of the file";
-                return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, why));
+                let message = "the range begins behind the end of the file";
+                return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, message));
             }
         };
         let check = self.get_or_create_check(file_id(&request.route, &file.tag), file.layout);
-        let number = match id.filter(|_| bytes.start > 0) {
+        let ledger_id = match id.filter(|_| range.start > 0) {
             Some(id) => {
-                let round = check.round_for(id).await.map_err(|gap| match gap {
+                let round = check.round_for(id).await.map_err(|reason| match reason {
                     MissingLedger::Lost => UNVERIFIED,
                     MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
@@ -225,13 +225,13 @@ impl XetService {
             }
             None => check.issue_ledger_id(id).await,
         };
-        let check = number.ok_or(INTERRUPTED)?;
+        let check = ledger_id.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
         let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
-        let base = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
-        let url = move |term| format!("{base}{}", XetRequest::term_target(term, &token));
-        let pieces = file.layout.reconstruction(&bytes, check, url).map(Bytes::from).map(Ok);
-        Ok(json_response(request, Delivery::from_stream(stream::iter(pieces), None)))
+        let base_url = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
+        let term_url = move |term| format!("{base_url}{}", XetRequest::term_target(term, &token));
+        let chunks = file.layout.reconstruction(&range, check, term_url).map(Bytes::from).map(Ok);
+        Ok(json_response(request, Delivery::from_stream(stream::iter(chunks), None)))
     }
 
     async fn send_term(
@@ -241,7 +241,7 @@ impl XetService {
         term: u64,
     ) -> Answer {
         let ticket = ticket.ok_or(UNKNOWN_URL)?;
-        let TicketScope::Terms { tag, len, check: number } = &ticket.scope else {
+        let TicketScope::Terms { tag, len, check: ledger_id } = &ticket.scope else {
             return Err(UNKNOWN_URL);
         };
         let layout =
@@ -249,7 +249,7 @@ impl XetService {
         let check = self.get_or_create_check(file_id(&request.route, tag), layout);
         // Check the ledger ID before the expiry. An expiry error makes the client request new URLs, with which it could finish the download
         // against different checksums.
-        if !check.find_ledger_id(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {
+        if !check.find_ledger_id(*ledger_id).await.ok_or(UNKNOWN_DOWNLOAD)? {
             return Err(UNVERIFIED);
         }
         if ticket.has_expired() {
@@ -259,7 +259,7 @@ impl XetService {
         // Request the range before the whole file. Otherwise the whole file would be fetched in a single response, and the requests for
         // later ranges would overtake it.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
-        let whole = {
+        let open_file = {
             let mirrors = self.mirrors.clone();
             let request = request.clone();
             let tag = tag.clone();
@@ -271,14 +271,19 @@ impl XetService {
             }
         };
         check
-            .request_verification(*number, term, Box::pin(whole), self.mismatch_detector(tag))
+            .request_verification(
+                *ledger_id,
+                term,
+                Box::pin(open_file),
+                self.mismatch_detector(tag),
+            )
             .await;
-        if term + 1 == layout.count() && check.wait_for_checksum(*number, term).await.is_none() {
-            return Err(if check.has_ledger_id(*number) { INTERRUPTED } else { UNVERIFIED });
+        if term + 1 == layout.count() && check.wait_for_checksum(*ledger_id, term).await.is_none() {
+            return Err(if check.has_ledger_id(*ledger_id) { INTERRUPTED } else { UNVERIFIED });
         }
         let result = part.result;
         let len = layout.framed_bytes(term);
-        let body = stream_term(part, layout, term, check, *number);
+        let body = stream_term(part, layout, term, check, *ledger_id);
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients always request a whole term, so ignore any other `Range`.
         if evaluate_range(request, len) == Decision::Single(0..len) {
@@ -298,18 +303,18 @@ impl XetService {
             key.0.clone(),
             layout,
             self.mirrors.bodies.clone(),
-            self.seen.lock().record_new_ledger(checks.hash_of(&key), now_ms()),
+            self.seen_files.lock().record_new_ledger(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
         check
     }
 
-    /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `tag`. A reader that
+    /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `etag`. A reader that
     /// joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
     /// mismatches.
-    fn mismatch_detector(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
+    fn mismatch_detector(&self, etag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
         let bodies = self.mirrors.bodies.clone();
-        let digest = format!("sha256:{}", tag.trim_matches('"'));
+        let digest = format!("sha256:{}", etag.trim_matches('"'));
         move |error| {
             matches!(error, ProxyError::Origin(error) if matches!(**error, OriginError::WrongDigest))
                 || bodies.hints.has(&digest, UrlHint::WrongDigest)
@@ -324,12 +329,12 @@ impl XetService {
     fn decrypt_ticket(
         &self,
         route: &Route,
-        asked: &XetRequest<'_>,
-        fields: &HeaderMap,
+        parsed_request: &XetRequest<'_>,
+        headers: &HeaderMap,
     ) -> Option<XetTicket> {
-        let text = match asked {
+        let text = match parsed_request {
             XetRequest::FileToken(_) | XetRequest::RevisionToken(_) => return None,
-            XetRequest::Reconstruction(_) => fields.get(AUTHORIZATION)?.to_str().ok()?,
+            XetRequest::Reconstruction(_) => headers.get(AUTHORIZATION)?.to_str().ok()?,
             XetRequest::Term(_, token) => token,
         };
         let text = text.rsplit(' ').next()?;
@@ -349,9 +354,9 @@ impl XetService {
     }
 }
 
-/// Returns a cluster-wide ID for the file version whose `ETag` is `tag`. The ID is a hash, because an origin's `ETag` can have any length.
-fn file_id(route: &Route, tag: &str) -> String {
-    hash([0; 16], &[route_name(route).as_bytes(), tag.as_bytes()])
+/// Returns a cluster-wide ID for the file version whose `ETag` is `etag`. The ID is a hash, because an origin's `ETag` can have any length.
+fn file_id(route: &Route, etag: &str) -> String {
+    hash([0; 16], &[route_name(route).as_bytes(), etag.as_bytes()])
 }
 
 /// A text that identifies a route across reloads: its host and path.
@@ -365,10 +370,10 @@ fn mirror_url(request: &ProxyRequest) -> String {
 }
 
 fn login_of(request: &ProxyRequest) -> TicketLogin {
-    let text = |value: Option<&HeaderValue>| Some(value?.to_str().ok()?.to_owned());
-    let at_hub = request.headers.get(AUTHORIZATION);
-    let at_node = request.client.token.as_ref();
-    TicketLogin { at_hub: text(at_hub), at_node: text(at_node) }
+    let to_text = |value: Option<&HeaderValue>| Some(value?.to_str().ok()?.to_owned());
+    let hub_credentials = request.headers.get(AUTHORIZATION);
+    let node_token = request.client.token.as_ref();
+    TicketLogin { at_hub: to_text(hub_credentials), at_node: to_text(node_token) }
 }
 
 /// Evaluates the request's `Range` header against a body of `len` bytes.
@@ -388,7 +393,7 @@ fn respond(
     result: CacheResult,
 ) -> ProxyResponse {
     let mut head = Response::new(());
-    let fields = [(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store")];
-    head.headers_mut().extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let headers = [(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store")];
+    head.headers_mut().extend(headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     ProxyResponse::new(request, head, ProxyBody::Stream(body), result)
 }

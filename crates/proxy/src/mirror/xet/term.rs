@@ -16,66 +16,67 @@ use crate::upstream::OriginError;
 
 struct TermReader {
     part: FilePart,
-    unread: Bytes,
+    buffer: Bytes,
     /// The bytes of the file that are still to be sent.
-    rest: Range<u64>,
+    remaining: Range<u64>,
     /// The offset in the file at which the current chunk ends.
     chunk_end: u64,
-    sum: Digest,
+    checksum: Digest,
     check: Arc<FileCheck>,
-    number: u64,
+    ledger_id: u64,
     term: u64,
 }
 
 /// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
-/// instead of sending its last bytes. `number` is the ID of the download's checksum list.
+/// instead of sending its last bytes. `ledger_id` is the ID of the download's checksum list.
 pub(super) fn stream_term(
     part: FilePart,
     layout: TermLayout,
     term: u64,
     check: Arc<FileCheck>,
-    number: u64,
+    ledger_id: u64,
 ) -> Delivery {
-    let rest = layout.bytes(term);
-    let sum = new_checksum();
+    let remaining = layout.bytes(term);
+    let checksum = new_checksum();
     let reader = TermReader {
         part,
-        unread: Bytes::new(),
-        chunk_end: rest.start,
-        rest,
-        sum,
+        buffer: Bytes::new(),
+        chunk_end: remaining.start,
+        remaining,
+        checksum,
         check,
-        number,
+        ledger_id,
         term,
     };
-    let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
+    let chunks = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     });
-    Delivery::from_stream(pieces, Some(layout.framed_bytes(term)))
+    Delivery::from_stream(chunks, Some(layout.framed_bytes(term)))
 }
 
 impl TermReader {
     async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
-        let Self { part, unread, rest, .. } = self;
-        if rest.is_empty() {
+        let Self { part, buffer, remaining, .. } = self;
+        if remaining.is_empty() {
             return Ok(None);
         }
         // Skip any bytes before the range, because the storage server may have ignored the `Range` header.
-        while part.start < rest.start {
-            part.start +=
-                read_up_to(&mut part.body, unread, rest.start - part.start).await?.len() as u64;
+        while part.start < remaining.start {
+            part.start += read_up_to(&mut part.body, buffer, remaining.start - part.start)
+                .await?
+                .len() as u64;
         }
-        if rest.start == self.chunk_end {
-            self.chunk_end = rest.end.min(rest.start + XET_CHUNK_BYTES);
-            return Ok(Some(chunk_header(self.chunk_end - rest.start).to_vec().into()));
+        if remaining.start == self.chunk_end {
+            self.chunk_end = remaining.end.min(remaining.start + XET_CHUNK_BYTES);
+            return Ok(Some(chunk_header(self.chunk_end - remaining.start).to_vec().into()));
         }
-        let bytes = read_up_to(&mut part.body, unread, self.chunk_end - rest.start).await?;
-        self.sum.update(&bytes);
-        rest.start += bytes.len() as u64;
-        part.start = rest.start;
-        if rest.is_empty() {
-            let expected = self.check.wait_for_checksum(self.number, self.term).await;
-            if expected.ok_or(OriginError::WrongDigest)? != self.sum.finalize() {
+        let bytes = read_up_to(&mut part.body, buffer, self.chunk_end - remaining.start).await?;
+        self.checksum.update(&bytes);
+        remaining.start += bytes.len() as u64;
+        part.start = remaining.start;
+        if remaining.is_empty() {
+            let expected = self.check.wait_for_checksum(self.ledger_id, self.term).await;
+            if expected.ok_or(OriginError::WrongDigest)? != self.checksum.finalize() {
                 self.check.verify_to_end();
                 return Err(OriginError::WrongDigest.into());
             }

@@ -77,8 +77,8 @@ impl TicketKey {
         let mut nonce = [0; NONCE_LEN];
         let mut bytes = serde_json::to_vec(ticket).ok()?;
         getrandom::fill(&mut nonce).ok()?;
-        let unique = Nonce::assume_unique_for_key(nonce);
-        self.0.seal_in_place_append_tag(unique, Aad::empty(), &mut bytes).ok()?;
+        let unique_nonce = Nonce::assume_unique_for_key(nonce);
+        self.0.seal_in_place_append_tag(unique_nonce, Aad::empty(), &mut bytes).ok()?;
         bytes.extend(nonce);
         Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_TICKET_BYTES)
     }
@@ -87,9 +87,9 @@ impl TicketKey {
     pub(super) fn open(&self, text: &str) -> Option<XetTicket> {
         let text = Some(text).filter(|text| text.len() <= MAX_TICKET_BYTES)?;
         let mut bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;
-        let (sealed, nonce) = bytes.split_last_chunk_mut::<NONCE_LEN>()?;
+        let (ciphertext, nonce) = bytes.split_last_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        serde_json::from_slice(self.0.open_in_place(nonce, Aad::empty(), sealed).ok()?).ok()
+        serde_json::from_slice(self.0.open_in_place(nonce, Aad::empty(), ciphertext).ok()?).ok()
     }
 }
 

@@ -37,11 +37,11 @@ const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
-    ahead_units: Arc<Semaphore>,
+    prefetch_units: Arc<Semaphore>,
     backlog_bytes: Level,
     backlog_bodies: Level,
     max_wait: Duration,
-    waited_in_vain: Mutex<Option<Instant>>,
+    timed_out_at: Mutex<Option<Instant>>,
 }
 
 /// A guard that counts one body in the disk write backlog until dropped.
@@ -62,12 +62,12 @@ impl Drop for WriteBacklog<'_> {
 struct Level {
     amount: AtomicU64,
     limit: u64,
-    fallen: Notify,
+    below_limit: Notify,
 }
 
 impl Level {
     fn new(limit: u64) -> Self {
-        Self { amount: AtomicU64::new(0), limit, fallen: Notify::new() }
+        Self { amount: AtomicU64::new(0), limit, below_limit: Notify::new() }
     }
 
     fn add(&self, amount: u64) {
@@ -75,13 +75,13 @@ impl Level {
     }
 
     fn subtract(&self, amount: u64) {
-        let left = self.amount.fetch_sub(amount, Ordering::SeqCst) - amount;
+        let remaining = self.amount.fetch_sub(amount, Ordering::SeqCst) - amount;
         // Near the limit, wake one waiter per finished write, so that it reuses the freed buffers. Waking all waiters would make each
         // allocate new memory.
-        if left <= self.limit / 2 {
-            self.fallen.notify_waiters();
-        } else if left <= self.limit {
-            self.fallen.notify_one();
+        if remaining <= self.limit / 2 {
+            self.below_limit.notify_waiters();
+        } else if remaining <= self.limit {
+            self.below_limit.notify_one();
         }
     }
 
@@ -90,9 +90,9 @@ impl Level {
     }
 
     async fn wait_if_high(&self) {
-        let fallen = self.fallen.notified();
+        let below_limit = self.below_limit.notified();
         if self.is_high() {
-            fallen.await;
+            below_limit.await;
         }
     }
 }
@@ -101,11 +101,11 @@ impl Default for MemoryBudget {
     fn default() -> Self {
         Self {
             units: Arc::new(Semaphore::new(TOTAL_UNITS)),
-            ahead_units: Arc::new(Semaphore::new(PREFETCH_UNITS)),
+            prefetch_units: Arc::new(Semaphore::new(PREFETCH_UNITS)),
             backlog_bytes: Level::new(MAX_BACKLOG_BYTES),
             backlog_bodies: Level::new(MAX_BACKLOG_BODIES),
             max_wait: RESERVE_TIMEOUT,
-            waited_in_vain: Mutex::default(),
+            timed_out_at: Mutex::default(),
         }
     }
 }
@@ -116,19 +116,19 @@ impl MemoryBudget {
     pub(crate) async fn reserve(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // The byte limit applies only to long responses. Short ones take little disk time, and should not wait behind long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
-        let level = if is_long && self.backlog_bytes.is_high() {
+        let backlog = if is_long && self.backlog_bytes.is_high() {
             &self.backlog_bytes
         } else {
             &self.backlog_bodies
         };
-        if level.is_high() && self.may_wait() {
+        if backlog.is_high() && self.may_wait() {
             // Wait less for the backlog than for memory. After this timeout the response can still be stored, and merely uses more memory.
-            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, level.wait_if_high())).await);
+            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, backlog.wait_if_high())).await);
         }
         let units = units_for(len);
         match self.try_reserve(units) {
             None if self.may_wait() => self.wait_for_units(units).await,
-            memory => memory,
+            permit => permit,
         }
     }
 
@@ -142,7 +142,7 @@ impl MemoryBudget {
     /// then read back from disk.
     pub(crate) fn reserve_prefetch(&self, len: u64) -> Option<OwnedSemaphorePermit> {
         let units = len.div_ceil(UNIT_BYTES).try_into().ok()?;
-        self.ahead_units.clone().try_acquire_many_owned(units).ok()
+        self.prefetch_units.clone().try_acquire_many_owned(units).ok()
     }
 
     /// Adds a received body of `len` bytes to the disk write backlog until the guard is dropped. Shutdown waits for the backlog to drain.
@@ -156,9 +156,10 @@ impl MemoryBudget {
 
     /// Waits until the disk write backlog is empty. Also waits up to [`LAST_BYTES_WAIT`] for bodies that are still arriving.
     pub(crate) async fn wait_for_stores(&self) {
-        let begun = tokio::time::Instant::now();
+        let started_at = tokio::time::Instant::now();
         while self.backlog_bodies.amount.load(Ordering::SeqCst) > 0
-            || self.units.available_permits() < TOTAL_UNITS && begun.elapsed() < LAST_BYTES_WAIT
+            || self.units.available_permits() < TOTAL_UNITS
+                && started_at.elapsed() < LAST_BYTES_WAIT
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -169,20 +170,22 @@ impl MemoryBudget {
     }
 
     fn may_wait(&self) -> bool {
-        self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= FAIL_FAST_PERIOD)
+        self.timed_out_at
+            .lock()
+            .is_none_or(|timed_out_at| timed_out_at.elapsed() >= FAIL_FAST_PERIOD)
     }
 
     /// Polls until `units` of memory are free, or returns `None` on timeout. Avoids the semaphore's FIFO queue, where one large reservation
     /// would block smaller ones that fit.
     async fn wait_for_units(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        let begun = Instant::now();
-        while begun.elapsed() < self.max_wait {
+        let started_at = Instant::now();
+        while started_at.elapsed() < self.max_wait {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if let Some(memory) = self.try_reserve(units) {
-                return Some(memory);
+            if let Some(permit) = self.try_reserve(units) {
+                return Some(permit);
             }
         }
-        *self.waited_in_vain.lock() = Some(Instant::now());
+        *self.timed_out_at.lock() = Some(Instant::now());
         None
     }
 }

@@ -42,7 +42,7 @@ impl UrlHint {
 #[derive(Debug, Default)]
 pub(crate) struct UrlHints {
     /// The hints that merely avoid wasted origin requests. Clients can flood this table, so it holds no hints needed for correctness.
-    savings: Table,
+    optimizations: Table,
     /// The [`UrlHint::WrongDigest`] hints, which stop clients from completing a corrupt file. Stored separately so that other hints cannot
     /// evict them.
     wrong_digests: Table,
@@ -52,7 +52,7 @@ type Table = BoundedTable<(), MAX_HINTS>;
 
 impl UrlHints {
     fn table(&self, hint: UrlHint) -> &Table {
-        if hint == UrlHint::WrongDigest { &self.wrong_digests } else { &self.savings }
+        if hint == UrlHint::WrongDigest { &self.wrong_digests } else { &self.optimizations }
     }
 
     pub(crate) fn insert(&self, key: &str, hint: UrlHint) {

@@ -37,11 +37,11 @@ pub(crate) enum FetchState {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     /// The client request that started this fetch.
-    pub(crate) cause: Arc<ProxyRequest>,
+    pub(crate) leader_request: Arc<ProxyRequest>,
     /// The time just before the origin request was sent. `None` if the fetch was registered only after its response had arrived.
-    pub(crate) began: Option<Instant>,
+    pub(crate) started_at: Option<Instant>,
     state: watch::Sender<FetchState>,
-    mark: Arc<PurgeMark>,
+    purge_mark: Arc<PurgeMark>,
 }
 
 impl InFlight {
@@ -49,8 +49,8 @@ impl InFlight {
     /// then.
     pub(crate) async fn wait_for_response(&self) -> FetchState {
         let mut state = self.state.subscribe();
-        let known = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
-        known.map_or(FetchState::Retry, |state| state.clone())
+        let new_state = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
+        new_state.map_or(FetchState::Retry, |state| state.clone())
     }
 
     pub(crate) fn has_followers(&self) -> bool {
@@ -83,7 +83,7 @@ impl InFlight {
 pub(crate) struct InFlightTable {
     flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlight>>>>,
     /// The number of purges and invalidations so far. Only changed while `flights` is locked.
-    purges: AtomicU64,
+    purge_count: AtomicU64,
 }
 
 /// A client's role in a collapsed (shared) fetch.
@@ -100,58 +100,60 @@ impl InFlightTable {
     /// Returns the number of purges so far. Read it before a cache lookup and pass it to [`Self::join_or_lead`], which detects purges in
     /// between.
     pub(crate) fn purge_count(&self) -> u64 {
-        self.purges.load(Ordering::Acquire)
+        self.purge_count.load(Ordering::Acquire)
     }
 
-    /// Joins an in-flight fetch of `key` for which `fits` returns `true`, or else registers a new fetch. `purges` is the purge count that
+    /// Joins an in-flight fetch of `key` for which `can_join` returns `true`, or else registers a new fetch. `purge_count` is the purge count that
     /// the caller read before its cache lookup. If a purge has happened since, returns [`CollapseRole::Outdated`].
     pub(crate) fn join_or_lead(
         self: &Arc<Self>,
         key: &str,
         request: &Arc<ProxyRequest>,
-        purges: Option<u64>,
-        fits: impl Fn(&InFlight) -> bool,
+        purge_count: Option<u64>,
+        can_join: impl Fn(&InFlight) -> bool,
     ) -> CollapseRole {
-        self.join_or_lead_at(Some(Instant::now()), key, request, purges, fits)
+        self.join_or_lead_at(Some(Instant::now()), key, request, purge_count, can_join)
     }
 
-    /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch with the start time `began`. Returns
-    /// [`CollapseRole::Outdated`] if the purge count no longer equals `purges`.
+    /// Joins an in-flight fetch of `key` that `can_join` accepts, or registers a new fetch with the start time `started_at`. Returns
+    /// [`CollapseRole::Outdated`] if the purge count no longer equals `purge_count`.
     pub(crate) fn join_or_lead_at(
         self: &Arc<Self>,
-        began: Option<Instant>,
+        started_at: Option<Instant>,
         key: &str,
         request: &Arc<ProxyRequest>,
-        purges: Option<u64>,
-        fits: impl Fn(&InFlight) -> bool,
+        purge_count: Option<u64>,
+        can_join: impl Fn(&InFlight) -> bool,
     ) -> CollapseRole {
         let mut flights = self.flights.lock();
-        if purges.is_some_and(|before| before != self.purge_count()) {
+        if purge_count.is_some_and(|count| count != self.purge_count()) {
             return CollapseRole::Outdated;
         }
         let key: Arc<str> = key.into();
         let flights = flights.entry(key.clone()).or_default();
-        if let Some(flight) = flights.iter().find(|flight| !flight.mark.is_purged() && fits(flight))
+        if let Some(flight) =
+            flights.iter().find(|flight| !flight.purge_mark.is_purged() && can_join(flight))
         {
             return CollapseRole::Follower(flight.clone());
         }
         let state = watch::Sender::new(FetchState::Waiting);
-        let cause = request.clone();
-        let flight = Arc::new(InFlight { cause, began, state, mark: Arc::default() });
+        let leader_request = request.clone();
+        let flight =
+            Arc::new(InFlight { leader_request, started_at, state, purge_mark: Arc::default() });
         flights.push(flight.clone());
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
 
     /// Finds the newest body for `key` that is still being written to the cache. Skips bodies that were purged, or whose response headers
-    /// `fits` rejects.
+    /// `accepts_head` rejects.
     pub(crate) fn find_arriving_body(
         &self,
         key: &str,
-        fits: impl Fn(&Stored) -> bool,
+        accepts_head: impl Fn(&Stored) -> bool,
     ) -> Option<Arc<SharedBody>> {
         let flights = self.flights.lock();
         let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving_body());
-        bodies.find(|body| !body.is_outdated() && fits(&body.head))
+        bodies.find(|body| !body.is_outdated() && accepts_head(&body.head))
     }
 
     pub(crate) fn contains(&self, key: &str) -> bool {
@@ -161,15 +163,16 @@ impl InFlightTable {
     /// Marks the in-flight responses that match `purged`, so that they are neither shared with later requests nor stored.
     pub(crate) fn mark_purged(&self, purged: &Purge) {
         let flights = self.flights.lock();
-        self.purges.fetch_add(1, Ordering::AcqRel);
-        for (key, flight) in
-            flights.iter().flat_map(|(key, all)| all.iter().map(move |flight| (key, flight)))
+        self.purge_count.fetch_add(1, Ordering::AcqRel);
+        for (key, flight) in flights
+            .iter()
+            .flat_map(|(key, key_flights)| key_flights.iter().map(move |flight| (key, flight)))
         {
             match purged {
                 Purge::Key(purged) if **key != **purged => {}
                 Purge::Prefix(prefix) if !key.starts_with(prefix.as_str()) => {}
-                Purge::Tag(tag) => flight.mark.purge_tag(tag),
-                _ => flight.mark.purge(),
+                Purge::Tag(tag) => flight.purge_mark.purge_tag(tag),
+                _ => flight.purge_mark.purge(),
             }
         }
     }
@@ -189,8 +192,8 @@ impl LeaderGuard {
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
         let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };
-        self.flight.state.send_if_modified(|known| {
-            *known = state;
+        self.flight.state.send_if_modified(|current_state| {
+            *current_state = state;
             // Skip the notification if no client is waiting, which is the usual case. A client that joins later reads the current state
             // anyway.
             self.flight.has_followers()
@@ -199,21 +202,21 @@ impl LeaderGuard {
 
     /// Records the response's tags, so that purges by tag apply to it. Call it before publishing the response.
     pub(crate) fn record_tags(&self, head: &Stored) {
-        self.flight.mark.record_tags(&[head]);
+        self.flight.purge_mark.record_tags(&[head]);
     }
 
-    /// Records the tags of a revalidated response from both its old headers (`former`) and its new headers (`head`). A purge of any of
+    /// Records the tags of a revalidated response from both its old headers (`old_head`) and its new headers (`new_head`). A purge of any of
     /// these tags then applies to the response.
-    pub(crate) fn record_renewed_tags(&self, former: &Stored, head: &Stored) {
-        self.flight.mark.record_tags(&[former, head]);
+    pub(crate) fn record_renewed_tags(&self, old_head: &Stored, new_head: &Stored) {
+        self.flight.purge_mark.record_tags(&[old_head, new_head]);
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
-        self.flight.mark.is_purged()
+        self.flight.purge_mark.is_purged()
     }
 
     pub(crate) fn purge_mark(&self) -> Arc<PurgeMark> {
-        self.flight.mark.clone()
+        self.flight.purge_mark.clone()
     }
 }
 

@@ -23,11 +23,11 @@ const INITIAL_RANGE_REQUESTS: usize = 2;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FillProgress {
     /// Bytes that have arrived.
-    pub(crate) received: u64,
+    pub(crate) received_bytes: u64,
     /// The number of bytes that the download's readers still need.
-    pub(crate) left: u64,
+    pub(crate) remaining_bytes: u64,
     /// The number of origin responses whose bodies are being received.
-    pub(crate) responses: usize,
+    pub(crate) active_responses: usize,
 }
 
 /// The adaptive limit on concurrent origin requests for one body.
@@ -36,9 +36,9 @@ pub(crate) struct ConnectionLimit {
     current: usize,
     ceiling: usize,
     /// The limit and throughput (bytes per second) before the last increase. `None` if no increase is being evaluated.
-    before: Option<(usize, f64)>,
+    baseline: Option<(usize, f64)>,
     /// The start time of the current throughput measurement, and the number of bytes received by then.
-    sample: Option<(Instant, u64)>,
+    sample_start: Option<(Instant, u64)>,
     paused_until: Option<Instant>,
 }
 
@@ -47,7 +47,13 @@ impl ConnectionLimit {
     /// and at [`INITIAL_RANGE_REQUESTS`] otherwise.
     pub(crate) fn new(ceiling: usize, has_whole_response: bool) -> Self {
         let current = if has_whole_response { 1 } else { INITIAL_RANGE_REQUESTS };
-        Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }
+        Self {
+            current,
+            ceiling: ceiling.max(1),
+            baseline: None,
+            sample_start: None,
+            paused_until: None,
+        }
     }
 
     /// The concurrency limit for prefetching slices that no client is waiting for yet.
@@ -60,48 +66,50 @@ impl ConnectionLimit {
         self.ceiling
     }
 
-    /// Permanently lowers the hard concurrency limit after the origin has throttled a request. The new limit is `running`, the number of
+    /// Permanently lowers the hard concurrency limit after the origin has throttled a request. The new limit is `running_requests`, the number of
     /// requests still in progress, but at least 1.
-    pub(crate) fn lower_to(&mut self, running: usize) {
-        self.ceiling = running.clamp(1, self.ceiling);
+    pub(crate) fn lower_to(&mut self, running_requests: usize) {
+        self.ceiling = running_requests.clamp(1, self.ceiling);
     }
 
     /// Measures throughput, then raises the limit or undoes an increase that did not help.
     pub(crate) fn observe(&mut self, now: Instant, progress: FillProgress) {
-        let is_settled = self.before.is_none() && self.current >= self.ceiling;
+        let is_settled = self.baseline.is_none() && self.current >= self.ceiling;
         if is_settled || self.paused_until.is_some_and(|until| now < until) {
             return;
         }
-        let Some((began, received)) = self.sample.filter(|_| progress.responses > 0) else {
-            self.sample =
-                (progress.responses >= self.current()).then_some((now, progress.received));
+        let Some((started_at, start_bytes)) =
+            self.sample_start.filter(|_| progress.active_responses > 0)
+        else {
+            self.sample_start = (progress.active_responses >= self.current())
+                .then_some((now, progress.received_bytes));
             return;
         };
-        let elapsed = now - began;
+        let elapsed = now - started_at;
         if elapsed < MIN_SAMPLE_TIME {
             return;
         }
-        let speed = (progress.received - received) as f64 / elapsed.as_secs_f64();
-        match self.before {
-            Some((limit, former)) if speed <= former * MIN_GAIN => {
+        let throughput = (progress.received_bytes - start_bytes) as f64 / elapsed.as_secs_f64();
+        match self.baseline {
+            Some((old_limit, old_throughput)) if throughput <= old_throughput * MIN_GAIN => {
                 if elapsed < MAX_SAMPLE_TIME {
                     return;
                 }
-                self.current = limit.max(INITIAL_RANGE_REQUESTS);
-                self.before = None;
+                self.current = old_limit.max(INITIAL_RANGE_REQUESTS);
+                self.baseline = None;
                 self.paused_until = Some(now + GROWTH_RETRY_DELAY);
             }
             _ if self.current >= self.ceiling
-                || progress.left as f64 <= speed * MIN_TIME_LEFT.as_secs_f64() =>
+                || progress.remaining_bytes as f64 <= throughput * MIN_TIME_LEFT.as_secs_f64() =>
             {
-                self.before = None;
+                self.baseline = None;
             }
             _ => {
-                self.before = Some((self.current, speed));
+                self.baseline = Some((self.current, throughput));
                 self.current = (self.current * GROWTH_FACTOR).min(self.ceiling);
             }
         }
-        self.sample = None;
+        self.sample_start = None;
     }
 }
 
@@ -116,7 +124,11 @@ mod tests {
         let mut seen = vec![limit.current()];
         for tick in 0..200 {
             let responses = limit.current();
-            let progress = FillProgress { received, left: len.saturating_sub(received), responses };
+            let progress = FillProgress {
+                received_bytes: received,
+                remaining_bytes: len.saturating_sub(received),
+                active_responses: responses,
+            };
             limit.observe(start + Duration::from_millis(50) * tick, progress);
             received += ((speed(responses) as u64) << 20) / 20;
             seen.push(limit.current());

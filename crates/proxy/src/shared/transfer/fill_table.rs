@@ -34,9 +34,9 @@ pub(crate) struct SliceFill {
     /// Set if the body is too large to cache. Each slice is then removed once all readers have passed it.
     pub(crate) transient: Option<TransientBody>,
     /// Maximum number of slices prefetched ahead of a reader. Also limits how far a reader may run ahead of the digest check.
-    pub(crate) window: u64,
+    pub(crate) prefetch_window: u64,
     /// How many downloaded slices ahead of each reader are pinned, so that they cannot be evicted before they are read.
-    pub(crate) reach: u64,
+    pub(crate) pin_window: u64,
     pub(crate) state: Mutex<FillState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -47,12 +47,12 @@ pub(crate) struct FillState {
     pub(crate) schedule: SliceSchedule,
     /// The request of each reader, by reader ID, together with the Tokio runtime that owns the reader's connections.
     pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
-    pub(crate) next_reader: u64,
+    pub(crate) next_reader_id: u64,
     /// The slices that this download has fetched, by index. An entry is dropped once the readers have passed it.
-    pub(crate) fetched: BTreeMap<u64, FetchedSlice>,
+    pub(crate) fetched_slices: BTreeMap<u64, FetchedSlice>,
     /// Total bytes received for slices whose transfer has ended.
-    pub(crate) received: u64,
-    pub(crate) check: DigestCheck,
+    pub(crate) received_bytes: u64,
+    pub(crate) digest_check: DigestCheck,
     /// True if a slice was downloaded again after it was hashed. The digest result then does not cover the stored slices.
     pub(crate) has_unhashed_slice: bool,
     pub(crate) seam: RangeSeam,
@@ -63,16 +63,16 @@ pub(crate) struct FillState {
 pub(crate) struct FetchedSlice {
     pub(crate) body: Arc<SharedBody>,
     /// The slice's bytes and their memory permit, if the slice is buffered so that readers need no disk read.
-    pub(crate) kept: Option<(KeptBytes, OwnedSemaphorePermit)>,
+    pub(crate) buffer: Option<(KeptBytes, OwnedSemaphorePermit)>,
     /// A handle that pins the stored slice against eviction, because fetching it again could return a different version of the file.
-    pub(crate) object: Option<Object>,
+    pub(crate) pin: Option<Object>,
     /// Whether the attempt to store the slice has ended.
-    pub(crate) is_settled: bool,
+    pub(crate) has_store_ended: bool,
     /// When the slice's transfer started. `None` once the transfer has ended.
-    pub(crate) began: Option<Instant>,
+    pub(crate) started_at: Option<Instant>,
     /// Signals the slice's download task to fetch the remaining bytes on a new connection, because the transfer is slow. `None` once the
     /// signal has been sent.
-    pub(crate) repeat: Option<Arc<Notify>>,
+    pub(crate) retry_signal: Option<Arc<Notify>>,
 }
 
 /// The state of a sliced body's digest check.
@@ -98,7 +98,7 @@ impl FillState {
     /// Notes that the cache no longer has a slice, so that it is fetched again for the readers that need it.
     pub(crate) fn note_lost(&mut self, index: u64) {
         if self.schedule.known_state(index) == Some(SliceState::Complete)
-            && !self.fetched.contains_key(&index)
+            && !self.fetched_slices.contains_key(&index)
         {
             self.schedule.set(index, SliceState::Missing);
         }
@@ -113,15 +113,15 @@ impl SliceFill {
         result
     }
 
-    /// Waits until `look` returns `Some`, calling it after each state change.
+    /// Waits until `check` returns `Some`, calling it after each state change.
     pub(crate) async fn wait_until<T>(
         &self,
-        mut look: impl FnMut(&mut FillState) -> Option<T>,
+        mut check: impl FnMut(&mut FillState) -> Option<T>,
     ) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = look(&mut self.state.lock()) {
-                return found;
+            if let Some(value) = check(&mut self.state.lock()) {
+                return value;
             }
             changed.await;
         }
@@ -135,88 +135,93 @@ pub(crate) struct FillTable {
     pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
     /// The downloads that will start as soon as their response headers are stored, by body ID. Readers wait on the channel, which closes
     /// when the download starts.
-    announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
+    pending_fills: Mutex<HashMap<u64, watch::Receiver<()>>>,
     /// The number of [`SliceFill`]s with running requests.
-    busy: AtomicUsize,
+    active_fills: AtomicUsize,
     /// The total number of running slice requests.
-    running: AtomicUsize,
+    running_requests: AtomicUsize,
     /// For each route whose origin has throttled requests, the number of concurrent requests that the origin accepted.
-    throttled: BoundedTable<usize, MAX_THROTTLED_ROUTES>,
+    throttled_routes: BoundedTable<usize, MAX_THROTTLED_ROUTES>,
 }
 
 /// A guard that makes readers wait for a [`SliceFill`] that is about to start.
 pub(crate) struct FillAnnouncement<'a> {
     table: &'a FillTable,
-    number: u64,
-    _open: watch::Sender<()>,
+    body_id: u64,
+    _sender: watch::Sender<()>,
 }
 
 impl Drop for FillAnnouncement<'_> {
     fn drop(&mut self) {
-        self.table.announced.lock().remove(&self.number);
+        self.table.pending_fills.lock().remove(&self.body_id);
     }
 }
 
 impl FillTable {
-    /// Makes readers wait for the download of the body with the ID `number`. Call this before storing the response headers, and drop the
+    /// Makes readers wait for the download of the body with the ID `body_id`. Call this before storing the response headers, and drop the
     /// guard once the download has started. Otherwise a client could find the headers and request slices that the origin is already
     /// sending.
-    pub(crate) fn announce(&self, number: u64) -> FillAnnouncement<'_> {
-        let (open, closed) = watch::channel(());
-        self.announced.lock().insert(number, closed);
-        FillAnnouncement { table: self, number, _open: open }
+    pub(crate) fn announce(&self, body_id: u64) -> FillAnnouncement<'_> {
+        let (sender, receiver) = watch::channel(());
+        self.pending_fills.lock().insert(body_id, receiver);
+        FillAnnouncement { table: self, body_id, _sender: sender }
     }
 
-    /// Returns the running download of the body with the ID `number`. If the download is about to start, waits for it.
-    pub(crate) async fn find(&self, number: u64) -> Option<Arc<SliceFill>> {
-        let announced = self.announced.lock().get(&number).cloned();
-        if let Some(mut announced) = announced {
-            drop(announced.changed().await);
+    /// Returns the running download of the body with the ID `body_id`. If the download is about to start, waits for it.
+    pub(crate) async fn find(&self, body_id: u64) -> Option<Arc<SliceFill>> {
+        let start_signal = self.pending_fills.lock().get(&body_id).cloned();
+        if let Some(mut start_signal) = start_signal {
+            drop(start_signal.changed().await);
         }
-        self.fills.lock().get(&number).cloned()
+        self.fills.lock().get(&body_id).cloned()
     }
 
-    /// Whether `request` is barred from joining the running download of the body that `slices` identifies. This happens only if the body is
+    /// Whether `request` is barred from joining the running download of the body that `layout` identifies. This happens only if the body is
     /// too large to cache, so that its slices are stored temporarily. A cache-warming request is then barred, because it needs a lasting
     /// copy. Once the download's readers have left, all requests are barred.
     pub(crate) fn is_unjoinable_for(
         &self,
         request: &ProxyRequest,
-        slices: Option<SliceLayout>,
+        layout: Option<SliceLayout>,
     ) -> bool {
-        let fill = slices.and_then(|slices| self.fills.lock().get(&slices.number).cloned());
+        let fill = layout.and_then(|layout| self.fills.lock().get(&layout.body_id).cloned());
         fill.filter(|fill| fill.transient.is_some()).is_some_and(|fill| {
             request.is_warming() || fill.state.lock().schedule.interests.is_empty()
         })
     }
 
-    /// Updates the totals when one download's number of running requests changes from `before` to `now`.
-    pub(crate) fn update_request_count(&self, before: usize, now: usize) {
-        for (total, before, now) in
-            [(&self.running, before, now), (&self.busy, before.min(1), now.min(1))]
-        {
-            total.fetch_add(now, Ordering::Relaxed);
-            total.fetch_sub(before, Ordering::Relaxed);
+    /// Updates the totals when one download's number of running requests changes from `old_count` to `new_count`.
+    pub(crate) fn update_request_count(&self, old_count: usize, new_count: usize) {
+        for (total, old_count, new_count) in [
+            (&self.running_requests, old_count, new_count),
+            (&self.active_fills, old_count.min(1), new_count.min(1)),
+        ] {
+            total.fetch_add(new_count, Ordering::Relaxed);
+            total.fetch_sub(old_count, Ordering::Relaxed);
         }
     }
 
     /// Returns how many concurrent prefetch requests one download may have. Active downloads share [`MAX_PREFETCH_REQUESTS`] equally.
-    /// `of_this_fill` is the number of requests that this download is already running.
-    pub(crate) fn prefetch_limit(&self, of_this_fill: usize) -> usize {
-        let of_others = self.running.load(Ordering::Relaxed).saturating_sub(of_this_fill);
-        let equal = MAX_PREFETCH_REQUESTS.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
-        equal.min(MAX_PREFETCH_REQUESTS.saturating_sub(of_others))
+    /// `own_requests` is the number of requests that this download is already running.
+    pub(crate) fn prefetch_limit(&self, own_requests: usize) -> usize {
+        let other_requests =
+            self.running_requests.load(Ordering::Relaxed).saturating_sub(own_requests);
+        let fair_share =
+            MAX_PREFETCH_REQUESTS.div_ceil(self.active_fills.load(Ordering::Relaxed).max(1));
+        fair_share.min(MAX_PREFETCH_REQUESTS.saturating_sub(other_requests))
     }
 
     /// Returns the concurrency limit for a new download: the route's setting, lowered if the origin has recently throttled requests.
     pub(crate) fn connections_for(&self, request: &ProxyRequest) -> usize {
-        let wanted = request.route.settings.fill_connections();
-        let throttled = self.throttled.get(request.route.id());
-        let recent = throttled.filter(|(_, age)| *age < THROTTLE_LIFETIME);
-        recent.map_or(wanted, |(accepted, _)| accepted.min(wanted))
+        let configured_limit = request.route.settings.fill_connections();
+        let throttle = self.throttled_routes.get(request.route.id());
+        let recent_throttle = throttle.filter(|(_, age)| *age < THROTTLE_LIFETIME);
+        recent_throttle.map_or(configured_limit, |(accepted_requests, _)| {
+            accepted_requests.min(configured_limit)
+        })
     }
 
-    pub(crate) fn note_throttled(&self, request: &ProxyRequest, accepted: usize) {
-        self.throttled.insert(request.route.id(), accepted);
+    pub(crate) fn note_throttled(&self, request: &ProxyRequest, accepted_requests: usize) {
+        self.throttled_routes.insert(request.route.id(), accepted_requests);
     }
 }

@@ -39,10 +39,11 @@ impl PurgeMark {
     pub(crate) fn purge_tag(&self, tag: &str) {
         let mut state = self.0.lock();
         match &mut *state {
-            MarkState::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => {
-                purged.push(tag.to_owned());
+            MarkState::Unknown(purged_tags) if purged_tags.len() < MAX_PURGED_TAGS => {
+                purged_tags.push(tag.to_owned());
             }
-            MarkState::Tagged(known) if !known.iter().any(|carried| carried == tag) => {}
+            MarkState::Tagged(response_tags)
+                if !response_tags.iter().any(|response_tag| response_tag == tag) => {}
             _ => *state = MarkState::Purged,
         }
     }
@@ -52,8 +53,9 @@ impl PurgeMark {
     pub(crate) fn record_tags(&self, heads: &[&Stored]) {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
-        if let MarkState::Unknown(purged) = &*state {
-            let is_purged = tags().any(|carried| purged.iter().any(|tag| tag == carried));
+        if let MarkState::Unknown(purged_tags) = &*state {
+            let is_purged =
+                tags().any(|response_tag| purged_tags.iter().any(|tag| tag == response_tag));
             *state = if is_purged {
                 MarkState::Purged
             } else {

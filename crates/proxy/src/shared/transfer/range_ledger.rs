@@ -38,7 +38,7 @@ pub(crate) const VERIFYING_BID: u64 = u64::MAX;
 pub(crate) struct RangeLedger {
     pub(crate) stage: LedgerStage,
     /// This member's bid in the election of the member that verifies the file. Drops to 0 when outbid. `None` if no local task is bidding.
-    pub(crate) claim: Option<u64>,
+    pub(crate) bid: Option<u64>,
     /// Whether a range with the file's last byte has been sent. From then on, any range could be the one that completes a client's
     /// download.
     pub(crate) has_sent_end: bool,
@@ -47,16 +47,16 @@ pub(crate) struct RangeLedger {
     is_restored: bool,
     /// When this member last asked the other members about the file and got replies from a quorum.
     consulted_at: Option<Instant>,
-    blocks: u64,
+    block_count: u64,
     /// The block checksums, by page number. Zero means that a block has no checksum.
     pages: BTreeMap<u64, Box<[u64; SUMS_PER_PAGE as usize]>>,
     /// Marks the checksums that this member has replicated to a quorum. Maps each page number to a bitmap with one bit per checksum.
-    shared: BTreeMap<u64, u64>,
+    replicated_bitmaps: BTreeMap<u64, u64>,
     /// All blocks before this index have verified checksums.
-    confirmed: u64,
+    verified_blocks: u64,
     pub(super) used_at: Instant,
     /// The `(stage, has_sent_end, time)` of the last journal entry, used to skip redundant entries.
-    saved: (LedgerStage, bool, Instant),
+    last_saved: (LedgerStage, bool, Instant),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,16 +96,16 @@ impl RangeLedger {
     pub(super) fn new(len: u64, now: Instant) -> Self {
         Self {
             stage: LedgerStage::Unused,
-            claim: None,
+            bid: None,
             has_sent_end: false,
             is_restored: false,
             consulted_at: None,
-            blocks: len.div_ceil(BLOCK_BYTES),
+            block_count: len.div_ceil(BLOCK_BYTES),
             pages: BTreeMap::new(),
-            shared: BTreeMap::new(),
-            confirmed: 0,
+            replicated_bitmaps: BTreeMap::new(),
+            verified_blocks: 0,
             used_at: now,
-            saved: (LedgerStage::Unused, false, now),
+            last_saved: (LedgerStage::Unused, false, now),
         }
     }
 
@@ -149,8 +149,8 @@ impl RangeLedger {
 
     fn clear(&mut self) {
         self.pages.clear();
-        self.shared.clear();
-        self.confirmed = 0;
+        self.replicated_bitmaps.clear();
+        self.verified_blocks = 0;
         if !self.is_refusing() {
             self.stage = LedgerStage::Unused;
         }
@@ -160,17 +160,19 @@ impl RangeLedger {
         matches!(self.stage, LedgerStage::Refusing(_))
     }
 
-    /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_end` is true
+    /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_last_byte` is true
     /// if the range includes the file's last byte.
-    pub(crate) fn must_await_verification(&self, has_end: bool) -> bool {
-        self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
+    pub(crate) fn must_await_verification(&self, has_last_byte: bool) -> bool {
+        self.stage == LedgerStage::Open && (has_last_byte || self.has_sent_end)
     }
 
     /// Whether this member must ask a quorum before it finishes sending a range. It asks if the range could complete a client's download,
-    /// to learn whether other members have sent unverified bytes. `has_end` is true if the range includes the file's last byte.
-    pub(crate) fn needs_quorum(&self, has_end: bool, now: Instant) -> bool {
-        (has_end || self.is_restored && self.has_sent_end)
-            && self.consulted_at.is_none_or(|then| now - then >= QUORUM_REPLY_LIFETIME)
+    /// to learn whether other members have sent unverified bytes. `has_last_byte` is true if the range includes the file's last byte.
+    pub(crate) fn needs_quorum(&self, has_last_byte: bool, now: Instant) -> bool {
+        (has_last_byte || self.is_restored && self.has_sent_end)
+            && self
+                .consulted_at
+                .is_none_or(|consulted_at| now - consulted_at >= QUORUM_REPLY_LIFETIME)
     }
 
     pub(crate) fn note_quorum(&mut self, asked_at: Instant) {
@@ -184,11 +186,11 @@ impl RangeLedger {
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
     }
 
-    /// Returns whether a range response may finish without waiting for verification. `has_end` is true if the range includes the file's
+    /// Returns whether a range response may finish without waiting for verification. `has_last_byte` is true if the range includes the file's
     /// last byte. Admitting such a range records that the last byte was sent.
-    pub(crate) fn admit(&mut self, has_end: bool) -> bool {
-        let is_admitted = !self.is_refusing() && !self.must_await_verification(has_end);
-        self.has_sent_end |= is_admitted && has_end;
+    pub(crate) fn admit(&mut self, has_last_byte: bool) -> bool {
+        let is_admitted = !self.is_refusing() && !self.must_await_verification(has_last_byte);
+        self.has_sent_end |= is_admitted && has_last_byte;
         is_admitted
     }
 
@@ -204,10 +206,10 @@ impl RangeLedger {
         self.refuse_until(now + REFUSAL_PERIOD);
     }
 
-    fn refuse_until(&mut self, until: Instant) {
-        if !matches!(self.stage, LedgerStage::Refusing(end) if until <= end + MIN_REFUSAL_EXTENSION)
+    fn refuse_until(&mut self, deadline: Instant) {
+        if !matches!(self.stage, LedgerStage::Refusing(current_deadline) if deadline <= current_deadline + MIN_REFUSAL_EXTENSION)
         {
-            self.stage = LedgerStage::Refusing(until);
+            self.stage = LedgerStage::Refusing(deadline);
         }
     }
 
@@ -217,38 +219,41 @@ impl RangeLedger {
         let (page, slot) = page_position(block);
         match self.stage {
             LedgerStage::Open => {
-                self.shared.get(&page).is_some_and(|bits| *bits & (1 << slot) != 0)
+                self.replicated_bitmaps.get(&page).is_some_and(|bits| *bits & (1 << slot) != 0)
             }
             LedgerStage::Settled => true,
             LedgerStage::Unused | LedgerStage::Refusing(_) => false,
         }
     }
 
-    pub(crate) fn mark_replicated(&mut self, list: &BlockSums) {
-        for (page, slot) in (list.first..self.blocks).take(list.sums.len()).map(page_position) {
-            *self.shared.entry(page).or_default() |= 1 << slot;
+    pub(crate) fn mark_replicated(&mut self, block_sums: &BlockSums) {
+        for (page, slot) in
+            (block_sums.first..self.block_count).take(block_sums.sums.len()).map(page_position)
+        {
+            *self.replicated_bitmaps.entry(page).or_default() |= 1 << slot;
         }
     }
 
     fn record_sum(&mut self, block: u64, sum: u64, now: Instant) {
         let (page, slot) = page_position(block);
         let sum = sum.max(1);
-        let known = &mut self.pages.entry(page).or_insert_with(|| Box::new([0; _]))[slot];
-        if *known == 0 {
-            *known = sum;
-        } else if *known != sum {
+        let stored_sum = &mut self.pages.entry(page).or_insert_with(|| Box::new([0; _]))[slot];
+        if *stored_sum == 0 {
+            *stored_sum = sum;
+        } else if *stored_sum != sum {
             self.refuse(now);
         }
     }
 
-    pub(crate) fn record_sums(&mut self, list: &BlockSums, now: Instant) {
+    pub(crate) fn record_sums(&mut self, block_sums: &BlockSums, now: Instant) {
         self.used_at = self.used_at.max(now);
-        for (block, sum) in (list.first..self.blocks).zip(&list.sums) {
+        for (block, sum) in (block_sums.first..self.block_count).zip(&block_sums.sums) {
             self.record_sum(block, *sum, now);
         }
-        if list.are_right && list.first <= self.confirmed && !self.is_refusing() {
-            self.confirmed = self.confirmed.max(list.first + list.sums.len() as u64);
-            if list.first == self.blocks {
+        if block_sums.are_right && block_sums.first <= self.verified_blocks && !self.is_refusing() {
+            self.verified_blocks =
+                self.verified_blocks.max(block_sums.first + block_sums.sums.len() as u64);
+            if block_sums.first == self.block_count {
                 self.stage = LedgerStage::Settled;
             }
         }
@@ -262,42 +267,49 @@ impl RangeLedger {
                 LedgerStage::Refusing(until) => until - now,
                 _ => Duration::ZERO,
             },
-            claim: self.claim,
+            claim: self.bid,
         }
     }
 
-    pub(crate) fn merge(&mut self, news: &LedgerNews, now: Instant) {
-        if news.is_open {
+    pub(crate) fn merge(&mut self, summary: &LedgerNews, now: Instant) {
+        if summary.is_open {
             self.mark_sending_unverified();
         }
-        if !news.refusal.is_zero() {
-            self.refuse_until(now + news.refusal.min(REFUSAL_PERIOD));
+        if !summary.refusal.is_zero() {
+            self.refuse_until(now + summary.refusal.min(REFUSAL_PERIOD));
         }
-        self.has_sent_end |= news.has_sent_end;
-        if news.claim > self.claim {
-            self.claim = self.claim.and(Some(0));
+        self.has_sent_end |= summary.has_sent_end;
+        if summary.claim > self.bid {
+            self.bid = self.bid.and(Some(0));
         }
     }
 
     /// Returns the summary of this file's state to append to the journal, or `None` if no entry is needed. `has_sums` is true if there are
     /// unverified checksums to save.
     pub(super) fn news_to_save(&mut self, has_sums: bool, now: Instant) -> Option<LedgerNews> {
-        let (stage, has_sent_end, saved_at) = self.saved;
-        let is_same = stage == self.stage && has_sent_end == self.has_sent_end;
-        if self.has_refusal_expired(now) || is_same && !has_sums && now - saved_at < RESAVE_AFTER {
+        let (stage, has_sent_end, saved_at) = self.last_saved;
+        let is_unchanged = stage == self.stage && has_sent_end == self.has_sent_end;
+        if self.has_refusal_expired(now)
+            || is_unchanged && !has_sums && now - saved_at < RESAVE_AFTER
+        {
             return None;
         }
-        self.saved = (self.stage, self.has_sent_end, now);
+        self.last_saved = (self.stage, self.has_sent_end, now);
         Some(self.news(now))
     }
 
-    /// Restores the state summary `news` and the checksums in `list` from a journal entry that was written at `then`. The checksums of a
+    /// Restores the state summary `summary` and the checksums in `block_sums` from a journal entry that was written at `written_at`. The checksums of a
     /// verified file are not restored.
-    pub(super) fn replay(&mut self, news: &LedgerNews, list: &BlockSums, then: Instant) {
+    pub(super) fn replay(
+        &mut self,
+        summary: &LedgerNews,
+        block_sums: &BlockSums,
+        written_at: Instant,
+    ) {
         self.is_restored = true;
-        self.merge(news, then);
-        if news.is_open {
-            self.record_sums(list, then);
+        self.merge(summary, written_at);
+        if summary.is_open {
+            self.record_sums(block_sums, written_at);
         } else {
             self.clear();
         }

@@ -37,7 +37,7 @@ pub(crate) struct RangeLedgers {
 struct LedgerTable {
     ledgers: BTreeMap<LedgerName, watch::Sender<RangeLedger>>,
     /// An upper bound on the number of checksum pages and files added since the size limits were last enforced.
-    growth: usize,
+    added_since_sweep: usize,
 }
 
 impl LedgerName {
@@ -51,10 +51,11 @@ impl RangeLedgers {
     /// Restores each file's [`RangeLedger`] from the journal at `path`, and appends later changes to that journal. Does blocking I/O.
     pub(crate) fn open_journal(&self, path: PathBuf) {
         let now = Instant::now();
-        let replay = |(name, news, list): (LedgerName, LedgerNews, BlockSums), age| {
-            let then = now.checked_sub(age).unwrap_or(now);
-            self.account_for_sums(&list, then);
-            self.get_or_create(name, then).send_modify(|ledger| ledger.replay(&news, &list, then));
+        let replay = |(name, summary, block_sums): (LedgerName, LedgerNews, BlockSums), age| {
+            let written_at = now.checked_sub(age).unwrap_or(now);
+            self.account_for_sums(&block_sums, written_at);
+            self.get_or_create(name, written_at)
+                .send_modify(|ledger| ledger.replay(&summary, &block_sums, written_at));
         };
         self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
     }
@@ -65,37 +66,37 @@ impl RangeLedgers {
         now: Instant,
     ) -> watch::Sender<RangeLedger> {
         let mut table = self.table.lock();
-        if let Some(known) = table.ledgers.get(&name)
-            && !known.borrow().has_refusal_expired(now)
+        if let Some(existing) = table.ledgers.get(&name)
+            && !existing.borrow().has_refusal_expired(now)
         {
-            known.send_if_modified(|ledger| {
+            existing.send_if_modified(|ledger| {
                 ledger.touch(now);
                 false
             });
-            return known.clone();
+            return existing.clone();
         }
         table.record_growth(1, now);
-        let new = watch::Sender::new(RangeLedger::new(name.1, now));
-        table.ledgers.insert(name, new.clone());
-        new
+        let new_ledger = watch::Sender::new(RangeLedger::new(name.1, now));
+        table.ledgers.insert(name, new_ledger.clone());
+        new_ledger
     }
 
-    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `list`. Call it whenever checksums are added to
+    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `block_sums`. Call it whenever checksums are added to
     /// `ledger` or its [`LedgerStage`] changes.
     pub(crate) fn save(
         &self,
         name: LedgerName,
         ledger: &watch::Sender<RangeLedger>,
-        list: &BlockSums,
+        block_sums: &BlockSums,
     ) {
         let now = Instant::now();
-        self.account_for_sums(list, now);
+        self.account_for_sums(block_sums, now);
         let Some(journal) = self.journal.get() else { return };
-        let unproven = if list.are_right { &BlockSums::default() } else { list };
+        let unverified_sums = if block_sums.are_right { &BlockSums::default() } else { block_sums };
         // Append while holding the ledger's lock, so that the journal entries are in the same order as the changes.
         ledger.send_if_modified(|ledger| {
-            if let Some(news) = ledger.news_to_save(!unproven.sums.is_empty(), now) {
-                journal.append(&(name, news, unproven));
+            if let Some(summary) = ledger.news_to_save(!unverified_sums.sums.is_empty(), now) {
+                journal.append(&(name, summary, unverified_sums));
             }
             false
         });
@@ -108,20 +109,20 @@ impl RangeLedgers {
         }
     }
 
-    fn account_for_sums(&self, list: &BlockSums, now: Instant) {
-        if !list.sums.is_empty() {
+    fn account_for_sums(&self, block_sums: &BlockSums, now: Instant) {
+        if !block_sums.sums.is_empty() {
             self.table
                 .lock()
-                .record_growth(list.sums.len().div_ceil(SUMS_PER_PAGE.into()) + 1, now);
+                .record_growth(block_sums.sums.len().div_ceil(SUMS_PER_PAGE.into()) + 1, now);
         }
     }
 }
 
 impl LedgerTable {
     fn record_growth(&mut self, count: usize, now: Instant) {
-        self.growth += count;
-        if self.growth >= ADDITIONS_PER_SWEEP {
-            self.growth = 0;
+        self.added_since_sweep += count;
+        if self.added_since_sweep >= ADDITIONS_PER_SWEEP {
+            self.added_since_sweep = 0;
             self.sweep(MAX_PAGES, MAX_LEDGERS, now);
         }
     }
@@ -132,23 +133,23 @@ impl LedgerTable {
     fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
         self.ledgers
             .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));
-        let mut pages = 0;
-        let mut order = Vec::new();
+        let mut page_count = 0;
+        let mut eviction_order = Vec::new();
         for (name, ledger) in &self.ledgers {
             let ledger = ledger.borrow();
-            let is_unproven = ledger.stage == LedgerStage::Open || ledger.is_refusing();
-            pages += ledger.page_count();
-            order.push((is_unproven && !ledger.is_idle(now), ledger.used_at, *name));
+            let is_unverified = ledger.stage == LedgerStage::Open || ledger.is_refusing();
+            page_count += ledger.page_count();
+            eviction_order.push((is_unverified && !ledger.is_idle(now), ledger.used_at, *name));
         }
-        order.sort_unstable();
-        for (_, _, name) in order {
+        eviction_order.sort_unstable();
+        for (_, _, name) in eviction_order {
             let Some(ledger) = self.ledgers.get(&name) else { continue };
-            let is_removed = self.ledgers.len() > max_ledgers && ledger.sender_count() == 1;
-            if is_removed || pages > max_pages {
-                pages = pages.saturating_sub(ledger.borrow().page_count());
+            let should_remove = self.ledgers.len() > max_ledgers && ledger.sender_count() == 1;
+            if should_remove || page_count > max_pages {
+                page_count = page_count.saturating_sub(ledger.borrow().page_count());
                 ledger.send_modify(|ledger| ledger.evict(now));
             }
-            if is_removed {
+            if should_remove {
                 self.ledgers.remove(&name);
             }
         }

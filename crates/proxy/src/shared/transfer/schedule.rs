@@ -46,18 +46,18 @@ pub(crate) enum SliceState {
 pub(crate) struct ReaderInterest {
     pub(crate) slices: Range<u64>,
     /// The slice at which the reader began.
-    pub(crate) first: u64,
+    pub(crate) first_slice: u64,
     /// Whether the reader originally wanted the whole body.
-    pub(crate) is_whole: bool,
+    pub(crate) wants_whole_body: bool,
     /// True if the slices are downloaded in the background, without a client. `slices` then advances as slices complete, and this entry is
     /// removed at the first failure.
     pub(crate) is_background: bool,
 }
 
 impl ReaderInterest {
-    /// Creates the entry for a client that is about to read `slices`. `is_whole` is true if the client wants the whole body.
-    pub(crate) fn new(slices: Range<u64>, is_whole: bool) -> Self {
-        Self { first: slices.start, slices, is_whole, is_background: false }
+    /// Creates the entry for a client that is about to read `slices`. `wants_whole_body` is true if the client wants the whole body.
+    pub(crate) fn new(slices: Range<u64>, wants_whole_body: bool) -> Self {
+        Self { first_slice: slices.start, slices, wants_whole_body, is_background: false }
     }
 }
 
@@ -86,10 +86,10 @@ pub(crate) enum SliceFailure {
 #[derive(Debug)]
 struct Stream {
     /// The index of the next slice that the whole-body response will deliver, not counting a slice that is already arriving.
-    next: u64,
+    next_slice: u64,
     /// Whether this response stays open, unread, after range requests take over. It is the fallback if ranges are rejected or return
     /// another version.
-    is_reserve: bool,
+    is_fallback: bool,
 }
 
 /// Decides which slices of a body to request next.
@@ -101,53 +101,53 @@ pub(crate) struct SliceSchedule {
     /// The slices that each reader has yet to read, by the reader's number.
     pub(crate) interests: BTreeMap<u64, ReaderInterest>,
     /// Maximum number of slices that are fetched ahead of a reader.
-    window: u64,
+    prefetch_window: u64,
     limit: ConnectionLimit,
     stream: Option<Stream>,
     /// The number of range requests in progress.
-    ranges: usize,
+    range_requests: usize,
     /// Whether this download has given up on range requests to the origin.
     are_ranges_useless: bool,
     paused_until: Option<Instant>,
-    refusals: u32,
+    throttle_count: u32,
     was_throttled: bool,
     /// The end of the backoff after the origin's first 503. Until then, further 503s count as the same short outage. Later ones count as
     /// throttling.
     outage_until: Option<Instant>,
     /// Whether the origin has sent a slice.
-    has_begun: bool,
+    has_received_slice: bool,
     /// The number of failed requests for each slice that is still missing.
-    failures: BTreeMap<u64, u32>,
+    failure_counts: BTreeMap<u64, u32>,
     /// Whether waiting tasks must be woken, because slice states or reader positions have changed. Reset by [`Self::take_changed`].
-    has_news: bool,
-    times: Vec<Duration>,
+    has_changed: bool,
+    slice_times: Vec<Duration>,
 }
 
 impl SliceSchedule {
-    pub(crate) fn new(connections: usize, window: u64) -> Self {
+    pub(crate) fn new(max_connections: usize, prefetch_window: u64) -> Self {
         Self {
             states: BTreeMap::new(),
             interests: BTreeMap::new(),
-            window,
-            limit: ConnectionLimit::new(connections, false),
+            prefetch_window,
+            limit: ConnectionLimit::new(max_connections, false),
             stream: None,
-            ranges: 0,
+            range_requests: 0,
             are_ranges_useless: false,
             paused_until: None,
-            refusals: 0,
+            throttle_count: 0,
             was_throttled: false,
             outage_until: None,
-            has_begun: false,
-            failures: BTreeMap::new(),
-            has_news: false,
-            times: Vec::new(),
+            has_received_slice: false,
+            failure_counts: BTreeMap::new(),
+            has_changed: false,
+            slice_times: Vec::new(),
         }
     }
 
     /// Registers an origin response that carries the whole body.
     pub(crate) fn begin_stream(&mut self) {
         self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
-        self.stream = Some(Stream { next: 0, is_reserve: true });
+        self.stream = Some(Stream { next_slice: 0, is_fallback: true });
     }
 
     pub(crate) fn end_stream(&mut self) {
@@ -177,30 +177,30 @@ impl SliceSchedule {
 
     pub(crate) fn set(&mut self, index: u64, state: SliceState) {
         self.states.insert(index, state);
-        self.has_news |= state == SliceState::Failed;
+        self.has_changed |= state == SliceState::Failed;
     }
 
     /// Returns whether a slice was found or failed, or a reader's range advanced, since the last call. If so, the caller must wake the
     /// waiting tasks.
     pub(crate) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+        std::mem::take(&mut self.has_changed)
     }
 
     /// Looks up which slices ahead of the readers are stored, and advances background downloads past complete slices.
     pub(crate) fn scan_stored_slices(&mut self, is_stored: impl Fn(u64) -> bool) {
-        let places = |schedule: &Self| {
+        let progress = |schedule: &Self| {
             (
                 schedule.states.len(),
                 schedule.interests.values().map(|interest| interest.slices.start + 1).sum::<u64>(),
             )
         };
-        let before = places(self);
+        let old_progress = progress(self);
         let states = &mut self.states;
-        let window = self.window;
+        let window = self.prefetch_window;
         let mut state = |index| {
-            let first =
+            let initial_state =
                 || if is_stored(index) { SliceState::Complete } else { SliceState::Missing };
-            *states.entry(index).or_insert_with(first)
+            *states.entry(index).or_insert_with(initial_state)
         };
         self.interests.retain(|_, interest| {
             let is_background = interest.is_background;
@@ -209,92 +209,105 @@ impl SliceSchedule {
             {
                 slices.start += 1;
             }
-            let failed =
+            let failed_slices =
                 limit_to_window(slices, window).filter(|index| state(*index) == SliceState::Failed);
-            let has_failed = failed.count() > 0;
+            let has_failed = failed_slices.count() > 0;
             !(is_background && (has_failed || slices.is_empty()))
         });
-        self.has_news |= places(self) != before;
+        self.has_changed |= progress(self) != old_progress;
     }
 
-    /// Chooses the slices to request now, marks them as requested, and returns them as `(slice index, reader ID)` pairs. `most_ahead` is
+    /// Chooses the slices to request now, marks them as requested, and returns them as `(slice index, reader ID)` pairs. `prefetch_limit` is
     /// the concurrency limit for prefetching slices that no client is waiting for.
-    pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
+    pub(crate) fn next_requests(&mut self, now: Instant, prefetch_limit: usize) -> Vec<(u64, u64)> {
         let is_long_pause =
             self.paused_until.is_some_and(|until| until > now + self.max_retry_after());
         self.are_ranges_useless |= is_long_pause && self.running_requests() == 0;
-        let mut wanted = Vec::new();
-        for (reader, interest) in &self.interests {
-            let behind_clients = if interest.is_background { self.window } else { 0 };
-            let missing = limit_to_window(&interest.slices, self.window)
+        let mut candidates = Vec::new();
+        for (reader_id, interest) in &self.interests {
+            let background_penalty = if interest.is_background { self.prefetch_window } else { 0 };
+            let missing_slices = limit_to_window(&interest.slices, self.prefetch_window)
                 .filter(|index| self.state(*index) == SliceState::Missing);
-            wanted.extend(missing.map(|index| {
-                (index - interest.slices.start + behind_clients, index, *reader, interest.is_whole)
+            candidates.extend(missing_slices.map(|index| {
+                (
+                    index - interest.slices.start + background_penalty,
+                    index,
+                    *reader_id,
+                    interest.wants_whole_body,
+                )
             }));
         }
-        wanted.sort_unstable();
+        candidates.sort_unstable();
         let mut requests = Vec::new();
-        for (distance, index, reader, is_whole) in wanted {
-            let next = self.stream.as_ref().map(|stream| stream.next);
+        for (distance, index, reader_id, wants_whole_body) in candidates {
+            let next_streamed = self.stream.as_ref().map(|stream| stream.next_slice);
             if self.state(index) != SliceState::Missing {
                 continue;
             }
             if self.are_ranges_useless {
                 // A client that wants a range waits for the whole-body response only if that response is about to reach the slice.
                 // Otherwise its own origin request is faster.
-                let will_come =
-                    next.is_some_and(|next| next <= index && (is_whole || index <= next + 1));
-                if distance == 0 && !will_come || next.is_none() {
+                let will_be_streamed = next_streamed.is_some_and(|next_streamed| {
+                    next_streamed <= index && (wants_whole_body || index <= next_streamed + 1)
+                });
+                if distance == 0 && !will_be_streamed || next_streamed.is_none() {
                     self.set(index, SliceState::Failed);
                 }
                 continue;
             }
-            let is_streamed = next == Some(index) && self.is_streaming();
-            let has_place = if distance == 0 && !is_streamed {
-                self.ranges == 0 || self.running_requests() < self.limit.ceiling()
-            } else if distance == 0 && self.begins_ahead_of_stream(reader, index) {
+            let is_streamed = next_streamed == Some(index) && self.is_streaming();
+            let has_capacity = if distance == 0 && !is_streamed {
+                self.range_requests == 0 || self.running_requests() < self.limit.ceiling()
+            } else if distance == 0 && self.begins_ahead_of_stream(reader_id, index) {
                 self.running_requests() < self.limit.ceiling()
             } else {
-                self.running_requests() < self.limit.current().min(most_ahead)
+                self.running_requests() < self.limit.current().min(prefetch_limit)
             };
-            if has_place && self.paused_until.is_none_or(|until| until <= now) {
+            if has_capacity && self.paused_until.is_none_or(|until| until <= now) {
                 self.begin_request(index);
-                requests.push((index, reader));
+                requests.push((index, reader_id));
             }
         }
         requests
     }
 
-    /// Whether `reader` needs its own range request to avoid waiting for bytes that it does not want. That is the case if its first slice
+    /// Whether `reader_id` needs its own range request to avoid waiting for bytes that it does not want. That is the case if its first slice
     /// is `index`, and the origin's whole-body response is still delivering slice `index - 1`. A reader that started earlier does not
     /// qualify. It has already read slice `index - 1`, even if that slice is not yet marked as complete.
-    fn begins_ahead_of_stream(&self, reader: u64, index: u64) -> bool {
+    fn begins_ahead_of_stream(&self, reader_id: u64, index: u64) -> bool {
         self.is_stream_receiving()
-            && self.interests.get(&reader).is_some_and(|interest| interest.first == index)
+            && self.interests.get(&reader_id).is_some_and(|interest| interest.first_slice == index)
     }
 
     /// Returns the longest `Retry-After` worth waiting for. Beyond it, readers are better served by giving up on range requests.
     fn max_retry_after(&self) -> Duration {
         let Some(stream) = &self.stream else {
-            return if self.has_begun { MAX_RETRY_AFTER_ACTIVE } else { MAX_RETRY_AFTER_IDLE };
+            return if self.has_received_slice {
+                MAX_RETRY_AFTER_ACTIVE
+            } else {
+                MAX_RETRY_AFTER_IDLE
+            };
         };
         // Estimate how long the whole-body response needs to reach the furthest reader. That is the cost of giving up on range requests.
-        let place =
+        let furthest_slice =
             self.interests.values().map(|interest| interest.slices.start).max().unwrap_or(0);
-        let behind = u32::try_from(place.saturating_sub(stream.next)).unwrap_or(u32::MAX);
-        let time_per_slice = self.times.last().copied().unwrap_or_default();
-        time_per_slice.saturating_mul(behind).clamp(MAX_RETRY_AFTER_IDLE, MAX_RETRY_AFTER_ACTIVE)
+        let slices_behind =
+            u32::try_from(furthest_slice.saturating_sub(stream.next_slice)).unwrap_or(u32::MAX);
+        let time_per_slice = self.slice_times.last().copied().unwrap_or_default();
+        time_per_slice
+            .saturating_mul(slices_behind)
+            .clamp(MAX_RETRY_AFTER_IDLE, MAX_RETRY_AFTER_ACTIVE)
     }
 
     /// Records the start of a range request for slice `index`.
     pub(crate) fn begin_request(&mut self, index: u64) {
         self.set(index, SliceState::Requested);
-        self.ranges += 1;
+        self.range_requests += 1;
     }
 
     /// Records the end of a range request.
     pub(crate) fn end_request(&mut self) {
-        self.ranges -= 1;
+        self.range_requests -= 1;
     }
 
     /// Reserves slice `index` for a response that is about to deliver it. Returns `false` if the slice is already arriving or complete.
@@ -302,40 +315,40 @@ impl SliceSchedule {
         let is_free = !matches!(self.state(index), SliceState::Arriving | SliceState::Complete);
         if is_free {
             self.set(index, SliceState::Arriving);
-            self.refusals = 0;
-            self.has_begun = true;
-            self.failures.remove(&index);
+            self.throttle_count = 0;
+            self.has_received_slice = true;
+            self.failure_counts.remove(&index);
         }
         is_free
     }
 
     /// Records a failed slice request and decides whether to retry. Call it after [`Self::end_request`].
     pub(crate) fn fail(&mut self, index: u64, failure: SliceFailure, now: Instant) {
-        let running = self.running_requests();
-        let is_retried = match failure {
+        let running_requests = self.running_requests();
+        let should_retry = match failure {
             SliceFailure::Overloaded(pause) if self.outage_until.is_none_or(|end| now < end) => {
                 self.outage_until.get_or_insert(now + pause);
                 self.paused_until = self.paused_until.max(Some(now + pause));
                 true
             }
             SliceFailure::Throttled(pause) | SliceFailure::Overloaded(pause) => {
-                self.limit.lower_to(running);
+                self.limit.lower_to(running_requests);
                 self.paused_until = Some(now + pause);
-                self.refusals += u32::from(running == 0);
+                self.throttle_count += u32::from(running_requests == 0);
                 if let Some(stream) = &mut self.stream {
                     // Stop keeping the whole-body response as a fallback, because it uses one of the few connections that the origin
                     // allows. Keep it only if the pause blocks other requests for a long time.
-                    stream.is_reserve &= pause > MAX_RETRY_AFTER_IDLE;
+                    stream.is_fallback &= pause > MAX_RETRY_AFTER_IDLE;
                 }
                 self.was_throttled = true;
-                let is_retried = running > 0 || self.refusals < MAX_REFUSALS;
-                self.are_ranges_useless |= !is_retried;
-                is_retried
+                let should_retry = running_requests > 0 || self.throttle_count < MAX_REFUSALS;
+                self.are_ranges_useless |= !should_retry;
+                should_retry
             }
             // Retry only once a slice has arrived. Before that, the readers have sent nothing and can forward their clients' requests to
             // the origin.
             SliceFailure::Unavailable
-                if self.has_begun && self.count_failure(index) <= MAX_RETRIES =>
+                if self.has_received_slice && self.count_failure(index) <= MAX_RETRIES =>
             {
                 self.paused_until = self.paused_until.max(Some(now + RETRY_DELAY));
                 true
@@ -347,87 +360,92 @@ impl SliceSchedule {
             }
         };
         if self.state(index) == SliceState::Requested {
-            self.set(index, if is_retried { SliceState::Missing } else { SliceState::Failed });
+            self.set(index, if should_retry { SliceState::Missing } else { SliceState::Failed });
         }
     }
 
     /// Counts a failed request for a slice, and returns how many have failed.
     fn count_failure(&mut self, index: u64) -> u32 {
-        let failures = self.failures.entry(index).or_default();
+        let failures = self.failure_counts.entry(index).or_default();
         *failures += 1;
         *failures
     }
 
     /// Decides whether the whole-body response reads another slice, waits or ends. Marks a chosen slice as arriving.
     pub(crate) fn next_stream_turn(&mut self) -> StreamTurn {
-        let Some(Stream { next, is_reserve }) = self.stream else { return StreamTurn::End };
+        let Some(Stream { next_slice, is_fallback }) = self.stream else { return StreamTurn::End };
         let is_overtaken = !self.is_streaming();
-        let is_open = |index: &u64| self.state(*index) != SliceState::Complete;
-        let rests = self
+        let is_incomplete = |index: &u64| self.state(*index) != SliceState::Complete;
+        let remaining_ranges = self
             .interests
             .values()
-            .map(|interest| interest.slices.start.max(next)..interest.slices.end);
-        if is_overtaken && !is_reserve && !self.are_ranges_useless
-            || !rests.flatten().any(|index| is_open(&index))
+            .map(|interest| interest.slices.start.max(next_slice)..interest.slices.end);
+        if is_overtaken && !is_fallback && !self.are_ranges_useless
+            || !remaining_ranges.flatten().any(|index| is_incomplete(&index))
         {
             return StreamTurn::End;
         }
-        let wanted = self
+        let wanted_slices = self
             .interests
             .values()
-            .flat_map(|interest| limit_to_window(&interest.slices, self.window));
-        let mut free =
-            wanted.filter(|index| is_open(index) && self.state(*index) != SliceState::Arriving);
-        let taken = if self.are_ranges_useless {
-            free.filter(|index| *index >= next).min()
+            .flat_map(|interest| limit_to_window(&interest.slices, self.prefetch_window));
+        let mut unclaimed_slices = wanted_slices
+            .filter(|index| is_incomplete(index) && self.state(*index) != SliceState::Arriving);
+        let chosen_slice = if self.are_ranges_useless {
+            unclaimed_slices.filter(|index| *index >= next_slice).min()
         } else {
-            free.find(|index| *index == next)
+            unclaimed_slices.find(|index| *index == next_slice)
         };
-        let Some(index) = taken else { return StreamTurn::Wait };
+        let Some(index) = chosen_slice else { return StreamTurn::Wait };
         self.claim(index);
-        self.stream = Some(Stream { next: index + 1, is_reserve });
+        self.stream = Some(Stream { next_slice: index + 1, is_fallback });
         StreamTurn::Take(index)
     }
 
     /// Whether a whole-body response is open, and no range request has fetched its next slice.
     fn is_streaming(&self) -> bool {
         self.stream.as_ref().is_some_and(|stream| {
-            !matches!(self.state(stream.next), SliceState::Arriving | SliceState::Complete)
+            !matches!(self.state(stream.next_slice), SliceState::Arriving | SliceState::Complete)
         })
     }
 
     /// Returns the number of origin requests in progress: all range requests, plus the whole-body response if it is still delivering
     /// slices.
     pub(crate) fn running_requests(&self) -> usize {
-        self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
+        self.range_requests + usize::from(self.is_streaming() || self.is_stream_receiving())
     }
 
     /// Returns the number of requests that count against the node-wide concurrency limit. Excludes a whole-body response that is paused,
     /// for example for a slow client.
     pub(crate) fn active_requests(&self) -> usize {
-        self.ranges + usize::from(self.is_stream_receiving())
+        self.range_requests + usize::from(self.is_stream_receiving())
     }
 
     fn is_stream_receiving(&self) -> bool {
-        let streamed = self.stream.as_ref().and_then(|stream| stream.next.checked_sub(1));
-        streamed.is_some_and(|streamed| self.state(streamed) == SliceState::Arriving)
+        let streamed_slice =
+            self.stream.as_ref().and_then(|stream| stream.next_slice.checked_sub(1));
+        streamed_slice
+            .is_some_and(|streamed_slice| self.state(streamed_slice) == SliceState::Arriving)
     }
 
-    /// Adapts the concurrency limit to the measured throughput. `received` is the total number of bytes downloaded, and `responses` is the
+    /// Adapts the concurrency limit to the measured throughput. `received_bytes` is the total number of bytes downloaded, and `active_responses` is the
     /// number of origin responses in progress. `slice_len` is in bytes.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
-        received: u64,
-        responses: usize,
+        received_bytes: u64,
+        active_responses: usize,
         slice_len: u64,
     ) {
-        let left = self
+        let remaining = self
             .interests
             .values()
             .map(|interest| interest.slices.end.saturating_sub(interest.slices.start));
-        let left = left.max().unwrap_or(0).saturating_mul(slice_len);
-        self.limit.observe(now, FillProgress { received, left, responses });
+        let remaining = remaining.max().unwrap_or(0).saturating_mul(slice_len);
+        self.limit.observe(
+            now,
+            FillProgress { received_bytes, remaining_bytes: remaining, active_responses },
+        );
     }
 
     /// The number of concurrent requests that the origin tolerates. `None` if it has not throttled any.
@@ -437,24 +455,24 @@ impl SliceSchedule {
 
     /// Records the download time of a full-length slice, for detecting unusually slow slices.
     pub(crate) fn record_slice_time(&mut self, time: Duration) {
-        if self.times.len() == SLICE_TIME_SAMPLES {
-            self.times.remove(0);
+        if self.slice_times.len() == SLICE_TIME_SAMPLES {
+            self.slice_times.remove(0);
         }
-        self.times.push(time);
+        self.slice_times.push(time);
     }
 
-    /// Whether a slice is slow enough to retry on a new connection. `share` is the fraction (0 to 1) received after `elapsed`.
-    pub(crate) fn is_straggler(&self, elapsed: Duration, share: f64) -> bool {
-        let mut times = self.times.clone();
+    /// Whether a slice is slow enough to retry on a new connection. `received_fraction` is the fraction (0 to 1) received after `elapsed`.
+    pub(crate) fn is_straggler(&self, elapsed: Duration, received_fraction: f64) -> bool {
+        let mut times = self.slice_times.clone();
         times.sort_unstable();
         let Some(median) = times.get(times.len() / 2) else { return false };
-        let has_place = !self.was_throttled && self.limit.ceiling() > 1;
-        has_place
+        let has_capacity = !self.was_throttled && self.limit.ceiling() > 1;
+        has_capacity
             && !self.are_ranges_useless
             && elapsed >= median.mul_f64(1.5).max(*median + MIN_STRAGGLER_LAG)
             // The slice is arriving at less than half the median speed.
-            && share * 2.0 < elapsed.div_duration_f64(*median)
-            && share < 0.9
+            && received_fraction * 2.0 < elapsed.div_duration_f64(*median)
+            && received_fraction < 0.9
     }
 }
 

@@ -22,27 +22,35 @@ pub(crate) struct SharedBody {
     /// The length of this body, if it is known.
     pub(crate) len: Option<u64>,
     arrival: Arc<Arrival>,
-    mark: Arc<PurgeMark>,
+    purge_mark: Arc<PurgeMark>,
     store: ResponseStore,
-    own_key: String,
-    is_refused: AtomicBool,
+    cache_key: String,
+    is_invalid: AtomicBool,
 }
 
 impl SharedBody {
-    /// Creates the shared handle for a body that is being written to the cache under the key `own_key`.
+    /// Creates the shared handle for a body that is being written to the cache under the key `cache_key`.
     pub(crate) fn new(
         head: Arc<Stored>,
         len: Option<u64>,
         arrival: Arc<Arrival>,
-        mark: Arc<PurgeMark>,
+        purge_mark: Arc<PurgeMark>,
         store: ResponseStore,
-        own_key: String,
+        cache_key: String,
     ) -> Self {
-        Self { head, len, arrival, mark, store, own_key, is_refused: AtomicBool::new(false) }
+        Self {
+            head,
+            len,
+            arrival,
+            purge_mark,
+            store,
+            cache_key,
+            is_invalid: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn own_key(&self) -> &str {
-        &self.own_key
+        &self.cache_key
     }
 
     /// Creates a reader for `start..end`. Pass `None` for `end` if the length is unknown.
@@ -65,9 +73,9 @@ impl SharedBody {
         self.arrival.arrived()
     }
 
-    /// Whether offset `at` is so far beyond the received bytes that a separate request would be faster than waiting.
-    pub(crate) fn is_far_ahead(&self, at: u64) -> bool {
-        at > self.received_bytes().saturating_add(FAR_AHEAD_BYTES)
+    /// Whether offset `offset` is so far beyond the received bytes that a separate request would be faster than waiting.
+    pub(crate) fn is_far_ahead(&self, offset: u64) -> bool {
+        offset > self.received_bytes().saturating_add(FAR_AHEAD_BYTES)
     }
 
     /// Whether the transfer has ended, either completely or with an error.
@@ -82,21 +90,21 @@ impl SharedBody {
 
     /// Marks the body as invalid because the origin sent wrong or too many bytes. Call it before readers see the failure.
     pub(crate) fn mark_invalid(&self) {
-        self.is_refused.store(true, Ordering::Release);
+        self.is_invalid.store(true, Ordering::Release);
     }
 
     /// Whether the body was marked invalid, so that readers must fail instead of resuming from the origin.
     pub(crate) fn is_invalid(&self) -> bool {
-        self.is_refused.load(Ordering::Acquire)
+        self.is_invalid.load(Ordering::Acquire)
     }
 
     /// Gives this body priority in the cache, so that other objects are evicted first. Has no effect before the body is stored.
     pub(crate) fn favor(&self) {
-        self.store.favor(&self.own_key);
+        self.store.favor(&self.cache_key);
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
-        self.mark.is_purged()
+        self.purge_mark.is_purged()
     }
 
     /// Waits for the cache write to end, and returns whether the body was stored.
@@ -112,12 +120,12 @@ impl SharedBody {
         }
         // Reopen the entry and check that it is still this response. It may have been replaced, or a 304 may have updated its headers. The
         // lookup is not counted as a hit, because the reader has merely fallen behind the download.
-        let Some(entry) = self.store.uncounted().reopen(&self.own_key).await? else {
+        let Some(entry) = self.store.uncounted().reopen(&self.cache_key).await? else {
             return Ok(None);
         };
-        let is_this = entry.head.times().received == self.head.times().received
+        let is_same_response = entry.head.times().received == self.head.times().received
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
             && entry.object.len() == self.received_bytes();
-        Ok(is_this.then_some(entry.object))
+        Ok(is_same_response.then_some(entry.object))
     }
 }

@@ -24,9 +24,9 @@ pub(crate) struct CheckProgress {
     /// offset.
     pub(crate) seam: RangeSeam,
     /// The number of digest checks requested so far.
-    pub(crate) asked: u64,
-    /// How many of the check requests counted in `asked` have been answered. One finished check can answer several requests.
-    pub(crate) answered: u64,
+    pub(crate) checks_requested: u64,
+    /// How many of the check requests counted in `checks_requested` have been answered. One finished check can answer several requests.
+    pub(crate) checks_answered: u64,
     /// Whether a task is running the requested checks.
     pub(crate) is_running: bool,
     pub(crate) stage: CheckStage,
@@ -35,11 +35,11 @@ pub(crate) struct CheckProgress {
     /// Whether an unverified slice has been fetched from the origin since the body's last digest check.
     pub(crate) has_unhashed_slice: bool,
     /// The end of the cooldown after a check. Until then, only a newly stored slice triggers another check.
-    pub(crate) rests_until: Option<Instant>,
+    pub(crate) cooldown_until: Option<Instant>,
     /// The number of checks that have found wrong bytes.
-    pub(crate) failures: u64,
+    pub(crate) failed_checks: u64,
     /// The checksum of each slice, from a read that matched the digest. Takes 512 KiB per TiB of body.
-    pub(crate) right_sums: Option<Arc<[u32]>>,
+    pub(crate) verified_sums: Option<Arc<[u32]>>,
 }
 
 /// The current activity of the task that checks a striped body.
@@ -63,13 +63,13 @@ impl CheckProgress {
     /// Whether the digest check can be left to a reader that is hashing the whole body. True while such a reader is active and no verified
     /// slice checksums are known. That reader requests a check when it ends.
     pub(crate) fn is_left_to_whole_reader(&self) -> bool {
-        self.whole_readers > 0 && self.right_sums.is_none()
+        self.whole_readers > 0 && self.verified_sums.is_none()
     }
 
     /// Makes a paused check task poll the members again now. Returns whether the task was paused.
     pub(crate) fn end_pause(&mut self) -> bool {
         let is_pausing = self.stage == CheckStage::Pausing;
-        self.asked += u64::from(is_pausing);
+        self.checks_requested += u64::from(is_pausing);
         is_pausing
     }
 }
@@ -81,14 +81,14 @@ impl StripeChecks {
         version: &impl Hash,
     ) -> watch::Sender<CheckProgress> {
         let table = self.0.lock();
-        if let Some((known, _)) = table.get((key, version)) {
-            table.insert(key, known.clone());
-            return known;
+        if let Some((existing, _)) = table.get((key, version)) {
+            table.insert(key, existing.clone());
+            return existing;
         }
-        let new = watch::Sender::default();
-        table.insert((key, version), new.clone());
-        table.insert(key, new.clone());
-        new
+        let progress = watch::Sender::default();
+        table.insert((key, version), progress.clone());
+        table.insert(key, progress.clone());
+        progress
     }
 
     /// Returns the check state for the most recently read version of `key`. Used for calls from other members, which specify no version.

@@ -72,7 +72,7 @@ fn serve(head: &Stored) {
 fn select(list: &VariantList) {
     let [one, other, _] = requests();
     assert!(list.select_same_variant(&one, &one));
-    for vary in &list.sets {
+    for vary in &list.vary_sets {
         let keys = [&one, &other]
             .map(|request| list.key("key", request, &variants::join_vary_lines(vary)));
         assert!(keys.iter().flatten().all(|key| key.starts_with("key#") && key.len() == 53));

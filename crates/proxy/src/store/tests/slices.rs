@@ -38,7 +38,7 @@ fn bytes(upload: u64, index: u64) -> Bytes {
 }
 
 fn slices(upload: u64) -> SliceLayout {
-    SliceLayout { number: upload, len: SLICE_BYTES as u64, is_striped: true }
+    SliceLayout { body_id: upload, len: SLICE_BYTES as u64, is_striped: true }
 }
 
 impl Member {
@@ -255,7 +255,7 @@ async fn stray_slices_stay_if_their_head_has_come_since_they_were_listed() {
 #[tokio::test]
 async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to_discard() {
     let member = Member::new().await;
-    let _transient = member.store.transient.add(slices(1));
+    let _transient = member.store.transient_bodies.add(slices(1));
     let shared = member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
     let stems = [member.request.key().to_owned()];
     assert_eq!(member.store.replicas(&stems).await.ok(), Some(vec![Vec::new()]));

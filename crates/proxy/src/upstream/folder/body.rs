@@ -19,11 +19,11 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 #[derive(Debug, Default)]
 pub(in super::super) struct FileBody {
     /// The number of body bytes not yet returned to the reader.
-    left: u64,
+    remaining: u64,
     /// The next chunk to return, if it has already been read.
-    next: Option<Bytes>,
-    source: Option<Arc<FileCursor>>,
-    reading: Option<JoinHandle<io::Result<Bytes>>>,
+    next_chunk: Option<Bytes>,
+    cursor: Option<Arc<FileCursor>>,
+    read_task: Option<JoinHandle<io::Result<Bytes>>>,
 }
 
 /// An open file, positioned at the next chunk to read, and the version that the file had when it was opened.
@@ -34,35 +34,36 @@ struct FileCursor {
 }
 
 impl FileBody {
-    /// Creates a body for the range `bytes` of `file`. Reads the first chunk immediately, because the calling thread is allowed to block
+    /// Creates a body for the range `range` of `file`. Reads the first chunk immediately, because the calling thread is allowed to block
     /// and most files fit into one chunk.
-    pub(super) fn new(mut file: File, version: FileVersion, bytes: Range<u64>) -> io::Result<Self> {
-        file.seek(SeekFrom::Start(bytes.start))?;
-        let source = FileCursor { file, version };
-        let left = bytes.end - bytes.start;
-        let next = if left > 0 { Some(source.read(left)?) } else { None };
-        Ok(Self { left, next, source: Some(Arc::new(source)), reading: None })
+    pub(super) fn new(mut file: File, version: FileVersion, range: Range<u64>) -> io::Result<Self> {
+        file.seek(SeekFrom::Start(range.start))?;
+        let cursor = FileCursor { file, version };
+        let remaining = range.end - range.start;
+        let next_chunk = if remaining > 0 { Some(cursor.read(remaining)?) } else { None };
+        Ok(Self { remaining, next_chunk, cursor: Some(Arc::new(cursor)), read_task: None })
     }
 
     pub(super) fn from_text(text: &'static str) -> Self {
-        Self { left: text.len() as u64, next: Some(text.into()), ..Self::default() }
+        Self { remaining: text.len() as u64, next_chunk: Some(text.into()), ..Self::default() }
     }
 }
 
 impl FileCursor {
-    /// Reads the next chunk of the `left` bytes that remain. The final read fails if the file has changed since it was opened, because the
+    /// Reads the next chunk of the `remaining` bytes that remain. The final read fails if the file has changed since it was opened, because the
     /// chunks could mix different versions.
-    fn read(&self, left: u64) -> io::Result<Bytes> {
-        let len = left.min(CHUNK_BYTES);
-        let mut piece = Vec::with_capacity(usize::try_from(len).unwrap_or_default());
-        (&self.file).take(len).read_to_end(&mut piece)?;
-        let is_whole = piece.len() as u64 == len;
-        if !is_whole
-            || len == left && FileVersion::from_metadata(&self.file.metadata()?)? != self.version
+    fn read(&self, remaining: u64) -> io::Result<Bytes> {
+        let len = remaining.min(CHUNK_BYTES);
+        let mut chunk = Vec::with_capacity(usize::try_from(len).unwrap_or_default());
+        (&self.file).take(len).read_to_end(&mut chunk)?;
+        let is_full_read = chunk.len() as u64 == len;
+        if !is_full_read
+            || len == remaining
+                && FileVersion::from_metadata(&self.file.metadata()?)? != self.version
         {
             return Err(io::Error::other("the file was changed while it was read"));
         }
-        Ok(piece.into())
+        Ok(chunk.into())
     }
 }
 
@@ -75,37 +76,37 @@ impl Body for FileBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
-        let piece = match (this.next.take(), &this.source) {
-            (Some(piece), _) => Ok(piece),
-            (None, Some(source)) if this.left > 0 => {
-                let source = source.clone();
-                let left = this.left;
-                let reading = this
-                    .reading
-                    .get_or_insert_with(|| tokio::task::spawn_blocking(move || source.read(left)));
-                let piece = ready!(Pin::new(reading).poll(cx));
-                this.reading = None;
-                piece.map_err(io::Error::other).flatten()
+        let chunk = match (this.next_chunk.take(), &this.cursor) {
+            (Some(chunk), _) => Ok(chunk),
+            (None, Some(cursor)) if this.remaining > 0 => {
+                let cursor = cursor.clone();
+                let remaining = this.remaining;
+                let read_task = this.read_task.get_or_insert_with(|| {
+                    tokio::task::spawn_blocking(move || cursor.read(remaining))
+                });
+                let chunk = ready!(Pin::new(read_task).poll(cx));
+                this.read_task = None;
+                chunk.map_err(io::Error::other).flatten()
             }
             _ => return Poll::Ready(None),
         };
-        match piece {
-            Ok(piece) => {
-                this.left -= piece.len() as u64;
-                Poll::Ready(Some(Ok(Frame::data(piece))))
+        match chunk {
+            Ok(chunk) => {
+                this.remaining -= chunk.len() as u64;
+                Poll::Ready(Some(Ok(Frame::data(chunk))))
             }
             Err(error) => {
-                this.source = None;
+                this.cursor = None;
                 Poll::Ready(Some(Err(error)))
             }
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left == 0
+        self.remaining == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        SizeHint::with_exact(self.remaining)
     }
 }

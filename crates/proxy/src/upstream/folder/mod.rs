@@ -46,16 +46,16 @@ pub(super) async fn answer(
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(response);
     }
-    let answering = tokio::task::spawn_blocking(move || {
-        if let Some(opened) = open(&folder, &path)? {
-            let mut answer = respond(opened, &method, &headers, SystemTime::now());
-            if let Ok(response) = &mut answer
+    let task = tokio::task::spawn_blocking(move || {
+        if let Some(file) = open(&folder, &path)? {
+            let mut result = respond(file, &method, &headers, SystemTime::now());
+            if let Ok(response) = &mut result
                 && may_change
             {
                 let value = HeaderValue::from_static("no-cache");
                 response.headers_mut().insert(CACHE_CONTROL, value);
             }
-            return answer;
+            return result;
         }
         let mut response =
             error_response(StatusCode::NOT_FOUND, "There is no file under this path.\n");
@@ -64,8 +64,8 @@ pub(super) async fn answer(
         }
         Ok(response)
     });
-    let answer = answering.await.map_err(|error| OriginError::Unreachable(error.into()))?;
-    answer.map_err(|error| OriginError::Unreachable(error.into()))
+    let result = task.await.map_err(|error| OriginError::Unreachable(error.into()))?;
+    result.map_err(|error| OriginError::Unreachable(error.into()))
 }
 
 fn error_response(status: StatusCode, text: &'static str) -> Response<FileBody> {
@@ -85,40 +85,43 @@ fn respond(
 ) -> std::io::Result<Response<FileBody>> {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let etag = version.etag(now);
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let current = Current { etag: etag.as_bytes(), last_modified_ms: ms(version.modified) };
-    let (status, bytes) = match ReadPlan::of(method, headers, current, true, version.len, ms(now)) {
-        // Answer a request for multiple ranges with the whole file, as RFC 9110 §14.2 allows.
-        ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..version.len),
-        ReadPlan::Single(bytes) => (StatusCode::PARTIAL_CONTENT, bytes),
-        ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
-        ReadPlan::Failed => (StatusCode::PRECONDITION_FAILED, 0..0),
-        ReadPlan::Unsatisfiable => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
-    };
+    let to_millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let validators = Current { etag: etag.as_bytes(), last_modified_ms: to_millis(version.mtime) };
+    let (status, range) =
+        match ReadPlan::of(method, headers, validators, true, version.len, to_millis(now)) {
+            // Answer a request for multiple ranges with the whole file, as RFC 9110 §14.2 allows.
+            ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..version.len),
+            ReadPlan::Single(range) => (StatusCode::PARTIAL_CONTENT, range),
+            ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
+            ReadPlan::Failed => (StatusCode::PRECONDITION_FAILED, 0..0),
+            ReadPlan::Unsatisfiable => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
+        };
 
     let mut response = Response::new(FileBody::default());
     *response.status_mut() = status;
-    let fields = response.headers_mut();
+    let response_headers = response.headers_mut();
     if status == StatusCode::RANGE_NOT_SATISFIABLE {
-        fields.insert(CONTENT_RANGE, unsatisfied_range(version.len));
-        fields.insert(CONTENT_LENGTH, 0.into());
+        response_headers.insert(CONTENT_RANGE, unsatisfied_range(version.len));
+        response_headers.insert(CONTENT_LENGTH, 0.into());
         return Ok(response);
     }
-    fields
-        .insert(LAST_MODIFIED, to_header_value(conditional::format_date(current.last_modified_ms)));
-    fields.insert(ETAG, to_header_value(etag));
+    response_headers.insert(
+        LAST_MODIFIED,
+        to_header_value(conditional::format_date(validators.last_modified_ms)),
+    );
+    response_headers.insert(ETAG, to_header_value(etag));
     if status == StatusCode::NOT_MODIFIED || status == StatusCode::PRECONDITION_FAILED {
         return Ok(response);
     }
     if status == StatusCode::PARTIAL_CONTENT {
-        fields.insert(CONTENT_RANGE, content_range(&bytes, version.len));
+        response_headers.insert(CONTENT_RANGE, content_range(&range, version.len));
     }
     let media_type = media_type::of_name(&name).unwrap_or("application/octet-stream");
-    fields.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    fields.insert(CONTENT_LENGTH, (bytes.end - bytes.start).into());
-    fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    response_headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response_headers.insert(CONTENT_LENGTH, (range.end - range.start).into());
+    response_headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     if method == Method::GET {
-        *response.body_mut() = FileBody::new(file, version, bytes)?;
+        *response.body_mut() = FileBody::new(file, version, range)?;
     }
     Ok(response)
 }

@@ -24,10 +24,11 @@ pub(super) struct OpenedFile {
 pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> {
     // Resolve the folder first, so that an unmounted folder causes an error instead of a 404 for every file.
     let folder = folder.canonicalize()?;
-    let Some(relative) = to_relative_path(path) else { return Ok(None) };
-    let found = folder.join(&relative).canonicalize().and_then(|real| {
-        let inside = real.strip_prefix(&folder).map_err(|_| io::ErrorKind::NotFound)?;
-        let file = open_below(&folder, inside)?;
+    let Some(relative_path) = to_relative_path(path) else { return Ok(None) };
+    let result = folder.join(&relative_path).canonicalize().and_then(|real_path| {
+        let path_in_folder =
+            real_path.strip_prefix(&folder).map_err(|_| io::ErrorKind::NotFound)?;
+        let file = open_below(&folder, path_in_folder)?;
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             return Err(io::ErrorKind::IsADirectory.into());
@@ -35,10 +36,10 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> 
         Ok(OpenedFile {
             version: FileVersion::from_metadata(&metadata)?,
             file,
-            name: relative.to_string_lossy().into_owned(),
+            name: relative_path.to_string_lossy().into_owned(),
         })
     });
-    match found {
+    match result {
         Ok(opened) => Ok(Some(opened)),
         Err(error) if means_missing(&error) => Ok(None),
         Err(error) => Err(error),
@@ -50,26 +51,28 @@ fn to_relative_path(path: &str) -> Option<PathBuf> {
     // Decode the path before splitting it at slashes, because npm requests `/@scope%2fname`.
     let path = percent_decode_str(path).decode_utf8().ok()?;
     let path = path.strip_prefix('/')?;
-    let mut relative = PathBuf::new();
+    let mut relative_path = PathBuf::new();
     for name in path.strip_suffix('/').unwrap_or(path).split('/').filter(|_| !path.is_empty()) {
         // Each segment must be one plain file name. This rejects `.`, `..` and anything that starts a new root.
-        let mut steps = Path::new(name).components();
-        match (steps.next(), steps.next()) {
-            (Some(Component::Normal(step)), None) if step == name => relative.push(step),
+        let mut components = Path::new(name).components();
+        match (components.next(), components.next()) {
+            (Some(Component::Normal(component)), None) if component == name => {
+                relative_path.push(component);
+            }
             _ => return None,
         }
     }
     if path.is_empty() || path.ends_with('/') {
-        relative.push(INDEX_FILE);
+        relative_path.push(INDEX_FILE);
     }
-    Some(relative)
+    Some(relative_path)
 }
 
 /// Whether an error means that there is no such file, or none that may be read.
 fn means_missing(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
-    let is_circle = error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error());
-    is_circle
+    let is_symlink_loop = error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error());
+    is_symlink_loop
         || matches!(
             error.kind(),
             Kind::NotFound
@@ -81,16 +84,17 @@ fn means_missing(error: &io::Error) -> bool {
         )
 }
 
-/// Opens `inside`, a symlink-free path relative to `folder`. If a symlink has since been inserted into the path, the file counts as
+/// Opens `relative_path`, a symlink-free path relative to `folder`. If a symlink has since been inserted into the path, the file counts as
 /// missing.
-fn open_below(folder: &Path, inside: &Path) -> io::Result<File> {
-    crate::sys::open_beneath(folder, inside)?.map_or_else(|| open_checked(folder, inside), Ok)
+fn open_below(folder: &Path, relative_path: &Path) -> io::Result<File> {
+    crate::sys::open_beneath(folder, relative_path)?
+        .map_or_else(|| open_checked(folder, relative_path), Ok)
 }
 
 /// The fallback for [`open_below`] on systems that cannot check a path atomically. Opens the file, and then resolves the path again to
 /// detect symlinks.
-fn open_checked(folder: &Path, inside: &Path) -> io::Result<File> {
-    let path = folder.join(inside);
+fn open_checked(folder: &Path, relative_path: &Path) -> io::Result<File> {
+    let path = folder.join(relative_path);
     if !path.symlink_metadata()?.is_file() {
         return Err(io::ErrorKind::IsADirectory.into());
     }

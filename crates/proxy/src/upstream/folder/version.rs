@@ -10,18 +10,18 @@ const MTIME_RESOLUTION: Duration = Duration::from_secs(2);
 pub(super) struct FileVersion {
     pub(super) len: u64,
     /// Time of the last change, since the epoch.
-    pub(super) modified: Duration,
+    pub(super) mtime: Duration,
 }
 
 impl FileVersion {
     pub(super) fn from_metadata(metadata: &Metadata) -> std::io::Result<Self> {
-        let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        Ok(Self { len: metadata.len(), modified })
+        let mtime = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Self { len: metadata.len(), mtime })
     }
 
     /// Returns the file's `ETag`. It is weak if the file was modified so recently that another write could get the same timestamp.
     pub(super) fn etag(self, now: Duration) -> String {
-        let mark = if now < self.modified + MTIME_RESOLUTION { "W/" } else { "" };
-        format!("{mark}\"{:x}-{:x}\"", self.len, self.modified.as_nanos())
+        let weak_prefix = if now < self.mtime + MTIME_RESOLUTION { "W/" } else { "" };
+        format!("{weak_prefix}\"{:x}-{:x}\"", self.len, self.mtime.as_nanos())
     }
 }

@@ -34,7 +34,7 @@ async fn read_any(seen: &str, skip: usize) -> Vec<u8> {
     let operator = BundleOperator { host: "node".into(), ..BundleOperator::default() };
     let site = MirrorSite::find((&mirrors, &routes), &operator, RecordKind::Npm, None).unwrap();
     let request = || site.request("demo/-/demo-1.0.0.tgz", &ResponseForm::Any).unwrap();
-    let prefix = format!("{}#body-", request().mirrored.as_ref().unwrap().located.target.key);
+    let prefix = format!("{}#body-", request().mirror_request.as_ref().unwrap().located.target.key);
 
     for text in ["a", "b"] {
         let mut storing = request();

@@ -9,7 +9,7 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
     }
     if let Some(is_reserve) = stream {
         schedule.begin_stream();
-        schedule.stream = Some(Stream { next: 0, is_reserve });
+        schedule.stream = Some(Stream { next_slice: 0, is_fallback: is_reserve });
         assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(0));
     }
     schedule
