@@ -105,11 +105,11 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
 
 /// Writes the pagination elements (markers or continuation tokens) for this page and the next.
 fn write_pagination(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
-    let last = page.entries.keys().next_back().filter(|_| page.is_truncated);
+    let last_key = page.entries.keys().next_back().filter(|_| page.is_truncated);
     if !request.is_v2 {
         xml.field("Marker", &encode_key(request, &request.start_after));
-        if let Some(last) = last {
-            xml.field("NextMarker", &encode_key(request, last));
+        if let Some(last_key) = last_key {
+            xml.field("NextMarker", &encode_key(request, last_key));
         }
         return;
     }
@@ -119,8 +119,8 @@ fn write_pagination(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
     if let Some(entry) = &request.continued_after {
         xml.field("ContinuationToken", &token_after(entry));
     }
-    if let Some(last) = last {
-        xml.field("NextContinuationToken", &token_after(last));
+    if let Some(last_key) = last_key {
+        xml.field("NextContinuationToken", &token_after(last_key));
     }
     xml.field("KeyCount", &page.entries.len().to_string());
 }

@@ -12,7 +12,7 @@ const REPOSITORY_KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 /// The key prefix for one model revision: `[datasets/]ORG/MODEL[@REVISION]/`. Folders sort in S3 key order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModelFolder {
-    text: String,
+    key_prefix: String,
     repository: String,
     revision: String,
 }
@@ -37,19 +37,19 @@ pub enum PrefixScope {
 impl ModelFolder {
     /// Creates the folder `REPOSITORY[@REVISION]/`. Returns `None` if the names cannot be expressed as an S3 key.
     pub fn new(repository: &str, revision: Option<&str>) -> Option<Self> {
-        let text = match revision {
+        let key_prefix = match revision {
             Some(name) => {
                 format!("{repository}@{}/", utf8_percent_encode(name, SEGMENT_ENCODE_SET))
             }
             None => format!("{repository}/"),
         };
-        let (folder, _) = Self::split(&text)?;
+        let (folder, _) = Self::split(&key_prefix)?;
         (folder.repository == repository).then_some(folder)
     }
 
     /// Returns the folder as the client spelled it, including the trailing slash.
     pub fn as_str(&self) -> &str {
-        &self.text
+        &self.key_prefix
     }
 
     /// Returns the repository name, `[datasets/]ORG/MODEL`. It needs no percent-encoding in a URL.
@@ -76,9 +76,9 @@ impl ModelFolder {
 
     /// Splits `text` into its leading model folder and the remainder.
     fn split(text: &str) -> Option<(Self, &str)> {
-        let below_kind =
+        let without_kind =
             REPOSITORY_KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
-        let (owner, rest) = below_kind.split_once('/')?;
+        let (owner, rest) = without_kind.split_once('/')?;
         let (name, rest) = rest.split_at(rest.find(['@', '/'])?);
         // Reject the owner `api` and names that end in `.git`, because those paths would reach the hub's API or Git endpoints instead of a
         // file.
@@ -91,7 +91,7 @@ impl ModelFolder {
             Some(rest) => split_revision(rest)?,
             None => ("main".to_owned(), rest.strip_prefix('/')?),
         };
-        Some((Self { text: text.strip_suffix(rest)?.to_owned(), repository, revision }, rest))
+        Some((Self { key_prefix: text.strip_suffix(rest)?.to_owned(), repository, revision }, rest))
     }
 }
 

@@ -37,8 +37,8 @@ impl ListRequest {
     /// Returns the model folder in which the previous page ended, according to the continuation token (v2) or `marker` (v1). The v2
     /// parameter `start-after` is ignored, because it does not come from a previous page.
     pub fn continued_folder(&self) -> Option<ModelFolder> {
-        let last = if self.is_v2 { self.continued_after.as_ref()? } else { &self.start_after };
-        match PrefixScope::of(last) {
+        let last_key = if self.is_v2 { self.continued_after.as_ref()? } else { &self.start_after };
+        match PrefixScope::of(last_key) {
             PrefixScope::Inside(folder) => Some(folder),
             PrefixScope::Above(_) => None,
         }

@@ -121,20 +121,20 @@ fn check_method(method: &Method) -> Result<(), S3Error> {
 fn sub_resource(query: &Query) -> Option<&str> {
     let is_argument = |name: &str| {
         ORDINARY_PARAMETERS.contains(&name)
-            || ["response-", "x-", "X-"].iter().any(|start| name.starts_with(start))
+            || ["response-", "x-", "X-"].iter().any(|prefix| name.starts_with(prefix))
     };
-    let found = query
+    let parameter = query
         .pairs()
         .find(|&(name, value)| name == "uploadId" || value.is_empty() && !is_argument(name));
-    found.map(|(name, _)| name)
+    parameter.map(|(name, _)| name)
 }
 
 fn is_for_part(query: &Query, headers: &HeaderMap) -> Result<bool, S3Error> {
-    let Some(number) = query.value("partNumber") else { return Ok(false) };
+    let Some(part_number) = query.value("partNumber") else { return Ok(false) };
     if headers.contains_key(RANGE) {
         return Err(S3Error::new(ErrorCode::InvalidRequest, "send either Range or partNumber"));
     }
-    let code = match number.parse::<u16>() {
+    let code = match part_number.parse::<u16>() {
         Ok(1) => return Ok(true),
         Ok(2..=10_000) => ErrorCode::InvalidPartNumber,
         _ => ErrorCode::InvalidArgument,

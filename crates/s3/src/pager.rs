@@ -56,11 +56,11 @@ impl<'a> Pager<'a> {
         while *max_keys > 0 && self.entries.len() <= *max_keys {
             let folder = self.folders.pop_first()?;
             let name = folder.as_str();
-            let meets_prefix = name.starts_with(prefix) || prefix.starts_with(name);
-            let is_ahead = name > self.position() || self.position().starts_with(name);
-            if let Some(common) = self.request.common_prefix(name) {
-                self.insert(common, ListEntry::CommonPrefix);
-            } else if meets_prefix && is_ahead {
+            let overlaps_prefix = name.starts_with(prefix) || prefix.starts_with(name);
+            let is_after_cursor = name > self.position() || self.position().starts_with(name);
+            if let Some(common_prefix) = self.request.common_prefix(name) {
+                self.insert(common_prefix, ListEntry::CommonPrefix);
+            } else if overlaps_prefix && is_after_cursor {
                 return Some(folder);
             }
         }
@@ -72,14 +72,18 @@ impl<'a> Pager<'a> {
     pub fn wants(&self, folder: &ModelFolder, lowest: &str, highest: &str) -> bool {
         let ListRequest { prefix, max_keys, .. } = self.request;
         let [lowest, highest] = [lowest, highest].map(|path| [folder.as_str(), path].concat());
-        let meets_prefix = highest >= *prefix && (lowest < *prefix || lowest.starts_with(prefix));
-        // Grouping keys into common prefixes preserves their order, so all entries for this range lie between `first` and `last`.
-        let first = self.request.common_prefix(&lowest).unwrap_or(&lowest);
-        let last = self.request.common_prefix(&highest).unwrap_or(&highest);
-        let fits = self.entries.len() <= *max_keys
-            || self.entries.last_key_value().is_some_and(|(end, _)| first < end.as_str());
-        let is_known = first == last && self.entries.contains_key(first);
-        meets_prefix && fits && !is_known && last > self.position()
+        let overlaps_prefix =
+            highest >= *prefix && (lowest < *prefix || lowest.starts_with(prefix));
+        // Grouping keys into common prefixes preserves their order, so all entries for this range lie between `first_entry` and `last_entry`.
+        let first_entry = self.request.common_prefix(&lowest).unwrap_or(&lowest);
+        let last_entry = self.request.common_prefix(&highest).unwrap_or(&highest);
+        let fits_on_page = self.entries.len() <= *max_keys
+            || self
+                .entries
+                .last_key_value()
+                .is_some_and(|(page_end, _)| first_entry < page_end.as_str());
+        let is_already_listed = first_entry == last_entry && self.entries.contains_key(first_entry);
+        overlaps_prefix && fits_on_page && !is_already_listed && last_entry > self.position()
     }
 
     /// Adds the file at the percent-decoded `path` in `folder`. Files may be added in any order. Ignores files outside the request's
@@ -90,7 +94,7 @@ impl<'a> Pager<'a> {
             return;
         }
         match self.request.common_prefix(&key) {
-            Some(common) => self.insert(common, ListEntry::CommonPrefix),
+            Some(common_prefix) => self.insert(common_prefix, ListEntry::CommonPrefix),
             None => self.insert(&key, ListEntry::File(info)),
         }
     }

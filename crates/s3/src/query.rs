@@ -30,7 +30,7 @@ impl Query {
             pairs.push((decode(name)?, decode(value)?));
         }
         pairs.sort_unstable();
-        if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
+        if pairs.windows(2).any(|adjacent| adjacent[0].0 == adjacent[1].0) {
             return Err(S3Error::invalid_argument("the query repeats a parameter; send each once"));
         }
         Ok(Self(pairs))
@@ -40,8 +40,8 @@ impl Query {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    pub(crate) fn value(&self, wanted: &str) -> Option<&str> {
-        self.pairs().find(|(name, _)| *name == wanted).map(|(_, value)| value)
+    pub(crate) fn value(&self, parameter: &str) -> Option<&str> {
+        self.pairs().find(|(name, _)| *name == parameter).map(|(_, value)| value)
     }
 
     /// Returns the value of the parameter `name`, or `None` if it is missing or empty. Some clients send unused parameters with empty

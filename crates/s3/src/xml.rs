@@ -20,9 +20,9 @@ impl XmlDocument {
     }
 
     /// Adds an element with other elements in it.
-    pub(crate) fn group(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
+    pub(crate) fn group(&mut self, name: &str, write_children: impl FnOnce(&mut Self)) {
         self.text.extend(["<", name, ">"]);
-        fill(self);
+        write_children(self);
         self.text.extend(["</", name, ">"]);
     }
 

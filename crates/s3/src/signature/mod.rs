@@ -28,9 +28,9 @@ impl<'a> Signature<'a> {
     /// Parses the signature from an unmodified request, without verifying it. Returns `None` for an anonymous request.
     pub fn of(request: &'a Parts) -> Result<Option<Self>, S3Error> {
         let query = Query::from_uri(&request.uri)?;
-        let lines = request.headers.get_all(AUTHORIZATION).iter().count();
+        let auth_header_count = request.headers.get_all(AUTHORIZATION).iter().count();
         let version = match (
-            lines,
+            auth_header_count,
             query.value(v4::SIGNATURE_PARAMETER),
             query.value(v2::SIGNATURE_PARAMETER),
         ) {
@@ -46,23 +46,23 @@ impl<'a> Signature<'a> {
     /// The key ID that the client claims.
     pub fn key_id(&self) -> &str {
         match &self.version {
-            Version::V2(claim) => &claim.key_id,
-            Version::V4(claim) => &claim.key_id,
+            Version::V2(signature) => &signature.key_id,
+            Version::V4(signature) => &signature.key_id,
         }
     }
 
     /// Verifies the signature against `secret` in constant time, and checks that it is valid at the Unix time `now_seconds`.
     pub fn verify(&self, secret: &[u8], now_seconds: i64) -> Result<(), S3Error> {
-        let (validity, is_right) = match &self.version {
-            Version::V2(claim) => {
-                (claim.validity, claim.matches(self.request, &self.query, secret))
+        let (validity, is_match) = match &self.version {
+            Version::V2(signature) => {
+                (signature.validity, signature.matches(self.request, &self.query, secret))
             }
-            Version::V4(claim) => {
-                (claim.validity, claim.matches(self.request, &self.query, secret))
+            Version::V4(signature) => {
+                (signature.validity, signature.matches(self.request, &self.query, secret))
             }
         };
         validity.check(now_seconds)?;
-        if is_right {
+        if is_match {
             return Ok(());
         }
         let message = "the signature is wrong; use a token's name as the key ID and the token as the secret, \

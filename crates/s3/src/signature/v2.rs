@@ -21,46 +21,48 @@ const SIGNED_PARAMETERS: [&str; 5] =
 pub(super) struct SignatureV2 {
     pub(super) key_id: String,
     pub(super) validity: Validity,
-    tag: Vec<u8>,
+    mac: Vec<u8>,
 }
 
 impl SignatureV2 {
     pub(super) fn from_query(query: &Query) -> Result<Self, S3Error> {
-        let read = || {
+        let parse = || {
             let expires = query.value("Expires")?.parse().ok()?;
             Some(Self {
                 key_id: query.value("AWSAccessKeyId")?.to_owned(),
                 validity: Validity::Url { signed: 0, expires },
-                tag: BASE64
+                mac: BASE64
                     .decode(query.value(SIGNATURE_PARAMETER)?.as_bytes())
                     .unwrap_or_default(),
             })
         };
         let message = "the signed URL lacks AWSAccessKeyId or Expires; quote it in the shell";
-        read().ok_or_else(|| S3Error::new(ErrorCode::AccessDenied, message))
+        parse().ok_or_else(|| S3Error::new(ErrorCode::AccessDenied, message))
     }
 
     pub(super) fn matches(&self, request: &Parts, query: &Query, secret: &[u8]) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
-        hmac::verify(&key, string_to_sign(request, query).as_bytes(), &self.tag).is_ok()
+        hmac::verify(&key, string_to_sign(request, query).as_bytes(), &self.mac).is_ok()
     }
 }
 
 fn string_to_sign(request: &Parts, query: &Query) -> String {
     // Look for each signed header in the query first, because botocore moves them there when it presigns a URL.
-    let field = |name: &str| {
-        let in_query = query.value(name).map(String::from);
-        in_query.or_else(|| join_header_values(&request.headers, name)).unwrap_or_default()
+    let header_value = |name: &str| {
+        let query_value = query.value(name).map(String::from);
+        query_value.or_else(|| join_header_values(&request.headers, name)).unwrap_or_default()
     };
     let mut text = format!("{}\n", request.method);
     for name in ["content-md5", "content-type", "Expires"] {
-        text.extend([&field(name), "\n"]);
+        text.extend([&header_value(name), "\n"]);
     }
     let names = request.headers.keys().map(http::HeaderName::as_str);
     let names = names.chain(query.pairs().map(|(name, _)| name));
-    let of_amazon: BTreeMap<_, _> =
-        names.filter(|name| name.starts_with("x-amz-")).map(|name| (name, field(name))).collect();
-    for (name, value) in of_amazon {
+    let amz_headers: BTreeMap<_, _> = names
+        .filter(|name| name.starts_with("x-amz-"))
+        .map(|name| (name, header_value(name)))
+        .collect();
+    for (name, value) in amz_headers {
         text.extend([name, ":", &value, "\n"]);
     }
     let path = request.uri.path();

@@ -12,20 +12,20 @@ pub(super) enum Validity {
 }
 
 impl Validity {
-    pub(super) fn check(self, now: i64) -> Result<(), S3Error> {
+    pub(super) fn check(self, now_seconds: i64) -> Result<(), S3Error> {
         let (code, message) = match self {
             Self::Header { signed }
-                if now.saturating_sub(signed).saturating_abs() > MAX_SKEW_SECONDS =>
+                if now_seconds.saturating_sub(signed).saturating_abs() > MAX_SKEW_SECONDS =>
             {
                 (
                     ErrorCode::RequestTimeTooSkewed,
                     "the clocks of the client and the node differ by over 15 minutes; set them",
                 )
             }
-            Self::Url { signed, .. } if signed.saturating_sub(now) > MAX_SKEW_SECONDS => {
+            Self::Url { signed, .. } if signed.saturating_sub(now_seconds) > MAX_SKEW_SECONDS => {
                 (ErrorCode::AccessDenied, "the signed URL is not valid yet; check the clocks")
             }
-            Self::Url { expires, .. } if now > expires => {
+            Self::Url { expires, .. } if now_seconds > expires => {
                 (ErrorCode::AccessDenied, "the signed URL has expired; sign a new one")
             }
             _ => return Ok(()),
