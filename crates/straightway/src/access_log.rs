@@ -30,11 +30,11 @@ const MAX_FIELD_BYTES: usize = 260;
 /// Queues records for the log. The format can change at any time.
 #[derive(Debug, Default)]
 pub(crate) struct AccessLogger {
-    is_on: AtomicBool,
+    is_enabled: AtomicBool,
     is_json: AtomicBool,
     /// The queue to the writer thread. The thread starts when logging is first enabled.
     sender: OnceLock<SyncSender<(AccessLog, RequestRecord)>>,
-    left_out: Arc<AtomicU64>,
+    dropped_lines: Arc<AtomicU64>,
 }
 
 /// The facts about one request, for the access log and for the clients that watch requests.
@@ -42,7 +42,7 @@ pub(crate) struct AccessLogger {
 pub(crate) struct RequestRecord {
     pub(crate) peer: Option<SocketAddr>,
     /// The name of the access token that the client presented, if this node knows the token.
-    pub(crate) token: Option<Arc<str>>,
+    pub(crate) token_name: Option<Arc<str>>,
     pub(crate) method: Method,
     /// The host that the client named, with its port.
     pub(crate) host: Option<String>,
@@ -53,17 +53,17 @@ pub(crate) struct RequestRecord {
     pub(crate) status: StatusCode,
     /// Response bytes handed to the kernel, including the headers.
     pub(crate) bytes: u64,
-    pub(crate) took: Duration,
+    pub(crate) duration: Duration,
     /// Whether the response was sent completely.
-    pub(crate) complete: bool,
+    pub(crate) is_complete: bool,
     /// The name of the route that has answered.
     pub(crate) route: Option<Arc<str>>,
     /// The cache result, such as hit or miss, if a route handled the request.
-    pub(crate) served: Option<Served>,
+    pub(crate) cache_result: Option<Served>,
     /// Why the request was not answered with a fresh hit.
     pub(crate) reason: Option<Reason>,
     /// How long the request waited for the origin's response to begin. `None` if the request did not wait for an origin.
-    pub(crate) origin: Option<Duration>,
+    pub(crate) origin_wait: Option<Duration>,
 }
 
 #[derive(Serialize)]
@@ -92,30 +92,30 @@ impl RequestRecord {
     /// Creates the record for a request that has no response yet.
     pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
         let Parts { method, uri, headers, .. } = request;
-        let field = |name| headers.get(name).map(HeaderValue::as_bytes);
+        let header = |name| headers.get(name).map(HeaderValue::as_bytes);
         let mut target = uri.to_string();
-        let mut named = uri.authority().map(Authority::as_str);
+        let mut authority = uri.authority().map(Authority::as_str);
         // Strip any `user:password@` from the target and the host, so that credentials are not logged.
-        if let Some((user, host)) = named.and_then(|named| named.rsplit_once('@')) {
-            target = target.replacen(&format!("{user}@"), "", 1);
-            named = Some(host);
+        if let Some((userinfo, host)) = authority.and_then(|authority| authority.rsplit_once('@')) {
+            target = target.replacen(&format!("{userinfo}@"), "", 1);
+            authority = Some(host);
         }
         Self {
             peer: None,
-            token: None,
+            token_name: None,
             method: method.clone(),
-            host: named.map(str::as_bytes).or_else(|| field(HOST)).map(sanitize_field),
+            host: authority.map(str::as_bytes).or_else(|| header(HOST)).map(sanitize_field),
             target,
-            user_agent: field(USER_AGENT).map(sanitize_field),
+            user_agent: header(USER_AGENT).map(sanitize_field),
             is_http2,
             status: StatusCode::OK,
             bytes: 0,
-            took: Duration::ZERO,
-            complete: false,
+            duration: Duration::ZERO,
+            is_complete: false,
             route: None,
-            served: None,
+            cache_result: None,
             reason: None,
-            origin: None,
+            origin_wait: None,
         }
     }
 }
@@ -123,32 +123,32 @@ impl RequestRecord {
 /// Converts a header value to text, truncated to [`MAX_FIELD_BYTES`]. Replaces control characters with spaces, because JSON does not escape
 /// all of them and some terminals interpret them.
 fn sanitize_field(value: &[u8]) -> String {
-    let start = value.get(..MAX_FIELD_BYTES).unwrap_or(value);
-    String::from_utf8_lossy(start).replace(char::is_control, " ")
+    let prefix = value.get(..MAX_FIELD_BYTES).unwrap_or(value);
+    String::from_utf8_lossy(prefix).replace(char::is_control, " ")
 }
 
 impl AccessLogger {
     /// Logs in this format from now on. Starts the thread if it is not running.
     pub(crate) fn set_format(&self, format: AccessLog) -> io::Result<()> {
         if format != AccessLog::Off && self.sender.get().is_none() {
-            let (sender, lines) = sync_channel(MAX_QUEUED_LINES);
-            let left_out = self.left_out.clone();
+            let (sender, receiver) = sync_channel(MAX_QUEUED_LINES);
+            let dropped_lines = self.dropped_lines.clone();
             std::thread::Builder::new()
                 .name("access-log".to_owned())
-                .spawn(move || write_all(&lines, &left_out))?;
+                .spawn(move || write_all(&receiver, &dropped_lines))?;
             // `set` cannot fail, because only startup and configuration reloads call this method, and never concurrently.
             let _ = self.sender.set(sender);
         }
         if format != AccessLog::Off {
             self.is_json.store(format == AccessLog::Json, Ordering::Relaxed);
         }
-        self.is_on.store(format != AccessLog::Off, Ordering::Relaxed);
+        self.is_enabled.store(format != AccessLog::Off, Ordering::Relaxed);
         Ok(())
     }
 
     /// Whether requests are logged.
     pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Relaxed)
+        self.is_enabled.load(Ordering::Relaxed)
     }
 
     /// Queues a record for the log without blocking. If the queue is full, the record is dropped and counted.
@@ -157,24 +157,24 @@ impl AccessLogger {
             if self.is_json.load(Ordering::Relaxed) { AccessLog::Json } else { AccessLog::Text };
         let Some(sender) = self.sender.get() else { return };
         if let Err(TrySendError::Full(_)) = sender.try_send((format, record)) {
-            self.left_out.fetch_add(1, Ordering::Relaxed);
+            self.dropped_lines.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-fn write_all(lines: &Receiver<(AccessLog, RequestRecord)>, left_out: &AtomicU64) {
+fn write_all(receiver: &Receiver<(AccessLog, RequestRecord)>, dropped_lines: &AtomicU64) {
     let mut out = BufWriter::new(io::stderr());
-    while let Ok((format, record)) = lines.recv() {
-        let mut written = write_line(&mut out, &record, format);
+    while let Ok((format, record)) = receiver.recv() {
+        let mut result = write_line(&mut out, &record, format);
         // Drain the queue before flushing, so that waiting lines share one write.
-        while let Ok((format, record)) = lines.try_recv() {
-            written = written.and_then(|()| write_line(&mut out, &record, format));
+        while let Ok((format, record)) = receiver.try_recv() {
+            result = result.and_then(|()| write_line(&mut out, &record, format));
         }
-        let lost = left_out.swap(0, Ordering::Relaxed);
+        let lost = dropped_lines.swap(0, Ordering::Relaxed);
         if lost > 0 {
             tracing::warn!(lost, "the access log is slower than the requests; lines were left out");
         }
-        if written.and_then(|()| out.flush()).is_err() {
+        if result.and_then(|()| out.flush()).is_err() {
             return;
         }
     }
@@ -182,17 +182,26 @@ fn write_all(lines: &Receiver<(AccessLog, RequestRecord)>, left_out: &AtomicU64)
 
 fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -> io::Result<()> {
     let RequestRecord {
-        peer, method, target, status, bytes, took, complete, served, origin, ..
+        peer,
+        method,
+        target,
+        status,
+        bytes,
+        duration,
+        is_complete,
+        cache_result,
+        origin_wait,
+        ..
     } = record;
     let target = redacted(target);
-    let seconds = took.as_secs_f64();
+    let seconds = duration.as_secs_f64();
     let now_ms = now_ms();
     if format == AccessLog::Json {
         let time = format_date(now_ms);
         let line = Line {
             time,
             peer: peer.map(|peer| peer.ip().to_string()),
-            token: record.token.as_deref(),
+            token: record.token_name.as_deref(),
             method: method.as_str(),
             host: record.host.as_deref(),
             target: &target,
@@ -201,28 +210,28 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
             status: status.as_u16(),
             bytes: *bytes,
             seconds,
-            complete: *complete,
-            cache: served.map(Served::name),
-            origin_seconds: origin.map(|took| took.as_secs_f64()),
+            complete: *is_complete,
+            cache: cache_result.map(Served::name),
+            origin_seconds: origin_wait.map(|duration| duration.as_secs_f64()),
             reason: record.reason.map(Reason::name),
         };
         out.write_all(escape_json_controls(&serde_json::to_string(&line)?).as_bytes())?;
         return out.write_all(b"\n");
     }
     let peer = peer.map_or_else(|| "-".to_owned(), |peer| peer.ip().to_string());
-    let token = record.token.as_deref().unwrap_or("-");
+    let token = record.token_name.as_deref().unwrap_or("-");
     write!(out, "{peer} - {token} [{}] \"{method} ", format_common_log_time(now_ms))?;
     write_escaped(out, &target)?;
     let version = if record.is_http2 { "2.0" } else { "1.1" };
     write!(out, " HTTP/{version}\" {} {bytes} {seconds:.6}", status.as_u16())?;
-    match (served, origin) {
-        (Some(served), Some(origin)) => {
-            write!(out, " {} {:.6}", served.name(), origin.as_secs_f64())?;
+    match (cache_result, origin_wait) {
+        (Some(cache_result), Some(origin_wait)) => {
+            write!(out, " {} {:.6}", cache_result.name(), origin_wait.as_secs_f64())?;
         }
-        (Some(served), None) => write!(out, " {} -", served.name())?,
+        (Some(cache_result), None) => write!(out, " {} -", cache_result.name())?,
         (None, _) => {}
     }
-    out.write_all(if *complete { b"\n" } else { b" aborted\n" })
+    out.write_all(if *is_complete { b"\n" } else { b" aborted\n" })
 }
 
 /// A time in the common log format: `02/Jan/2026:03:04:05 +0000`.
@@ -236,12 +245,12 @@ fn format_common_log_time(ms: u64) -> String {
 /// Writes a request target with escapes, as Apache and nginx do, so that the target cannot break out of its log field or line.
 fn write_escaped(out: &mut impl Write, target: &str) -> io::Result<()> {
     let mut rest = target.as_bytes();
-    while let Some(at) =
+    while let Some(index) =
         rest.iter().position(|byte| matches!(byte, b'"' | b'\\') || !(b' '..=b'~').contains(byte))
     {
-        out.write_all(&rest[..at])?;
-        write!(out, "\\x{:02X}", rest[at])?;
-        rest = &rest[at + 1..];
+        out.write_all(&rest[..index])?;
+        write!(out, "\\x{:02X}", rest[index])?;
+        rest = &rest[index + 1..];
     }
     out.write_all(rest)
 }
@@ -253,16 +262,16 @@ mod tests {
     fn record() -> RequestRecord {
         RequestRecord {
             peer: Some(SocketAddr::from(([10, 0, 0, 1], 5))),
-            token: None,
+            token_name: None,
             method: Method::GET,
             target: "/a/b?c".to_owned(),
             is_http2: false,
             status: StatusCode::OK,
             bytes: 1234,
-            took: Duration::from_micros(250),
-            complete: true,
-            served: None,
-            origin: None,
+            duration: Duration::from_micros(250),
+            is_complete: true,
+            cache_result: None,
+            origin_wait: None,
             host: None,
             user_agent: None,
             route: None,
@@ -314,7 +323,7 @@ mod tests {
         assert_eq!(format_common_log_time(1_767_323_045_000), "02/Jan/2026:03:04:05 +0000");
         assert!(text.ends_with("] \"GET /a/b?c HTTP/1.1\" 200 1234 0.000250\n"), "{text}");
         let mut text = Vec::new();
-        let broken = RequestRecord { complete: false, ..record() };
+        let broken = RequestRecord { is_complete: false, ..record() };
         write_line(&mut text, &broken, AccessLog::Json).expect("written");
         let line: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
         assert_eq!(
@@ -330,12 +339,12 @@ mod tests {
             write_line(&mut text, record, format).expect("written");
             String::from_utf8(text).expect("text")
         };
-        let hit = RequestRecord { served: Some(Served::Hit), ..record() };
+        let hit = RequestRecord { cache_result: Some(Served::Hit), ..record() };
         let took = Duration::from_millis(12);
         let miss = RequestRecord {
-            served: Some(Served::Miss),
-            origin: Some(took),
-            complete: false,
+            cache_result: Some(Served::Miss),
+            origin_wait: Some(took),
+            is_complete: false,
             ..record()
         };
         let text = line(&hit, AccessLog::Text);

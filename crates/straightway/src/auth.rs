@@ -25,14 +25,14 @@ use crate::feed::FeedPermit;
 #[derive(Debug)]
 pub(crate) struct Tokens {
     /// Whether any path is private, meaning that reading it requires a token. If false, reads skip the token check.
-    guard_reads: AtomicBool,
+    has_private_paths: AtomicBool,
     rules: RwLock<Rules>,
 }
 
 #[derive(Debug, Default)]
 struct Rules {
     tokens: Vec<Token>,
-    private: PathPrefixes,
+    private_paths: PathPrefixes,
 }
 
 /// An access token and its rights. Presented tokens are matched against its SHA-256 digest.
@@ -78,22 +78,24 @@ impl Tokens {
     /// Creates the token set from the settings.
     pub(crate) fn new(settings: &AccessSettings) -> Self {
         let rules = Rules::new(settings);
-        Self { guard_reads: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
+        Self { has_private_paths: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
     }
 
     /// Replaces all tokens and the list of private paths by those of the settings.
     pub(crate) fn replace(&self, settings: &AccessSettings) {
-        let mut rules = Rules::new(settings);
-        let mut current = self.rules.write();
-        for token in rules.tokens.iter_mut().filter(|token| token.allows(GuardedAction::List("/")))
+        let mut new_rules = Rules::new(settings);
+        let mut current_rules = self.rules.write();
+        for token in
+            new_rules.tokens.iter_mut().filter(|token| token.allows(GuardedAction::List("/")))
         {
-            let former = current.feed_reader(&token.digest);
-            if let Some(former) = former.filter(|former| former.access <= token.access) {
-                token.permits = Arc::clone(&former.permits);
+            let old_token = current_rules.feed_reader(&token.digest);
+            if let Some(old_token) = old_token.filter(|old_token| old_token.access <= token.access)
+            {
+                token.permits = Arc::clone(&old_token.permits);
             }
         }
-        self.guard_reads.store(rules.guard_reads(), Ordering::Relaxed);
-        *current = rules;
+        self.has_private_paths.store(new_rules.guard_reads(), Ordering::Relaxed);
+        *current_rules = new_rules;
     }
 
     /// Whether the node has any tokens.
@@ -103,45 +105,45 @@ impl Tokens {
 
     /// Whether some paths cannot be read without a token.
     pub(crate) fn guard_reads(&self) -> bool {
-        self.guard_reads.load(Ordering::Relaxed)
+        self.has_private_paths.load(Ordering::Relaxed)
     }
 
     /// Whether a path, written as in a request, cannot be read without a token.
     pub(crate) fn is_private(&self, path: &str) -> bool {
-        self.rules.read().private.may_match(path)
+        self.rules.read().private_paths.may_match(path)
     }
 
     /// Returns the private paths that differ from one of `paths` only in letter case. For example, if `/Org/` is a private prefix, `/org/a`
     /// gives `/Org/a`.
     pub(crate) fn private_case_variants(&self, paths: &[String]) -> Vec<String> {
         let rules = self.rules.read();
-        paths.iter().flat_map(|path| rules.private.case_variants(path)).collect()
+        paths.iter().flat_map(|path| rules.private_paths.case_variants(path)).collect()
     }
 
-    /// Checks whether a request with these headers may perform `act`.
+    /// Checks whether a request with these headers may perform `action`.
     pub(crate) fn authorize(
         &self,
         headers: &HeaderMap,
-        act: GuardedAction<'_>,
+        action: GuardedAction<'_>,
     ) -> Result<(), TokenRefusal> {
         let rules = self.rules.read();
-        if !rules.requires_token(act) {
+        if !rules.requires_token(action) {
             return Ok(());
         }
         credentials::extract_secret(headers)
-            .map_or(Err(TokenRefusal::Unknown), |secret| rules.authorize(&secret, act))
+            .map_or(Err(TokenRefusal::Unknown), |secret| rules.authorize(&secret, action))
     }
 
-    /// Checks that the request has a token that allows at least one of `acts`. Requires a token even for operations that are normally
+    /// Checks that the request has a token that allows at least one of `actions`. Requires a token even for operations that are normally
     /// public.
     pub(crate) fn authorize_any<'a>(
         &self,
         headers: &HeaderMap,
-        acts: impl Iterator<Item = GuardedAction<'a>>,
+        actions: impl Iterator<Item = GuardedAction<'a>>,
     ) -> Result<(), TokenRefusal> {
         let secret = credentials::extract_secret(headers).ok_or(TokenRefusal::Unknown)?;
         let rules = self.rules.read();
-        acts.map(|act| rules.authorize(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
+        actions.map(|action| rules.authorize(&secret, action)).reduce(Result::or).unwrap_or(Ok(()))
     }
 
     /// Returns the name of the token that the request presents, if the node knows that token.
@@ -153,8 +155,8 @@ impl Tokens {
     /// Returns the secrets of all tokens called `name`. Several tokens may share a name.
     pub(crate) fn secrets_named(&self, name: &str) -> Vec<Secret> {
         let rules = self.rules.read();
-        let named = rules.tokens.iter().filter(|token| &*token.name == name);
-        named.map(|token| token.secret.clone()).collect()
+        let matching_tokens = rules.tokens.iter().filter(|token| &*token.name == name);
+        matching_tokens.map(|token| token.secret.clone()).collect()
     }
 
     /// Returns the percent-decoded path prefixes that determine what this request may access: all private prefixes, and any prefixes that
@@ -163,28 +165,33 @@ impl Tokens {
         let Some(secret) = credentials::extract_secret(headers) else { return Vec::new() };
         let digest = digest(&secret);
         let rules = self.rules.read();
-        let limits = rules.tokens_with_digest(&digest).filter_map(|token| token.paths.as_ref());
-        limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
+        let token_paths =
+            rules.tokens_with_digest(&digest).filter_map(|token| token.paths.as_ref());
+        token_paths
+            .chain([&rules.private_paths])
+            .flat_map(PathPrefixes::iter)
+            .map(String::from)
+            .collect()
     }
 
-    /// Authorizes a subscription to the event feed with the most privileged of the client's tokens. `further` has the tokens sent outside
+    /// Authorizes a subscription to the event feed with the most privileged of the client's tokens. `extra_secrets` has the tokens sent outside
     /// the `Authorization` header. Returns a permit that tracks whether the chosen token stays valid, or `None` if no token may read the
     /// feed.
     pub(crate) fn feed_permit(
         &self,
         headers: &HeaderMap,
-        further: impl Iterator<Item = Vec<u8>>,
+        extra_secrets: impl Iterator<Item = Vec<u8>>,
     ) -> Option<FeedPermit> {
         let rules = self.rules.read();
-        let secrets = further.chain(credentials::extract_secret(headers).map(Vec::from));
+        let secrets = extra_secrets.chain(credentials::extract_secret(headers).map(Vec::from));
         let tokens = secrets.filter_map(|secret| rules.feed_reader(&digest(&secret)));
         let token = tokens.max_by_key(|token| token.access)?;
         Some(FeedPermit(Arc::downgrade(&token.permits)))
     }
 
-    /// Whether `secret` is a token that allows `act`.
-    pub(crate) fn secret_allows(&self, secret: &[u8], act: GuardedAction<'_>) -> bool {
-        self.rules.read().authorize(secret, act).is_ok()
+    /// Whether `secret` is a token that allows `action`.
+    pub(crate) fn secret_allows(&self, secret: &[u8], action: GuardedAction<'_>) -> bool {
+        self.rules.read().authorize(secret, action).is_ok()
     }
 
     /// Whether any `Authorization` header contains one of this node's tokens, even a token that grants nothing for this request. Such a
@@ -197,27 +204,27 @@ impl Tokens {
 impl Rules {
     fn new(settings: &AccessSettings) -> Self {
         // Ignore `insecure`, which affects only the validation of the settings and grants no access.
-        let AccessSettings { tokens, private, insecure: _ } = settings;
+        let AccessSettings { tokens, private_paths: private, insecure: _ } = settings;
         // For a token file line such as `TOKEN=abc`, accept both `abc` and the whole line. The CLI sends `abc`, but a script that copies
         // the file into a header sends the whole line.
         let tokens = tokens.iter().flat_map(|token| {
-            let secrets = token_file::tokens(&token.secret).flat_map(|whole| {
-                let meant = node_token(whole);
-                std::iter::once(whole).chain((meant != whole).then_some(meant))
+            let secrets = token_file::tokens(&token.secret).flat_map(|line| {
+                let bare_token = node_token(line);
+                std::iter::once(line).chain((bare_token != line).then_some(bare_token))
             });
             secrets.map(move |secret| Token::new(secret, token))
         });
-        Self { tokens: tokens.collect(), private: PathPrefixes::new(private) }
+        Self { tokens: tokens.collect(), private_paths: PathPrefixes::new(private) }
     }
 
     fn guard_reads(&self) -> bool {
-        !self.private.is_empty()
+        !self.private_paths.is_empty()
     }
 
-    /// Whether `act` needs a token.
-    fn requires_token(&self, act: GuardedAction<'_>) -> bool {
-        match act {
-            GuardedAction::Read(path) => self.private.may_match(path),
+    /// Whether `action` needs a token.
+    fn requires_token(&self, action: GuardedAction<'_>) -> bool {
+        match action {
+            GuardedAction::Read(path) => self.private_paths.may_match(path),
             _ => !self.tokens.is_empty(),
         }
     }
@@ -235,16 +242,16 @@ impl Rules {
         self.tokens_with_digest(&digest(secret)).count() > 0
     }
 
-    fn authorize(&self, secret: &[u8], act: GuardedAction<'_>) -> Result<(), TokenRefusal> {
+    fn authorize(&self, secret: &[u8], action: GuardedAction<'_>) -> Result<(), TokenRefusal> {
         let digest = digest(secret);
-        let mut refused = TokenRefusal::Unknown;
+        let mut refusal = TokenRefusal::Unknown;
         for token in self.tokens_with_digest(&digest) {
-            if token.allows(act) {
+            if token.allows(action) {
                 return Ok(());
             }
-            refused = TokenRefusal::Limited;
+            refusal = TokenRefusal::Limited;
         }
-        Err(refused)
+        Err(refusal)
     }
 
     /// The tokens with this digest. The configuration may list one token several times, with different rights for different
@@ -266,17 +273,17 @@ impl Token {
         }
     }
 
-    /// Whether `shown` is the digest of this token. Compares in constant time.
-    fn has_digest(&self, shown: &[u8; 32]) -> bool {
-        let differing = shown
+    /// Whether `presented` is the digest of this token. Compares in constant time.
+    fn has_digest(&self, presented: &[u8; 32]) -> bool {
+        let diff_bits = presented
             .iter()
             .zip(&self.digest)
-            .fold(0, |differing, (shown, expected)| differing | (shown ^ expected));
-        std::hint::black_box(differing) == 0
+            .fold(0, |diff_bits, (presented, expected)| diff_bits | (presented ^ expected));
+        std::hint::black_box(diff_bits) == 0
     }
 
-    fn allows(&self, act: GuardedAction<'_>) -> bool {
-        match act {
+    fn allows(&self, action: GuardedAction<'_>) -> bool {
+        match action {
             GuardedAction::Read(path) | GuardedAction::List(path) => {
                 self.paths.as_ref().is_none_or(|paths| paths.always_match_folder(path))
             }
@@ -310,7 +317,7 @@ mod tests {
             token
         };
         let mut settings = AccessSettings::default();
-        settings.private.extend("/a/".parse());
+        settings.private_paths.extend("/a/".parse());
         settings.tokens = vec![
             token("s3cret", "", TokenAccess::Admin),
             token("reader", "", TokenAccess::Read),

@@ -13,12 +13,12 @@ use rustls::sign::CertifiedKey;
 pub(crate) struct ServedCertificate(Arc<ArcSwap<CertifiedKey>>);
 
 impl ServedCertificate {
-    pub(crate) fn new(pair: Arc<CertifiedKey>) -> Self {
-        Self(Arc::new(ArcSwap::new(pair)))
+    pub(crate) fn new(certified_key: Arc<CertifiedKey>) -> Self {
+        Self(Arc::new(ArcSwap::new(certified_key)))
     }
 
-    pub(crate) fn store(&self, pair: Arc<CertifiedKey>) {
-        self.0.store(pair);
+    pub(crate) fn store(&self, certified_key: Arc<CertifiedKey>) {
+        self.0.store(certified_key);
     }
 
     pub(crate) fn load(&self) -> Arc<CertifiedKey> {
@@ -44,9 +44,9 @@ impl ServedCertificate {
 
 /// Reads `tbsCertificate.validity.notAfter` (RFC 5280 §4.1).
 fn not_after_s(certificate: &[u8]) -> Option<u64> {
-    let signed = fields(AnyRef::from_der(certificate).ok()?).next()?;
+    let tbs_certificate = fields(AnyRef::from_der(certificate).ok()?).next()?;
     // `validity` is the third sequence, after the signature algorithm and the issuer.
-    let validity = fields(signed).filter(|field| field.tag() == Tag::Sequence).nth(2)?;
+    let validity = fields(tbs_certificate).filter(|field| field.tag() == Tag::Sequence).nth(2)?;
     let not_after = fields(validity).nth(1)?;
     let since_epoch = match not_after.tag() {
         Tag::UtcTime => not_after.decode_as::<UtcTime>().ok()?.to_unix_duration(),
@@ -61,8 +61,8 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
     const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
     const DNS_NAME: u32 = 2;
     const IP_ADDRESS: u32 = 7;
-    let signed = fields(AnyRef::from_der(certificate).ok()?).next()?;
-    let extensions = AnyRef::from_der(fields(signed).last()?.value()).ok()?;
+    let tbs_certificate = fields(AnyRef::from_der(certificate).ok()?).next()?;
+    let extensions = AnyRef::from_der(fields(tbs_certificate).last()?.value()).ok()?;
     let extension = fields(extensions).find(|extension| {
         fields(*extension).next().is_some_and(|id| id.value() == SUBJECT_ALT_NAME)
     })?;

@@ -45,11 +45,11 @@ pub(crate) fn latency_quantile_us(
     thousandths: u64,
 ) -> u64 {
     let total: u64 = buckets.iter().sum();
-    let wanted = (total * thousandths).div_ceil(1000).max(1);
-    let mut seen = 0;
+    let rank = (total * thousandths).div_ceil(1000).max(1);
+    let mut cumulative_count = 0;
     let bucket = buckets.iter().position(|count| {
-        seen += count;
-        seen >= wanted
+        cumulative_count += count;
+        cumulative_count >= rank
     });
     let bound_us = |bucket| LATENCY_BOUNDS_NS.get(bucket).map_or(60_000_000, |ns| ns / 1000);
     bucket.map_or(0, bound_us)
@@ -73,18 +73,18 @@ pub(crate) enum CutReason {
 #[repr(align(128))]
 pub(crate) struct ThreadCounters {
     requests: [[AtomicU64; STATUSES.len()]; METHODS.len()],
-    latency: [AtomicU64; LATENCY_BOUNDS.len() + 1],
+    latency_buckets: [AtomicU64; LATENCY_BOUNDS.len() + 1],
     latency_sum_ns: AtomicU64,
-    pub(crate) accepted: AtomicU64,
-    pub(crate) closed: AtomicU64,
-    cuts: [AtomicU64; 4],
+    pub(crate) connections_accepted: AtomicU64,
+    pub(crate) connections_closed: AtomicU64,
+    disconnects: [AtomicU64; 4],
     pub(crate) flattened_bytes: AtomicU64,
     pub(crate) mapped_bytes_refused: AtomicU64,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
-    pub(crate) top: HottestUrls,
+    pub(crate) top_urls: HottestUrls,
     /// Counters for proxied requests, by route, cache result and status.
     served: ServedCounters,
 }
@@ -100,21 +100,21 @@ impl ThreadCounters {
             _ => 5,
         };
         let status = status.as_u16();
-        let known = STATUSES.iter().position(|known| *known == status);
-        if known.is_none() {
+        let tracked_status = STATUSES.iter().position(|tracked_status| *tracked_status == status);
+        if tracked_status.is_none() {
             self.served.count_status(method, status);
         }
-        bump(&self.requests[method][known.unwrap_or(STATUSES.len() - 1)], 1);
+        bump(&self.requests[method][tracked_status.unwrap_or(STATUSES.len() - 1)], 1);
     }
 
     pub(crate) fn count_latency(&self, ns: u64) {
         let bucket = LATENCY_BOUNDS_NS.partition_point(|bound| *bound < ns);
-        bump(&self.latency[bucket], 1);
+        bump(&self.latency_buckets[bucket], 1);
         bump(&self.latency_sum_ns, ns);
     }
 
-    pub(crate) fn count_cut(&self, cut: CutReason) {
-        bump(&self.cuts[cut as usize], 1);
+    pub(crate) fn count_cut(&self, reason: CutReason) {
+        bump(&self.disconnects[reason as usize], 1);
     }
 
     /// Counts a proxied request under its route and its cache result, such as hit or miss.
@@ -139,15 +139,15 @@ impl ThreadCounters {
                 *sum += read(counter);
             }
         }
-        for (sum, counter) in total.latency.iter_mut().zip(&self.latency) {
+        for (sum, counter) in total.latency.iter_mut().zip(&self.latency_buckets) {
             *sum += read(counter);
         }
         total.latency_sum_ns += read(&self.latency_sum_ns);
         // Read `closed` before `accepted`. In the other order, a connection that opens and closes between the two reads could make the
         // number of open connections negative.
-        total.connections_closed += read(&self.closed);
-        total.connections_accepted += read(&self.accepted);
-        let [idle, header, stalled, revoked] = &self.cuts;
+        total.connections_closed += read(&self.connections_closed);
+        total.connections_accepted += read(&self.connections_accepted);
+        let [idle, header, stalled, revoked] = &self.disconnects;
         total.cut_idle += read(idle);
         total.cut_header += read(header);
         total.cut_stalled += read(stalled);

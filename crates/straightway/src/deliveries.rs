@@ -40,8 +40,8 @@ pub(crate) struct PendingDeliveries {
 
 impl PendingDeliveries {
     pub(crate) fn new() -> Self {
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let capacity = usize::try_from(files / FILES_PER_SOCKET).unwrap_or(usize::MAX);
+        let file_limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let capacity = usize::try_from(file_limit / FILES_PER_SOCKET).unwrap_or(usize::MAX);
         Self {
             pending: Mutex::default(),
             added: Notify::new(),
@@ -89,8 +89,8 @@ impl PendingDeliveries {
     /// Waits at shutdown until clients have acknowledged all queued data. After `timeout`, resets the remaining connections so that their
     /// clients get an error. Stop the [`Self::sweep`] task before calling this.
     pub(crate) async fn finish(&self, timeout: Duration) {
-        let began = Instant::now();
-        while self.close_finished(Duration::MAX) > 0 && began.elapsed() < timeout {
+        let start_time = Instant::now();
+        while self.close_finished(Duration::MAX) > 0 && start_time.elapsed() < timeout {
             tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
         }
         let remaining = std::mem::take(&mut *self.pending.lock());
@@ -108,17 +108,17 @@ impl PendingDeliveries {
     /// Closes the sockets that have finished or have made no progress for `send_timeout`. Returns the number of sockets still open.
     fn close_finished(&self, send_timeout: Duration) -> usize {
         // Move the sockets out of the mutex, so that network threads do not wait for the lock during the system calls below.
-        let mut checked = std::mem::take(&mut *self.pending.lock());
-        checked.retain_mut(|delivery| delivery.check_still_sending(send_timeout));
+        let mut deliveries = std::mem::take(&mut *self.pending.lock());
+        deliveries.retain_mut(|delivery| delivery.check_still_sending(send_timeout));
         let mut pending = self.pending.lock();
-        pending.append(&mut checked);
+        pending.append(&mut deliveries);
         pending.len()
     }
 }
 
 /// Sets whether closing the socket sends a TCP reset (`SO_LINGER` with a zero timeout). This also applies when the process exits.
-pub(crate) fn set_reset_on_close(socket: BorrowedFd<'_>, resets: bool) {
-    if let Err(error) = sockopt::set_socket_linger(socket, resets.then_some(Duration::ZERO)) {
+pub(crate) fn set_reset_on_close(socket: BorrowedFd<'_>, should_reset: bool) {
+    if let Err(error) = sockopt::set_socket_linger(socket, should_reset.then_some(Duration::ZERO)) {
         tracing::debug!(%error, "SO_LINGER could not be set");
     }
 }
@@ -140,8 +140,8 @@ struct Delivery {
 impl Delivery {
     fn check_still_sending(&mut self, send_timeout: Duration) -> bool {
         // Read and discard incoming data, because closing a socket with unread data sends a TCP reset.
-        let mut received = (&self.tcp).take(MAX_DISCARD_BYTES);
-        while matches!(received.read(&mut [0; 4096]), Ok(1..)) {}
+        let mut reader = (&self.tcp).take(MAX_DISCARD_BYTES);
+        while matches!(reader.read(&mut [0; 4096]), Ok(1..)) {}
         let queued_bytes = unacknowledged_bytes(self.tcp.as_fd());
         if queued_bytes < self.queued_bytes {
             self.queued_bytes = queued_bytes;

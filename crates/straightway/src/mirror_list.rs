@@ -22,25 +22,25 @@ pub(crate) struct ListedMirror {
 }
 
 impl ListedMirror {
-    /// Builds the listing entry for `route`, or returns `None` if the route is not a mirror. `node` is the node's URL as seen by the
+    /// Builds the listing entry for `route`, or returns `None` if the route is not a mirror. `node_url` is the node's URL as seen by the
     /// client.
     pub(crate) fn from_route(
         route: &RouteSettings,
         tokens: &Tokens,
-        node: &PublicUrl,
+        node_url: &PublicUrl,
     ) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
-        let (host, port) = split_port(node.authority());
+        let (host, port) = split_port(node_url.authority());
         let has_other_host = route.host.as_ref().is_some_and(|pattern| !pattern.fits(host));
         let base = if has_other_host || needs_root(route) {
-            node.without_prefix()
+            node_url.without_prefix()
         } else {
-            node.before(&route.path)
+            node_url.before(&route.path)
         };
         let host = match &route.host {
             Some(pattern) if pattern.fits(host) => host.to_owned(),
             Some(HostPattern::Exact(name)) => name.clone(),
-            Some(HostPattern::Below(end)) => format!("mirror{end}"),
+            Some(HostPattern::Below(suffix)) => format!("mirror{suffix}"),
             None => host.to_owned(),
         };
         let path = route.path.trim_end_matches('/');
@@ -76,26 +76,26 @@ pub(crate) fn needs_root(route: &RouteSettings) -> bool {
 pub(crate) fn reachable_routes<'a>(
     routes: impl IntoIterator<Item = &'a RouteSettings>,
 ) -> Vec<&'a RouteSettings> {
-    let mut found: Vec<&RouteSettings> = Vec::new();
+    let mut reachable: Vec<&RouteSettings> = Vec::new();
     for route in routes {
-        if !found.iter().any(|earlier| earlier.takes_all_of(route)) {
-            found.push(route);
+        if !reachable.iter().any(|earlier| earlier.takes_all_of(route)) {
+            reachable.push(route);
         }
     }
-    found
+    reachable
 }
 
 /// Formats the route's origins as a comma-separated list. URL paths are included only if `with_paths` is set, because some services put a
 /// secret there. The URLs never contain a user name or password.
 pub(crate) fn format_origins(route: &RouteSettings, with_paths: bool) -> String {
-    let shown = |origin: &OriginAddress| match origin {
+    let format_origin = |origin: &OriginAddress| match origin {
         OriginAddress::Server { scheme, authority, path } => {
             let path = path.as_deref().filter(|_| with_paths).unwrap_or_default();
             redacted(&format!("{scheme}://{authority}{path}")).into_owned()
         }
         OriginAddress::Folder(folder) => folder.display().to_string(),
     };
-    route.origins.iter().map(shown).collect::<Vec<_>>().join(", ")
+    route.origins.iter().map(format_origin).collect::<Vec<_>>().join(", ")
 }
 
 /// Splits an authority into its host and its `:PORT`, which may be empty.

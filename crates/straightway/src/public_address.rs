@@ -10,28 +10,41 @@ use crate::state::NodeState;
 
 pub(crate) const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 
-/// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from `guess`
+/// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from `guessed_authority`
 /// (`HOST:PORT`), with the host replaced if the TLS certificate does not cover it. Returns `None` if the host is invalid.
-pub(crate) fn suggested_url(node: &NodeState, guess: &str) -> Option<PublicUrl> {
-    if let Some(url) = &node.requests.public_url {
+pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option<PublicUrl> {
+    if let Some(url) = &node.request_settings.public_url {
         return Some(url.clone());
     }
     let is_https = node.url.starts_with("https:");
     let certificate = node.certificate.as_ref().filter(|_| is_https);
-    let names = certificate.map(ServedCertificate::names).unwrap_or_default();
-    let is_shared = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
-    let names = if is_shared { prefer_non_loopback(names) } else { names };
-    PublicUrl::of_host(is_https, &correct_authority(guess, &names, &node.requests.host_ports))
+    let certificate_names = certificate.map(ServedCertificate::names).unwrap_or_default();
+    let is_exposed = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
+    let certificate_names =
+        if is_exposed { prefer_non_loopback(certificate_names) } else { certificate_names };
+    PublicUrl::of_host(
+        is_https,
+        &correct_authority(
+            guessed_authority,
+            &certificate_names,
+            &node.request_settings.host_ports,
+        ),
+    )
 }
 
-/// Corrects a guessed `HOST:PORT`. If the certificate's `names` do not cover the host, replaces the host. Then looks up the port in
+/// Corrects a guessed `HOST:PORT`. If the certificate's `certificate_names` do not cover the host, replaces the host. Then looks up the port in
 /// `host_ports` (from `--host`), first for the new host and then for the guessed host. If neither is listed, the guessed port stays.
-fn correct_authority(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
-    let guess = guess.to_ascii_lowercase();
-    let (guessed_host, guessed_port) = split_port(&guess);
-    let host = certificate_host(guessed_host, names);
-    let listed = |name: &str| host_ports.iter().find(|(served, _)| served.as_str() == name);
-    match listed(&host).or_else(|| listed(guessed_host)) {
+fn correct_authority(
+    guessed_authority: &str,
+    certificate_names: &[String],
+    host_ports: &[(ServedHost, u16)],
+) -> String {
+    let guessed_authority = guessed_authority.to_ascii_lowercase();
+    let (guessed_host, guessed_port) = split_port(&guessed_authority);
+    let host = certificate_host(guessed_host, certificate_names);
+    let find_host_port =
+        |name: &str| host_ports.iter().find(|(served_host, _)| served_host.as_str() == name);
+    match find_host_port(&host).or_else(|| find_host_port(guessed_host)) {
         Some((_, port)) => format!("{host}:{port}"),
         None => host + guessed_port,
     }
@@ -52,13 +65,13 @@ fn prefer_non_loopback(mut names: Vec<String>) -> Vec<String> {
 
 /// Returns `host` if the certificate's `names` cover it, and otherwise the most suitable of those names.
 fn certificate_host(host: &str, names: &[String]) -> String {
-    let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
-    let label = host.split('.').next().filter(|_| !is_address).unwrap_or("mirror");
-    let filled = |name: &String| name.replacen('*', label, 1);
-    let best = names.iter().min_by_key(|name| {
-        (filled(name) != host, is_local(name) != is_local(host), name.starts_with('*'))
+    let is_ip_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+    let label = host.split('.').next().filter(|_| !is_ip_address).unwrap_or("mirror");
+    let expand_wildcard = |name: &String| name.replacen('*', label, 1);
+    let best_name = names.iter().min_by_key(|name| {
+        (expand_wildcard(name) != host, is_local(name) != is_local(host), name.starts_with('*'))
     });
-    best.map_or_else(|| host.to_owned(), filled)
+    best_name.map_or_else(|| host.to_owned(), expand_wildcard)
 }
 
 /// Whether the request comes directly from the `warm` command. A `Via` header means that another node forwarded it.
@@ -69,7 +82,7 @@ pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
 /// The request properties that determine the base URL for links in the response.
 pub(crate) struct RequestAddress<'a> {
     /// The scheme and host to which the client addressed the request.
-    pub(crate) named: PublicUrl,
+    pub(crate) request_url: PublicUrl,
     pub(crate) path: &'a str,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) route: Option<&'a RouteSettings>,
@@ -80,19 +93,19 @@ pub(crate) struct RequestAddress<'a> {
 }
 
 impl RequestAddress<'_> {
-    /// Returns the base URL for links in the response. `setting` is the configured `public_url`. Returns `None` if the request's own scheme
+    /// Returns the base URL for links in the response. `configured_url` is the configured `public_url`. Returns `None` if the request's own scheme
     /// and host are already right.
-    pub(crate) fn public_url(&self, setting: Option<&PublicUrl>) -> Option<PublicUrl> {
+    pub(crate) fn public_url(&self, configured_url: Option<&PublicUrl>) -> Option<PublicUrl> {
         let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
-        let url = match setting.filter(|url| self.uses(url)) {
+        let url = match configured_url.filter(|url| self.uses(url)) {
             Some(url) if self.route.is_some_and(needs_root) && !shows_prefix => {
                 url.without_prefix()
             }
             Some(url) => url.clone(),
-            None => self.named.with_prefix(self.forwarded_prefix()?)?,
+            None => self.request_url.with_prefix(self.forwarded_prefix()?)?,
         };
         let url = url.before(self.route.map_or(self.path, |route| route.path.as_str()));
-        (url != self.named).then_some(url)
+        (url != self.request_url).then_some(url)
     }
 
     /// Whether links in the response should use `url`, the configured `public_url`. Normally they should, because the node cannot always
@@ -104,7 +117,7 @@ impl RequestAddress<'_> {
         let host = split_port(url.authority()).0;
         let pattern = self.route.and_then(|route| route.host.as_ref());
         let is_direct_command =
-            is_warm_command(self.headers) && url.authority() != self.named.authority();
+            is_warm_command(self.headers) && url.authority() != self.request_url.authority();
         pattern.is_none_or(|pattern| pattern.fits(host)) && !is_direct_command
     }
 
@@ -181,7 +194,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert(field.0, http::HeaderValue::from_static(field.1));
             let request = RequestAddress {
-                named: "http://n".parse().unwrap(),
+                request_url: "http://n".parse().unwrap(),
                 path: &route.path,
                 headers: &headers,
                 route: Some(&route),

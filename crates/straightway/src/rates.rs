@@ -19,53 +19,57 @@ const BANDWIDTH_BURST_TIME: Duration = Duration::from_millis(100);
 /// Enforces the per-client limits on request rate and bandwidth.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
-    requests: Option<RateLimit>,
-    bytes: Option<RateLimit>,
-    used: AllowanceTable,
+    request_limit: Option<RateLimit>,
+    bandwidth_limit: Option<RateLimit>,
+    allowances: AllowanceTable,
 }
 
 impl RateLimiter {
     /// Creates the rate limiter, or returns `None` if neither a request rate nor a bandwidth limit is configured.
     pub(crate) fn new(limits: &ClientLimits) -> Option<Box<Self>> {
-        let requests = limits.requests.map(|rate| {
+        let request_limit = limits.requests.map(|rate| {
             let count = u64::from(rate.count.get());
-            let share = RateLimit::new(count, rate.period, Duration::ZERO);
-            let burst = share.cost_ns(limits.burst.map_or(count, u64::from));
-            RateLimit::new(count, rate.period, Duration::from_nanos(burst))
+            let steady_limit = RateLimit::new(count, rate.period, Duration::ZERO);
+            let burst_ns = steady_limit.cost_ns(limits.burst.map_or(count, u64::from));
+            RateLimit::new(count, rate.period, Duration::from_nanos(burst_ns))
         });
-        let bytes = limits
-            .bandwidth
-            .map(|bytes| RateLimit::new(bytes, Duration::from_secs(1), BANDWIDTH_BURST_TIME));
-        let has_limits = requests.is_some() || bytes.is_some();
-        has_limits.then(|| Box::new(Self { requests, bytes, used: AllowanceTable::new() }))
+        let bandwidth_limit = limits.bandwidth.map(|bandwidth_limit| {
+            RateLimit::new(bandwidth_limit, Duration::from_secs(1), BANDWIDTH_BURST_TIME)
+        });
+        let has_limits = request_limit.is_some() || bandwidth_limit.is_some();
+        has_limits.then(|| {
+            Box::new(Self { request_limit, bandwidth_limit, allowances: AllowanceTable::new() })
+        })
     }
 
     /// Counts a request against the client's rate limit. If the limit is exceeded, the request is not counted, and the error is the time to
     /// wait.
     pub(crate) fn admit_request(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
-        let Some(share) = &self.requests else { return Ok(()) };
-        self.used.with(client, |used| {
-            share.check(used.requests, now_ns)?;
-            used.requests = share.charge(used.requests, now_ns, 1);
+        let Some(limit) = &self.request_limit else { return Ok(()) };
+        self.allowances.with(client, |usage| {
+            limit.check(usage.requests_until_ns, now_ns)?;
+            usage.requests_until_ns = limit.charge(usage.requests_until_ns, now_ns, 1);
             Ok(())
         })
     }
 
     /// Returns the per-client bandwidth limit in bytes per second, or `None` if bandwidth is unlimited.
     pub(crate) fn bandwidth(&self) -> Option<u64> {
-        self.bytes.as_ref().map(RateLimit::per_second)
+        self.bandwidth_limit.as_ref().map(RateLimit::per_second)
     }
 
     /// Checks whether more bytes may be sent to the client now. The error is the time to wait.
     pub(crate) fn may_send(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
-        let Some(share) = &self.bytes else { return Ok(()) };
-        self.used.with(client, |used| share.check(used.bytes, now_ns))
+        let Some(limit) = &self.bandwidth_limit else { return Ok(()) };
+        self.allowances.with(client, |usage| limit.check(usage.bytes_until_ns, now_ns))
     }
 
     /// Counts bytes that were sent to the client.
     pub(crate) fn count_sent(&self, client: IpAddr, now_ns: u64, bytes: u64) {
-        if let Some(share) = &self.bytes {
-            self.used.with(client, |used| used.bytes = share.charge(used.bytes, now_ns, bytes));
+        if let Some(limit) = &self.bandwidth_limit {
+            self.allowances.with(client, |usage| {
+                usage.bytes_until_ns = limit.charge(usage.bytes_until_ns, now_ns, bytes)
+            });
         }
     }
 }

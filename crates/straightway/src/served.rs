@@ -9,7 +9,7 @@ use straightway_proxy::{Reason, RouteId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RouteOutcome {
     pub(crate) route: RouteId,
-    pub(crate) how: Served,
+    pub(crate) served: Served,
     pub(crate) reason: Option<Reason>,
 }
 
@@ -24,13 +24,14 @@ pub(crate) struct ServedNote {
 }
 
 impl ServedNote {
-    /// Records how the current request was answered. `origin` is how long the request waited for its origin.
-    pub(crate) fn set(&self, outcome: RouteOutcome, origin: Option<Duration>) {
-        let RouteOutcome { route, how, reason } = outcome;
+    /// Records how the current request was answered. `origin_wait` is how long the request waited for its origin.
+    pub(crate) fn set(&self, outcome: RouteOutcome, origin_wait: Option<Duration>) {
+        let RouteOutcome { route, served, reason } = outcome;
         let reason = reason.map_or(0, |reason| reason as u32 + 1);
-        let packed = (how as u32 + 1) | reason << 8 | u32::from(route.0) << 16;
+        let packed = (served as u32 + 1) | reason << 8 | u32::from(route.0) << 16;
         self.outcome.store(packed, Ordering::Relaxed);
-        let ns = origin.map_or(0, |took| u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1));
+        let ns = origin_wait
+            .map_or(0, |duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).max(1));
         self.origin_ns.store(ns, Ordering::Relaxed);
     }
 
@@ -40,18 +41,18 @@ impl ServedNote {
         if packed == 0 {
             return None;
         }
-        let how = packed as usize & 0xff;
+        let served = packed as usize & 0xff;
         let reason = (packed as usize >> 8) & 0xff;
         Some(RouteOutcome {
             route: RouteId((packed >> 16) as u16),
-            how: Served::ALL[how - 1],
+            served: Served::ALL[served - 1],
             reason: if reason == 0 { None } else { Some(Reason::ALL[reason - 1]) },
         })
     }
 
     /// Returns how the current request was served (a cache hit, for example), or `None` if no proxy route has served it.
     pub(crate) fn how(&self) -> Option<Served> {
-        self.outcome().map(|outcome| outcome.how)
+        self.outcome().map(|outcome| outcome.served)
     }
 
     /// How long the request waited for its origin, if it did.
@@ -85,12 +86,12 @@ mod tests {
         for how in Served::ALL {
             for reason in Reason::ALL.map(Some).into_iter().chain([None]) {
                 for route in [RouteId(0), RouteId(300), RouteId::OTHER] {
-                    note.set(RouteOutcome { route, how, reason }, None);
-                    assert_eq!(note.outcome(), Some(RouteOutcome { route, how, reason }));
+                    note.set(RouteOutcome { route, served: how, reason }, None);
+                    assert_eq!(note.outcome(), Some(RouteOutcome { route, served: how, reason }));
                 }
             }
         }
-        let miss = RouteOutcome { route: RouteId(0), how: Served::Miss, reason: None };
+        let miss = RouteOutcome { route: RouteId(0), served: Served::Miss, reason: None };
         note.set(miss, Some(Duration::from_millis(3)));
         assert_eq!(note.origin_time(), Some(Duration::from_millis(3)));
         note.clear();

@@ -13,12 +13,12 @@ fn is_control(char: char) -> bool {
 /// A number with its noun, such as `1 miss` or `2 misses`.
 pub(crate) fn count_with_noun(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
-    let ending = match noun {
+    let plural_suffix = match noun {
         _ if count == "1" => "",
         _ if noun.ends_with('s') => "es",
         _ => "s",
     };
-    format!("{count} {noun}{ending}")
+    format!("{count} {noun}{plural_suffix}")
 }
 
 /// Formats a Unix timestamp in milliseconds as a UTC time, such as `2026-12-03 14:20:51`.
@@ -31,27 +31,27 @@ pub(crate) fn utc_time(time_ms: u64) -> String {
 
 /// Escapes control characters and Unicode bidirectional controls, so that untrusted `text` is safe to print.
 pub(crate) fn escape_controls(text: &str) -> String {
-    text.chars().fold(String::with_capacity(text.len()), |mut safe, char| {
+    text.chars().fold(String::with_capacity(text.len()), |mut escaped, char| {
         if is_control(char) {
-            safe.extend(char.escape_default());
+            escaped.extend(char.escape_default());
         } else {
-            safe.push(char);
+            escaped.push(char);
         }
-        safe
+        escaped
     })
 }
 
 /// Makes serialized JSON safe to print, by escaping the remaining control characters and Unicode bidirectional controls as `\uXXXX`. The
 /// result parses to the same value.
 pub(crate) fn escape_json_controls(json: &str) -> String {
-    json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
+    json.chars().fold(String::with_capacity(json.len()), |mut escaped, char| {
         if char > ' ' && is_control(char) {
             // Writing to a `String` cannot fail.
-            let _ = write!(safe, "\\u{:04x}", u32::from(char));
+            let _ = write!(escaped, "\\u{:04x}", u32::from(char));
         } else {
-            safe.push(char);
+            escaped.push(char);
         }
-        safe
+        escaped
     })
 }
 

@@ -50,20 +50,20 @@ pub struct NodeState {
     cluster: Option<Cluster>,
     /// True while this node, having just joined a cluster, is still copying its replicas of kept (eviction-protected) files. The node
     /// reports "not ready" meanwhile.
-    pub(crate) lacks_share: AtomicBool,
+    pub(crate) is_copying_replicas: AtomicBool,
     pub(crate) tokens: Tokens,
     pub(crate) client_lists: ClientLists,
     pub(crate) feed: Feed,
-    pub(crate) access: AccessLogger,
+    pub(crate) access_logger: AccessLogger,
     /// The origins allowed by CORS on the data and admin listeners, in addition to the node's own origin.
-    pages: ArcSwap<Vec<String>>,
-    /// Whether any CORS origins are configured in `pages`. Checking this flag is cheaper than loading the list for each request.
-    has_pages: AtomicBool,
+    cors_origins: ArcSwap<Vec<String>>,
+    /// Whether any CORS origins are configured in `cors_origins`. Checking this flag is cheaper than loading the list for each request.
+    has_cors_origins: AtomicBool,
     limits: ArcSwap<ConnectionLimits>,
     /// Enforces the limit on open connections to the data listeners.
-    pub(crate) slots: ConnectionSlots,
+    pub(crate) connection_slots: ConnectionSlots,
     pub(crate) listeners: ListenerSettings,
-    pub(crate) requests: RequestSettings,
+    pub(crate) request_settings: RequestSettings,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
     /// The node's artifacts (such as models and images), and the keep records that protect them from eviction.
@@ -73,24 +73,24 @@ pub struct NodeState {
     /// Whether `protocols` is set, so that most requests need not load it.
     has_protocols: AtomicBool,
     /// The caching proxy for requests that match a route. Created when the first route with an origin is configured.
-    proxied: OnceLock<Arc<Proxy>>,
+    proxy: OnceLock<Arc<Proxy>>,
     /// The handle for requesting a reload of the settings.
-    pub(crate) reloads: ReloadHandle,
+    pub(crate) reload_handle: ReloadHandle,
     /// The rate limits for each client, if any.
-    pub(crate) rates: Option<Box<RateLimiter>>,
-    shards: Box<[ThreadCounters]>,
+    pub(crate) rate_limiter: Option<Box<RateLimiter>>,
+    thread_counters: Box<[ThreadCounters]>,
     /// How long a connection stays open after its last response during graceful shutdown. Unset until shutdown begins.
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: PendingDeliveries,
-    pub(crate) troubles: RecentTroubles,
+    pub(crate) recent_errors: RecentTroubles,
     /// Whether this node is a member whose data folder had too little free space at the last check.
     pub(crate) is_data_folder_full: AtomicBool,
-    pub(crate) catalogue: catalogue::SharedRows,
+    pub(crate) catalogue_rows: catalogue::SharedRows,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The runtime of the first network thread, which runs the requests that the node makes on its own behalf. Those tasks end with the
     /// thread.
-    pub(crate) first_thread: OnceLock<tokio::runtime::Handle>,
-    started: Instant,
+    pub(crate) first_runtime: OnceLock<tokio::runtime::Handle>,
+    started_at: Instant,
     boundary: Boundary,
 }
 
@@ -102,10 +102,10 @@ pub(crate) struct NodeParts {
     pub(crate) certificate: Option<ServedCertificate>,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) feed: Feed,
-    pub(crate) access: AccessLogger,
+    pub(crate) access_logger: AccessLogger,
     /// The TLS client configuration for connections to origins.
-    pub(crate) tls: Arc<rustls::ClientConfig>,
-    pub(crate) reloads: ReloadHandle,
+    pub(crate) origin_tls: Arc<rustls::ClientConfig>,
+    pub(crate) reload_handle: ReloadHandle,
     pub(crate) artifacts: Arc<Artifacts>,
 }
 
@@ -119,13 +119,15 @@ impl NodeState {
             certificate,
             cluster,
             feed,
-            access,
-            tls,
-            reloads,
+            access_logger,
+            origin_tls,
+            reload_handle,
             artifacts,
         } = parts;
-        let Settings { listeners, requests, storage: files, live, .. } = settings;
-        let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
+        let Settings {
+            listeners, requests: request_settings, storage: storage_settings, live, ..
+        } = settings;
+        let default_ttl = (!storage_settings.ttl.is_zero()).then_some(storage_settings.ttl);
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
         let node = Self {
             storage,
@@ -133,38 +135,38 @@ impl NodeState {
             addresses,
             certificate,
             cluster,
-            lacks_share: AtomicBool::new(false),
+            is_copying_replicas: AtomicBool::new(false),
             tokens: Tokens::new(&live.access),
             client_lists: ClientLists::default(),
             feed,
-            access,
-            has_pages: AtomicBool::new(!live.pages.is_empty()),
-            pages: ArcSwap::from_pointee(live.pages),
+            access_logger,
+            has_cors_origins: AtomicBool::new(!live.cors_origins.is_empty()),
+            cors_origins: ArcSwap::from_pointee(live.cors_origins),
             limits: ArcSwap::from_pointee(live.limits),
-            slots: ConnectionSlots::new(live.limits.max_connections),
-            rates: RateLimiter::new(&requests.client_limits),
+            connection_slots: ConnectionSlots::new(live.limits.max_connections),
+            rate_limiter: RateLimiter::new(&request_settings.client_limits),
             listeners,
-            requests,
+            request_settings,
             objects,
             artifacts,
             protocols: ArcSwapOption::empty(),
             has_protocols: AtomicBool::new(false),
-            proxied: OnceLock::new(),
-            reloads,
-            shards: (0..workers.max(1)).map(|_| ThreadCounters::default()).collect(),
+            proxy: OnceLock::new(),
+            reload_handle,
+            thread_counters: (0..workers.max(1)).map(|_| ThreadCounters::default()).collect(),
             reuse_grace: OnceLock::new(),
             deliveries: PendingDeliveries::new(),
-            troubles: RecentTroubles::default(),
+            recent_errors: RecentTroubles::default(),
             is_data_folder_full: AtomicBool::new(false),
-            catalogue: catalogue::SharedRows::default(),
+            catalogue_rows: catalogue::SharedRows::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
-            first_thread: OnceLock::new(),
-            started: Instant::now(),
+            first_runtime: OnceLock::new(),
+            started_at: Instant::now(),
             boundary: Boundary::new(),
         };
         node.set_protocols(&live.routing);
         node.client_lists.replace(&live.routing);
-        node.set_routes(live.routing.routes, &tls);
+        node.set_routes(live.routing.routes, &origin_tls);
         node.artifacts.set_serve_without_majority(live.serve_without_majority);
         node
     }
@@ -172,19 +174,20 @@ impl NodeState {
     /// Replaces the routing table. `tls` is the client configuration for connections to the routes' origins.
     pub(crate) fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
         let has_origins = routes.iter().any(|route| !route.origins.is_empty());
-        if !has_origins && self.proxied.get().is_none() {
+        if !has_origins && self.proxy.get().is_none() {
             return;
         }
-        let origins = self.proxied.get_or_init(|| {
-            let first = OriginClient::new(tls.clone());
-            let others = (1..self.shards.len()).map(|_| first.another()).collect::<Vec<_>>();
-            let clients = std::iter::once(first).chain(others).collect();
+        let proxy = self.proxy.get_or_init(|| {
+            let first_client = OriginClient::new(tls.clone());
+            let other_clients =
+                (1..self.thread_counters.len()).map(|_| first_client.another()).collect::<Vec<_>>();
+            let clients = std::iter::once(first_client).chain(other_clients).collect();
             let store = self.storage.responses().clone();
             Arc::new(Proxy::new(Routes::default(), store, clients, self.artifacts.membership()))
         });
         // Connect the artifacts before setting the routes, because the mirrors get their keys from the artifact ledger.
-        self.artifacts.use_proxy(origins);
-        origins.set_routes(routes, tls);
+        self.artifacts.use_proxy(proxy);
+        proxy.set_routes(routes, tls);
     }
 
     /// Updates which protocols (such as Bazel or `--web`) are enabled for uploaded objects.
@@ -207,30 +210,34 @@ impl NodeState {
 
     /// Returns the caching proxy, or `None` if no route with an origin has been configured since startup.
     pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
-        self.proxied.get()
+        self.proxy.get()
     }
 
     /// The number of routes to origins.
     pub(crate) fn route_count(&self) -> usize {
-        self.proxy().map_or(0, |origins| origins.routes.load().to_origins())
+        self.proxy().map_or(0, |proxy| proxy.routes.load().to_origins())
     }
 
     /// Returns the origins allowed by CORS, or `None` if the list is empty.
     pub(crate) fn cors_origins(&self) -> Option<Arc<Vec<String>>> {
-        if self.has_pages.load(Ordering::Acquire) { Some(self.pages.load_full()) } else { None }
+        if self.has_cors_origins.load(Ordering::Acquire) {
+            Some(self.cors_origins.load_full())
+        } else {
+            None
+        }
     }
 
     /// Replaces the list of origins allowed by CORS.
-    pub(crate) fn set_cors_origins(&self, pages: Vec<String>) {
-        let has_pages = !pages.is_empty();
-        self.pages.store(Arc::new(pages));
-        self.has_pages.store(has_pages, Ordering::Release);
+    pub(crate) fn set_cors_origins(&self, cors_origins: Vec<String>) {
+        let has_cors_origins = !cors_origins.is_empty();
+        self.cors_origins.store(Arc::new(cors_origins));
+        self.has_cors_origins.store(has_cors_origins, Ordering::Release);
     }
 
-    /// Replaces the node's tokens and private paths with the values in `settings` and `more`. Requests that are already authorized
+    /// Replaces the node's tokens and private paths with the values in `settings` and `extra_settings`. Requests that are already authorized
     /// continue.
-    pub fn swap_tokens(&self, settings: &NodeSettings, more: &MoreSettings) {
-        self.tokens.replace(&Settings::new(settings.clone(), more.clone()).live.access);
+    pub fn swap_tokens(&self, settings: &NodeSettings, extra_settings: &MoreSettings) {
+        self.tokens.replace(&Settings::new(settings.clone(), extra_settings.clone()).live.access);
     }
 
     /// Returns the current connection limits and timeouts.
@@ -241,7 +248,7 @@ impl NodeState {
     /// Replaces the connection limits and timeouts. The new values also apply to open connections.
     pub(crate) fn set_limits(&self, limits: ConnectionLimits) {
         self.limits.store(Arc::new(limits));
-        self.slots.set_limit(limits.max_connections);
+        self.connection_slots.set_limit(limits.max_connections);
     }
 
     /// Returns the cache that the node serves from. With several disks, this is only the first disk, and the caller must not modify it.
@@ -256,19 +263,19 @@ impl NodeState {
 
     /// The counters of one network thread.
     pub(crate) fn thread_counters(&self, worker: usize) -> &ThreadCounters {
-        &self.shards[worker % self.shards.len()]
+        &self.thread_counters[worker % self.thread_counters.len()]
     }
 
     /// The counters of each network thread.
     pub(crate) fn all_thread_counters(&self) -> &[ThreadCounters] {
-        &self.shards
+        &self.thread_counters
     }
 
     /// The HTTP counters, added up over the network threads.
     pub fn http_stats(&self) -> HttpStats {
         let mut total = HttpStats::default();
-        for shard in &self.shards {
-            shard.add_to(&mut total);
+        for counters in &self.thread_counters {
+            counters.add_to(&mut total);
         }
         total
     }
@@ -276,23 +283,23 @@ impl NodeState {
     /// The counters of proxied requests, added up over the network threads.
     pub(crate) fn served_stats(&self) -> ServedStats {
         let mut total = ServedStats::default();
-        for shard in &self.shards {
-            shard.add_served_to(&mut total);
+        for counters in &self.thread_counters {
+            counters.add_served_to(&mut total);
         }
-        if let Some(proxied) = self.proxy() {
-            proxied.add_counts_to(&mut total.origins);
+        if let Some(proxy) = self.proxy() {
+            proxy.add_counts_to(&mut total.origins);
         }
         total
     }
 
     /// Nanoseconds since the node started.
     pub(crate) fn now_ns(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// The time since the node started.
     pub(crate) fn uptime(&self) -> Duration {
-        self.started.elapsed()
+        self.started_at.elapsed()
     }
 
     /// Whether the node is shutting down.

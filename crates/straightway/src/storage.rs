@@ -53,7 +53,7 @@ pub(crate) type Disk = RawDiskCache;
 #[derive(Debug, Clone)]
 pub(crate) struct Storage {
     disks: Disks,
-    watch: DiskWatch,
+    disk_watch: DiskWatch,
     responses: ResponseStore,
     opener: Arc<Opener>,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Storage {
 /// Holds the startup settings with which every disk is opened, including disks added later.
 #[derive(Debug)]
 struct Opener {
-    files: groups::StorageSettings,
+    storage_settings: groups::StorageSettings,
     is_member: bool,
     zero_copy: ZeroCopyConfig,
     observer: Arc<dyn Observer>,
@@ -71,35 +71,40 @@ struct Opener {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepRoom {
     /// The number of bytes currently protected from eviction.
-    pub(crate) bytes: u64,
-    pub(crate) limit: u64,
+    pub(crate) protected_bytes: u64,
+    pub(crate) limit_bytes: u64,
 }
 
 impl Opener {
-    /// Creates the cache builder for `disk`. `sizes` supplies the default size if `disk` specifies no size.
-    fn builder(&self, disk: &DiskSettings, sizes: &groups::StorageSettings) -> CacheBuilder {
-        let files = &self.files;
+    /// Creates the cache builder for `disk`. `size_defaults` supplies the default size if `disk` specifies no size.
+    fn builder(
+        &self,
+        disk: &DiskSettings,
+        size_defaults: &groups::StorageSettings,
+    ) -> CacheBuilder {
+        let storage_settings = &self.storage_settings;
         let mut builder = Disk::builder(&disk.path)
-            .block_size(files.block_size)
+            .block_size(storage_settings.block_size)
             // Disable the default TTL on a cluster member, because the cluster's catalogue sets each object's expiry for all members.
-            .ttl(if self.is_member { Duration::ZERO } else { files.ttl })
-            .io(files.io)
-            .format(files.format)
-            .verify_ahead(files.verify_ahead)
-            .scrub_rate(files.scrub_rate)
+            .ttl(if self.is_member { Duration::ZERO } else { storage_settings.ttl })
+            .io(storage_settings.io)
+            .format(storage_settings.format)
+            .verify_ahead(storage_settings.verify_ahead)
+            .scrub_rate(storage_settings.scrub_rate)
             .zero_copy(self.zero_copy)
             .observer(self.observer.clone());
-        if let Some(bytes) = files.index_memory {
+        if let Some(bytes) = storage_settings.index_memory {
             builder = builder.index_memory(bytes);
         }
         // Round the size down to whole blocks, because a value such as `1.5GB` is seldom a multiple of the block size.
-        let own_size = disk.size.map(|bytes| bytes - bytes % u64::from(files.block_size.max(1)));
-        if let Some(bytes) = own_size.or(sizes.size) {
+        let disk_size =
+            disk.size.map(|bytes| bytes - bytes % u64::from(storage_settings.block_size.max(1)));
+        if let Some(bytes) = disk_size.or(size_defaults.size) {
             builder = builder.size(bytes);
-        } else if let Some(percent) = sizes.size_share {
+        } else if let Some(percent) = size_defaults.size_percent {
             builder = builder.size_share(percent);
         }
-        if let Some(bytes) = files.max_object {
+        if let Some(bytes) = storage_settings.max_object {
             builder = builder.max_object(bytes);
         }
         builder
@@ -109,55 +114,72 @@ impl Opener {
 /// Opening and closing.
 impl Storage {
     /// Creates a builder for the first configured cache file. Only the path and block size are set.
-    pub(crate) fn builder(files: &groups::StorageSettings) -> CacheBuilder {
-        Disk::builder(&files.path).block_size(files.block_size)
+    pub(crate) fn builder(storage_settings: &groups::StorageSettings) -> CacheBuilder {
+        Disk::builder(&storage_settings.path).block_size(storage_settings.block_size)
     }
 
-    /// Opens or creates the cache files. `spared` selects the objects that survive when a disk rejoins after an absence, during which it
+    /// Opens or creates the cache files. `spare_test` selects the objects that survive when a disk rejoins after an absence, during which it
     /// may have missed purges. See [`DiskPolicy::spared`].
     pub(crate) async fn open_files(
         settings: &Settings,
         observer: Arc<dyn Observer>,
-        spared: fn(&[Keep], &[Keep]) -> SpareTest,
+        spare_test: fn(&[Keep], &[Keep]) -> SpareTest,
     ) -> Result<Self, CacheError> {
-        let Settings { storage: files, cluster, live, .. } = settings;
+        let Settings { storage: storage_settings, cluster, live, .. } = settings;
         let is_member = cluster.is_some();
         let zero_copy = live.zero_copy;
-        let opener = Arc::new(Opener { files: files.clone(), is_member, zero_copy, observer });
-        let builders = files.disks.iter().map(|disk| opener.builder(disk, files)).collect();
+        let opener = Arc::new(Opener {
+            storage_settings: storage_settings.clone(),
+            is_member,
+            zero_copy,
+            observer,
+        });
+        let builders = storage_settings
+            .disks
+            .iter()
+            .map(|disk| opener.builder(disk, storage_settings))
+            .collect();
         let mut policy = DiskPolicy::default();
         policy.is_stopgap = ResponseStore::is_withdrawal;
-        policy.spared = spared;
+        policy.spared = spare_test;
         // `has_other_record` lets a single-disk member start without its records of kept files. That is safe because the cluster also
         // stores them, and the member detects a replaced disk.
-        policy.has_other_record = is_member && files.disks.len() == 1;
-        let (disks, is_same_first) =
-            Disks::open_with(builders, files.data_dir.join(DISKS_FILE), weighted_rank, policy)
-                .await?;
-        let responses = ResponseStore::new(disks.clone()).with_limit(files.max_object);
-        let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES_FILE)).await;
-        let responses = responses.with_secrets(files.data_dir.join("key-secrets")).await;
-        let responses = responses.with_xet_ledgers(files.data_dir.join("xet")).await;
-        let responses = responses.with_centres(files.data_dir.join("centres")).await;
-        let responses = responses.with_marker(files.data_dir.join(PURGE_MARKER)).await;
-        let storage = Self { watch: disks.watch().clone(), disks, responses, opener };
+        policy.has_other_record = is_member && storage_settings.disks.len() == 1;
+        let (disks, has_same_first_disk) = Disks::open_with(
+            builders,
+            storage_settings.data_dir.join(DISKS_FILE),
+            weighted_rank,
+            policy,
+        )
+        .await?;
+        let responses = ResponseStore::new(disks.clone()).with_limit(storage_settings.max_object);
+        let responses =
+            responses.with_soft_purges(storage_settings.data_dir.join(SOFT_PURGES_FILE)).await;
+        let responses = responses.with_secrets(storage_settings.data_dir.join("key-secrets")).await;
+        let responses = responses.with_xet_ledgers(storage_settings.data_dir.join("xet")).await;
+        let responses = responses.with_centres(storage_settings.data_dir.join("centres")).await;
+        let responses = responses.with_marker(storage_settings.data_dir.join(PURGE_MARKER)).await;
+        let storage = Self { disk_watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);
         storage.restore_soft_purges().await;
-        if !is_same_first && files.data_dir == files.path.with_extension("data") {
-            storage.replace_data_folder(files).await?;
+        if !has_same_first_disk
+            && storage_settings.data_dir == storage_settings.path.with_extension("data")
+        {
+            storage.replace_data_folder(storage_settings).await?;
         }
         Ok(storage)
     }
 
-    /// Opens the disks in `files` that are not in use yet, and forgets missing disks that `files` no longer lists.
+    /// Opens the disks in `storage_settings` that are not in use yet, and forgets missing disks that `storage_settings` no longer lists.
     pub(crate) async fn add_disks(
         &self,
-        files: &groups::StorageSettings,
+        storage_settings: &groups::StorageSettings,
     ) -> Result<(), CacheError> {
-        for disk in &files.disks {
-            self.disks.add(self.opener.builder(disk, files)).await?;
+        for disk in &storage_settings.disks {
+            self.disks.add(self.opener.builder(disk, storage_settings)).await?;
         }
-        self.disks.retain_absent(|path| files.disks.iter().any(|disk| disk.path == path));
+        self.disks
+            .retain_absent(|path| storage_settings.disks.iter().any(|disk| disk.path == path));
         Ok(())
     }
 
@@ -166,19 +188,22 @@ impl Storage {
     ///
     /// Marks all cached responses as stale. If an old folder shows that a purge never reached the disk, also reports the missed purge to
     /// the response store.
-    async fn replace_data_folder(&self, files: &groups::StorageSettings) -> Result<(), CacheError> {
+    async fn replace_data_folder(
+        &self,
+        storage_settings: &groups::StorageSettings,
+    ) -> Result<(), CacheError> {
         tracing::warn!(
             "the default --data-dir has changed with the first disk, so all responses are stale; name one that outlasts the disks"
         );
         if let Err(error) = self.responses.purge_softly(&Purge::All).await {
             tracing::debug!(%error, "the next start makes all responses stale again");
         }
-        let marker = |disk: &DiskSettings| disk.path.with_extension("data").join(PURGE_MARKER);
-        if files.disks.iter().any(|disk| marker(disk).exists()) {
-            let missed = self.responses.missed_purges(MissedPurges::Overdue).await;
-            let what = "making up for overdue purges";
-            let path = files.data_dir.clone();
-            missed.map_err(|source| CacheError::Io { what, path, source })?;
+        let marker_path = |disk: &DiskSettings| disk.path.with_extension("data").join(PURGE_MARKER);
+        if storage_settings.disks.iter().any(|disk| marker_path(disk).exists()) {
+            let result = self.responses.missed_purges(MissedPurges::Overdue).await;
+            let operation = "making up for overdue purges";
+            let path = storage_settings.data_dir.clone();
+            result.map_err(|source| CacheError::Io { what: operation, path, source })?;
         }
         Ok(())
     }
@@ -186,12 +211,12 @@ impl Storage {
     /// Restores the soft purges that the last shutdown saved in the cache file, and deletes the saved copy.
     async fn restore_soft_purges(&self) {
         let disk = self.disk_of(SOFT_PURGES_KEY);
-        let copy = match disk.contains(SOFT_PURGES_KEY).await {
+        let saved_purges = match disk.contains(SOFT_PURGES_KEY).await {
             Ok(false) => return,
             // If the saved list is unreadable, import an empty buffer, which marks all responses as stale to be safe.
             _ => disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
         };
-        if let Err(error) = self.responses.import_soft_purges(&copy).await {
+        if let Err(error) = self.responses.import_soft_purges(&saved_purges).await {
             tracing::warn!(%error, "a crash would undo the soft purges; check --data-dir");
         }
         if let Err(error) = self.disks.discard(&[SOFT_PURGES_KEY.to_owned()]).await {
@@ -201,24 +226,26 @@ impl Storage {
 
     /// Saves the soft purges in the cache file. Done only at shutdown, because a running node could evict or purge the copy.
     async fn save_soft_purges(&self) -> Result<(), CacheError> {
-        let Some(copy) = self.responses.export_soft_purges() else { return Ok(()) };
+        let Some(soft_purges) = self.responses.export_soft_purges() else { return Ok(()) };
         let options = StoreOptions { ttl: Some(SOFT_PURGES_TTL), ..StoreOptions::default() };
-        let len = Some(copy.len() as u64);
+        let len = Some(soft_purges.len() as u64);
         let mut writer = self.disks.writer_up_to(u64::MAX, SOFT_PURGES_KEY, len, options).await?;
-        writer.write(&copy).await?;
+        writer.write(&soft_purges).await?;
         writer.finish(None).await.map(drop)
     }
 
     /// Writes a last checkpoint and stops the background threads.
     pub(crate) fn close(&self) -> BoxFuture<'_, Result<(), CacheError>> {
         Box::pin(async move {
-            let is_settled =
-                self.watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
-            if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.save_soft_purges()).await {
+            let are_purges_settled =
+                self.disk_watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
+            if let Err(error) =
+                self.disk_watch.limit(STALL_TIMEOUT, || self.save_soft_purges()).await
+            {
                 tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
             }
             self.disks.close().await?;
-            if is_settled {
+            if are_purges_settled {
                 self.responses.remove_marker().await;
             }
             Ok(())
@@ -237,7 +264,7 @@ impl Storage {
 
     /// Returns the path of the data folder.
     pub(crate) fn data_dir(&self) -> &Path {
-        &self.opener.files.data_dir
+        &self.opener.storage_settings.data_dir
     }
 
     /// Returns the store of cached origin responses.
@@ -273,7 +300,7 @@ impl Storage {
 
     /// Opens an object so that a write's precondition can be checked against it. Fails if the disk stalls for [`STALL_TIMEOUT`].
     pub(crate) async fn open_to_change(&self, key: &str) -> Result<Option<Object>, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.open(key)).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.open(key)).await
     }
 
     /// Returns an object's metadata and attributes, without marking it as recently used.
@@ -281,7 +308,7 @@ impl Storage {
         &self,
         key: &str,
     ) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).describe(key)).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disk_of(key).describe(key)).await
     }
 
     /// Returns an object's metadata for a listing, even if it is a stale response. Does not mark it as recently used.
@@ -289,12 +316,12 @@ impl Storage {
         &self,
         key: &str,
     ) -> Result<Option<ObjectMeta>, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
     }
 
     /// Returns whether an object exists under `key`, and marks it as recently used.
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).touch(key)).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disk_of(key).touch(key)).await
     }
 
     /// Starts to store a body of known or unknown length.
@@ -304,10 +331,10 @@ impl Storage {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<TimedWriter, CacheError> {
-        let begin = || self.disks.writer_up_to(self.disks.max_object(), key, len, options);
-        let writer = TimedWriter::begin(&self.watch, STALL_TIMEOUT, begin).await?;
-        let is_long = len.is_none_or(|len| len > LONG_UPLOAD_BYTES);
-        Ok(writer.with_timeout(if is_long { LONG_UPLOAD_TIMEOUT } else { STALL_TIMEOUT }))
+        let open_writer = || self.disks.writer_up_to(self.disks.max_object(), key, len, options);
+        let writer = TimedWriter::begin(&self.disk_watch, STALL_TIMEOUT, open_writer).await?;
+        let is_large = len.is_none_or(|len| len > LONG_UPLOAD_BYTES);
+        Ok(writer.with_timeout(if is_large { LONG_UPLOAD_TIMEOUT } else { STALL_TIMEOUT }))
     }
 
     /// Replaces an object's attributes and TTL, keeping its body and tags.
@@ -319,12 +346,16 @@ impl Storage {
     ) -> Result<(), CacheError> {
         let renew =
             || self.disks.renew_with_tags(object, attributes, ttl, object.meta().tags.clone());
-        self.watch.limit(STALL_TIMEOUT, renew).await.map(drop)
+        self.disk_watch.limit(STALL_TIMEOUT, renew).await.map(drop)
     }
 
-    /// Durably removes the object under `key` if the precondition `expect` holds. Returns `false` if there was no object.
-    pub(crate) async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.remove_if(key, expect)).await
+    /// Durably removes the object under `key` if the precondition `precondition` holds. Returns `false` if there was no object.
+    pub(crate) async fn remove_if(
+        &self,
+        key: &str,
+        precondition: Expect,
+    ) -> Result<bool, CacheError> {
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disks.remove_if(key, precondition)).await
     }
 }
 
@@ -335,12 +366,12 @@ impl Storage {
         &'a self,
         keys: &'a [String],
     ) -> BoxFuture<'a, Result<(), CacheError>> {
-        Box::pin(self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)))
+        Box::pin(self.disk_watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)))
     }
 
     /// Waits until all changes that the disks have accepted so far are visible to readers.
     pub(crate) async fn wait_for_changes(&self) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
     }
 
     /// Calls `visit` with the key, size and attributes of each object under `prefixes`, like [`RawDiskCache::measure`]. Blocks the thread.
@@ -370,15 +401,15 @@ impl Storage {
         self.disks.walk_tag(tag, cursor).await
     }
 
-    /// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. Returns `None` while the key index is being
+    /// Returns up to `limit` sorted keys that start with `prefix` and come after `after`. Returns `None` while the key index is being
     /// rebuilt after a crash.
     pub(crate) fn sorted_keys<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&'a str>,
-        at_most: usize,
+        limit: usize,
     ) -> BoxFuture<'a, Option<Vec<String>>> {
-        Box::pin(self.disks.sorted_keys(prefix, after, at_most))
+        Box::pin(self.disks.sorted_keys(prefix, after, limit))
     }
 }
 
@@ -387,13 +418,13 @@ impl Storage {
     /// Returns the storage handles needed to manage keeps, the records that protect files from eviction.
     pub(crate) fn keep_storage(&self) -> KeepStorage {
         let disks = self.disks.clone();
-        let watch = self.watch.clone();
+        let watch = self.disk_watch.clone();
         KeepStorage {
             disks,
             watch,
             timeout: STALL_TIMEOUT,
             responses: self.responses().clone(),
-            checks_file: self.opener.files.data_dir.join("checks"),
+            checks_file: self.opener.storage_settings.data_dir.join("checks"),
         }
     }
 
@@ -402,7 +433,10 @@ impl Storage {
     }
 
     pub(crate) fn keep_room(&self) -> KeepRoom {
-        KeepRoom { bytes: self.disks.protected_bytes(), limit: self.disks.keep_limit() }
+        KeepRoom {
+            protected_bytes: self.disks.protected_bytes(),
+            limit_bytes: self.disks.keep_limit(),
+        }
     }
 }
 
@@ -418,16 +452,16 @@ impl Storage {
         self.disks.is_in_frame(slice)
     }
 
-    /// Writes `slices` to `socket` using the send method `way`. Never blocks on the socket or the disk, so the write may be partial.
+    /// Writes `slices` to `socket` using the send method `read_path`. Never blocks on the socket or the disk, so the write may be partial.
     /// Memory-mapped bytes are verified before they are sent. `object` is the object that the slices are expected to belong to.
     pub(crate) fn send(
         &self,
         object: Option<&Object>,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-        way: ReadPath,
+        read_path: ReadPath,
     ) -> io::Result<SendOutcome> {
-        self.disks.send_verified(object, socket, slices, way)
+        self.disks.send_verified(object, socket, slices, read_path)
     }
 
     /// Copies the start of a memory-mapped `slice` and verifies it. The copy does not pin any cache space. `object` is the object that the
@@ -507,7 +541,7 @@ impl Storage {
 
     /// Whether a disk has not finished an operation for [`STALL_TIMEOUT`].
     pub(crate) fn is_stalled(&self) -> bool {
-        self.watch.is_stalled(STALL_TIMEOUT)
+        self.disk_watch.is_stalled(STALL_TIMEOUT)
     }
 
     /// Starts an empty write on each idle disk, so that [`Self::is_stalled`] detects a frozen file system even without traffic.
@@ -522,14 +556,14 @@ impl Storage {
 
     /// Returns the disk stall detector, for reads that apply their own timeout.
     pub(crate) fn disk_watch(&self) -> &DiskWatch {
-        &self.watch
+        &self.disk_watch
     }
 
     /// Checks whether each cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each result.
     pub(crate) async fn check_file_presence(
         &self,
-        note: fn(&Path, Presence, Presence),
+        on_result: fn(&Path, Presence, Presence),
     ) -> Result<(), CacheError> {
-        self.disks.look_for_files(note).await
+        self.disks.look_for_files(on_result).await
     }
 }

@@ -19,8 +19,8 @@ pub(crate) fn mistyped(
     use proptest::strategy::Strategy as _;
 
     let edits = (proptest::sample::select(names), 0..8_usize, 0..3_usize, "[a-z]{0,2}");
-    edits.prop_map(|(name, place, dropped, added)| {
-        let (before, after) = name.split_at(place.min(name.len()));
-        format!("{before}{added}{}", after.get(dropped..).unwrap_or_default())
+    edits.prop_map(|(name, offset, dropped_len, inserted_text)| {
+        let (before, after) = name.split_at(offset.min(name.len()));
+        format!("{before}{inserted_text}{}", after.get(dropped_len..).unwrap_or_default())
     })
 }

@@ -33,7 +33,7 @@ pub(crate) struct HottestUrls {
     /// The counts for each URL. The network thread skips this lock for unsampled requests, and readers hold it only to copy the counts.
     sketch: Mutex<Sketch<Arc<RequestedUrl>>>,
     /// When the current sampling period began, on the network thread's clock.
-    period_ms: AtomicU64,
+    period_start_ms: AtomicU64,
 }
 
 /// A URL that a client has asked for, cut to at most [`MAX_URL_BYTES`].
@@ -43,7 +43,7 @@ pub(crate) struct RequestedUrl {
     pub(crate) route: Option<RouteId>,
     pub(crate) is_https: bool,
     /// Whether the URL was truncated to [`MAX_URL_BYTES`].
-    pub(crate) is_cut: bool,
+    pub(crate) is_truncated: bool,
     /// The host and the request target, concatenated. The target starts at `host_len`.
     text: String,
     host_len: usize,
@@ -65,7 +65,7 @@ pub(crate) struct SampledTransfer {
     weight: u64,
     /// The length of the body in bytes, or `u64::MAX` if it is not known.
     len: u64,
-    counted: u64,
+    counted_bytes: u64,
 }
 
 impl HottestUrls {
@@ -82,7 +82,7 @@ impl HottestUrls {
         &self,
         SampledRequest { weight, len, is_miss }: SampledRequest,
         hash: u64,
-        url: impl FnOnce() -> RequestedUrl,
+        make_url: impl FnOnce() -> RequestedUrl,
     ) -> Option<SampledTransfer> {
         let len = len.unwrap_or(u64::MAX);
         let is_short = len <= SHORT_BODY_BYTES;
@@ -92,32 +92,38 @@ impl HottestUrls {
             misses: if is_miss { weight } else { 0 },
         };
         let mut sketch = self.sketch.lock();
-        sketch.add(hash, counts, || Arc::new(url()));
+        sketch.add(hash, counts, || Arc::new(make_url()));
         if is_short {
             return None;
         }
-        Some(SampledTransfer { hash, url: sketch.item(hash)?.clone(), weight, len, counted: 0 })
+        Some(SampledTransfer {
+            hash,
+            url: sketch.item(hash)?.clone(),
+            weight,
+            len,
+            counted_bytes: 0,
+        })
     }
 
-    /// Counts the bytes sent since the last call. The total `sent` includes the response head, so it is capped at the body's length.
-    pub(crate) fn count_progress(&self, transfer: &mut SampledTransfer, sent: u64) {
-        let more = sent.min(transfer.len).saturating_sub(transfer.counted);
-        if more > 0 {
-            transfer.counted += more;
-            let counts = UrlCounts { bytes: more * transfer.weight, ..UrlCounts::default() };
+    /// Counts the bytes sent since the last call. The total `sent_bytes` includes the response head, so it is capped at the body's length.
+    pub(crate) fn count_progress(&self, transfer: &mut SampledTransfer, sent_bytes: u64) {
+        let new_bytes = sent_bytes.min(transfer.len).saturating_sub(transfer.counted_bytes);
+        if new_bytes > 0 {
+            transfer.counted_bytes += new_bytes;
+            let counts = UrlCounts { bytes: new_bytes * transfer.weight, ..UrlCounts::default() };
             self.sketch.lock().add(transfer.hash, counts, || transfer.url.clone());
         }
     }
 
     /// Advances the sliding window and adjusts the sampling probability. The network thread calls this at each sweep.
     pub(crate) fn tick(&self, now_ms: u64) {
-        let began_ms = self.period_ms.load(Ordering::Relaxed);
-        if now_ms < began_ms + SAMPLING_PERIOD_MS {
+        let period_start_ms = self.period_start_ms.load(Ordering::Relaxed);
+        if now_ms < period_start_ms + SAMPLING_PERIOD_MS {
             return;
         }
-        self.period_ms.store(now_ms, Ordering::Relaxed);
-        self.sampler.end_period(now_ms - began_ms);
-        for _ in (began_ms / BUCKET_MS..now_ms / BUCKET_MS).take(WINDOW_BUCKETS) {
+        self.period_start_ms.store(now_ms, Ordering::Relaxed);
+        self.sampler.end_period(now_ms - period_start_ms);
+        for _ in (period_start_ms / BUCKET_MS..now_ms / BUCKET_MS).take(WINDOW_BUCKETS) {
             self.sketch.lock().advance();
         }
     }
@@ -131,17 +137,17 @@ impl HottestUrls {
 impl RequestedUrl {
     /// Creates the entry for a URL, truncated to [`MAX_URL_BYTES`].
     pub(crate) fn new(route: Option<RouteId>, is_https: bool, host: &str, target: &str) -> Self {
-        let is_cut = host.len() + target.len() > MAX_URL_BYTES;
+        let is_truncated = host.len() + target.len() > MAX_URL_BYTES;
         let mut host = host;
         let mut target = target;
-        if is_cut {
+        if is_truncated {
             host = &host[..host.floor_char_boundary(MAX_URL_BYTES / 2)];
             target = &target[..target.floor_char_boundary(MAX_URL_BYTES - host.len())];
         }
         let mut text = String::with_capacity(host.len() + target.len());
         text.push_str(host);
         text.push_str(target);
-        Self { route, is_https, is_cut, text, host_len: host.len() }
+        Self { route, is_https, is_truncated, text, host_len: host.len() }
     }
 
     /// Returns the host and the target. The target is not redacted, and may contain secrets.
@@ -189,6 +195,8 @@ mod tests {
         let url =
             RequestedUrl::new(None, false, &"h".repeat(1000), &format!("/{}", "ä".repeat(1000)));
         let (host, target) = url.host_and_target();
-        assert!(url.is_cut && host.len() + target.len() <= MAX_URL_BYTES && target.ends_with('ä'));
+        assert!(
+            url.is_truncated && host.len() + target.len() <= MAX_URL_BYTES && target.ends_with('ä')
+        );
     }
 }

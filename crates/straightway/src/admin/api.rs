@@ -85,7 +85,8 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     peer: Option<IpAddr>,
 ) -> Response<AnswerBody> {
-    let answer = if scope == ListenerScope::Admin || MONITOR_PATHS.contains(&request.uri().path()) {
+    let response = if scope == ListenerScope::Admin || MONITOR_PATHS.contains(&request.uri().path())
+    {
         route(node, history, request, peer).boxed().await
     } else {
         Err(Problem::new(
@@ -93,10 +94,10 @@ pub(super) async fn answer(
             "this listener has only /health/live, /health/ready and /metrics; use the admin listener",
         ))
     };
-    let mut answer =
-        answer.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full_body));
-    date::stamp(answer.headers_mut());
-    answer
+    let mut response =
+        response.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full_body));
+    date::stamp(response.headers_mut());
+    response
 }
 
 async fn route(
@@ -106,21 +107,21 @@ async fn route(
     peer: Option<IpAddr>,
 ) -> Result<Response<AnswerBody>, Problem> {
     let path = request.uri().path();
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    if !reads {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    if !is_read {
         origin::check(node, request.headers(), peer)?;
     }
     let requester = admin_requester(node, request.headers(), peer);
     match path {
         "/events" => events::answer(node, request, peer),
         "/api/artifacts" => artifacts::answer(node, request, &requester).await,
-        "/api/du" if reads => {
+        "/api/du" if is_read => {
             json_response(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
-        "/api/mirrors" if reads => {
+        "/api/mirrors" if is_read => {
             json_response(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
-        "/api/changes" if reads => {
+        "/api/changes" if is_read => {
             let query = request.uri().query().unwrap_or_default();
             json_response(&super::changes::answer(node, request.headers(), query).boxed().await?)
         }
@@ -154,12 +155,12 @@ async fn route(
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
-        "/api/listeners" if reads => json_response(&node.addresses),
-        "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
+        "/api/listeners" if is_read => json_response(&node.addresses),
+        "/api/config" if !is_read => Err(Problem::method("GET, HEAD, PATCH, POST")),
         "/api" | "/api/listeners" | "/api/regions" | "/metrics" | "/health/live"
         | "/health/ready" | "/api/stats" | "/api/objects" | "/api/history" | "/api/resolve"
         | "/api/top" | "/api/explain"
-            if !reads =>
+            if !is_read =>
         {
             Err(Problem::method("GET, HEAD"))
         }
@@ -187,7 +188,7 @@ async fn route(
         }
         "/api/config" => json_response(&settings::current(node)),
         other => match dashboard::file(other) {
-            Some(file) if reads => Ok(file),
+            Some(file) if is_read => Ok(file),
             Some(_) => Err(Problem::method("GET, HEAD")),
             None => Err(Problem::new(
                 StatusCode::NOT_FOUND,
@@ -211,13 +212,13 @@ fn answer_readiness(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
         let reason = "the node holds no serve lease: it must ask a majority for each request";
         return Err(Problem::busy(reason));
     }
-    if node.lacks_share.load(Ordering::Relaxed) {
+    if node.is_copying_replicas.load(Ordering::Relaxed) {
         return Err(Problem::busy("the node is copying its share of the kept files"));
     }
     // A lost cache file makes the node unready only if it has a single disk. With several disks, only that disk's objects are affected.
     let disks = node.storage.disk_reports();
     match cache_watch::loss_message(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
-        Some(loss) => Err(Problem::busy(loss)),
+        Some(loss_message) => Err(Problem::busy(loss_message)),
         None => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", "ready\n".into())),
     }
 }

@@ -45,18 +45,18 @@ pub(super) async fn answer(
 }
 
 async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<ArtifactList, Problem> {
-    let mut typed = String::new();
+    let mut raw_name = String::new();
     let mut search = String::new();
     let mut limit = DEFAULT_LIMIT;
-    let mut has_files = false;
+    let mut includes_files = false;
     // Only admins may see client identities, as in the live request feed.
     let shows_clients = node.tokens.authorize(headers, GuardedAction::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
-            ("name", value) => typed = value,
+            ("name", value) => raw_name = value,
             ("search", value) => search = value.trim().to_lowercase(),
             (name @ "limit", value) => limit = parse_number(name, &value)?.min(MAX_LIMIT),
-            (name @ "files", value) => has_files = parse_bool(name, &value)?,
+            (name @ "files", value) => includes_files = parse_bool(name, &value)?,
             (name @ "clients", value) if parse_bool(name, &value)? && !shows_clients => {
                 return Err(Problem::unauthorized());
             }
@@ -66,8 +66,8 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
             }
         }
     }
-    let name = (has_files || !typed.is_empty())
-        .then(|| node.artifacts.required_name(&typed, !has_files))
+    let name = (includes_files || !raw_name.is_empty())
+        .then(|| node.artifacts.required_name(&raw_name, !includes_files))
         .transpose()?;
     if node.proxy().is_none() {
         return Ok(ArtifactList::default());
@@ -77,18 +77,17 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         Some(name) if !name.kind.is_hub() => Some(node.artifacts.with_whole_revision(&name).await?),
         other => other,
     };
-    let kept = node.artifacts.keeps.versions();
+    let kept_versions = node.artifacts.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut list = ArtifactList::default();
-        let all = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
-        for name in name.map_or_else(all, |name| vec![name]) {
+        let all_names = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
+        for name in name.map_or_else(all_names, |name| vec![name]) {
             inventory.each(&name, |artifact| {
                 if search.is_empty() || matches_search(&artifact, &search) {
                     list.total += 1;
-                    list.artifacts.extend(
-                        (list.total <= limit)
-                            .then(|| ArtifactRow::from_artifact(artifact, has_files, &kept)),
-                    );
+                    list.artifacts.extend((list.total <= limit).then(|| {
+                        ArtifactRow::from_artifact(artifact, includes_files, &kept_versions)
+                    }));
                 }
             })?;
         }
@@ -101,10 +100,10 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         row.recent_clients.clear();
     }
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
-    let (stems, stored): (Vec<_>, Vec<_>) =
+    let (stems, stored_files): (Vec<_>, Vec<_>) =
         files.filter_map(|file| Some((file.stem.take()?, file))).unzip();
-    let checks = node.artifacts.keeps.last_checks(&stems).await;
-    for (file, checked_ms) in stored.into_iter().zip(checks) {
+    let check_times = node.artifacts.keeps.last_checks(&stems).await;
+    for (file, checked_ms) in stored_files.into_iter().zip(check_times) {
         file.checked_ms = checked_ms;
     }
     Ok(ArtifactList { missing_members, ..list })
@@ -122,24 +121,24 @@ async fn delete(
     requester: &Requester,
 ) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, headers, GuardedAction::Purge)?;
-    let mut typed = String::new();
+    let mut raw_name = String::new();
     let mut is_beginning = false;
     let mut soft = false;
     let mut is_dry_run = false;
     for parameter in parameters(query) {
         match parameter? {
-            ("name", value) => typed = value,
+            ("name", value) => raw_name = value,
             (name @ "beginning", value) => is_beginning = parse_bool(name, &value)?,
             (name @ "soft", value) => soft = parse_bool(name, &value)?,
             (name @ "dry_run", value) => is_dry_run = parse_bool(name, &value)?,
             (name, _) => return Err(unknown_parameter(name, "name, beginning, soft and dry_run")),
         }
     }
-    let name = node.artifacts.required_name(&typed, is_beginning)?;
+    let name = node.artifacts.required_name(&raw_name, is_beginning)?;
     if is_dry_run {
-        let kept =
+        let kept_names =
             if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
-        return json_response(&preview_document(&kept));
+        return json_response(&preview_document(&kept_names));
     }
     let token = requester.token.as_deref();
     let client = requester.client.map(tracing::field::display);
@@ -159,20 +158,22 @@ pub(super) async fn usage(
     limit: usize,
 ) -> Result<(UsageReport, Vec<MissingMember>), Problem> {
     with_inventory(node, move |inventory| {
-        let mut counted = HashSet::new();
-        let mut sums = BTreeMap::<_, UsageAmount>::new();
+        let mut counted_keys = HashSet::new();
+        let mut usage_by_repository = BTreeMap::<_, UsageAmount>::new();
         inventory.each(&name, |artifact| {
             let repository = ArtifactName { version: None, ..artifact.name.clone() }.to_string();
-            let sum = sums.entry((artifact.route.name().to_string(), repository)).or_default();
+            let sum = usage_by_repository
+                .entry((artifact.route.name().to_string(), repository))
+                .or_default();
             for (key, bytes) in artifact.objects() {
-                if counted.insert(key.to_owned()) {
+                if counted_keys.insert(key.to_owned()) {
                     *sum += UsageAmount { bytes, objects: 1 };
                 }
             }
         })?;
         let mut report = UsageReport::default();
         let mut routes = BTreeMap::<_, UsageAmount>::new();
-        for ((route, prefix), amount) in sums {
+        for ((route, prefix), amount) in usage_by_repository {
             report.total += amount;
             *routes.entry(route.clone()).or_default() += amount;
             let label = UsageLabel {

@@ -76,13 +76,14 @@ pub(super) async fn export(
 ) -> Result<Response<AnswerBody>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
-    let wanted: ExportRequest = read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
-    if let Some(host) = &wanted.host {
+    let export_request: ExportRequest =
+        read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
+    if let Some(host) = &export_request.host {
         operator.host.clone_from(host);
     }
-    let preparing = node.artifacts.export(proxy, &operator, wanted);
+    let preparation = node.artifacts.export(proxy, &operator, export_request);
     let PreparedExport { bundle, left_out, missing_members, mut warnings } =
-        Box::pin(with_pulse(&head.extensions, preparing)).await?;
+        Box::pin(with_pulse(&head.extensions, preparation)).await?;
     let artifacts = bundle.artifacts();
     let bytes = bundle.archive_len();
     let (sender, mut receiver) = mpsc::channel(4);
@@ -99,25 +100,27 @@ pub(super) async fn export(
         Ok(Frame::data(bytes))
     });
     let mut response = text_response(StatusCode::OK, "application/x-tar", Bytes::new());
-    let fields = response.headers_mut();
-    fields.insert(CONTENT_LENGTH, bytes.into());
-    fields.insert(EXPORTED_COUNT_HEADER, artifacts.into());
-    fields.insert(LEFT_OUT_COUNT_HEADER, left_out.len().into());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_LENGTH, bytes.into());
+    headers.insert(EXPORTED_COUNT_HEADER, artifacts.into());
+    headers.insert(LEFT_OUT_COUNT_HEADER, left_out.len().into());
     for name in left_out
         .iter()
         .take(MAX_LISTED_VERSIONS)
         .filter_map(|name| encoded_path(name).try_into().ok())
     {
-        fields.append(LEFT_OUT_NAME_HEADER, name);
+        headers.append(LEFT_OUT_NAME_HEADER, name);
     }
     if warnings.len() > MAX_WARNINGS {
-        let more = warnings.split_off(MAX_WARNINGS).len();
-        warnings.push(format!("and {more} more; export fewer artifacts at a time to see them"));
+        let omitted_warnings = warnings.split_off(MAX_WARNINGS).len();
+        warnings.push(format!(
+            "and {omitted_warnings} more; export fewer artifacts at a time to see them"
+        ));
     }
     for text in warnings.iter().filter_map(|text| encoded_path(text).try_into().ok()) {
-        fields.append(WARNING_HEADER, text);
+        headers.append(WARNING_HEADER, text);
     }
-    fields.insert(MISSING_MEMBERS_HEADER, missing_members.len().into());
+    headers.insert(MISSING_MEMBERS_HEADER, missing_members.len().into());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
@@ -128,13 +131,13 @@ pub(super) async fn import(
     requester: &Requester,
 ) -> Result<Response<AnswerBody>, Problem> {
     let (head, mut body) = request.into_parts();
-    let answer =
+    let response =
         with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
     tokio::spawn(timeout(
         LINGER_TIMEOUT,
         async move { while let Some(Ok(_)) = body.frame().await {} },
     ));
-    answer
+    response
 }
 
 async fn store(
@@ -145,7 +148,7 @@ async fn store(
 ) -> Result<Response<AnswerBody>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let mut mode = ImportMode::Artifacts;
-    let mut keep = None;
+    let mut keep_time = None;
     let mut skips_missing = false;
     for parameter in parameters(head.uri.query().unwrap_or_default()) {
         match parameter? {
@@ -155,13 +158,13 @@ async fn store(
             ("blobs", _) => return Err(bad_request("blobs takes only true")),
             ("skip_missing", value) if value == "true" => skips_missing = true,
             ("skip_missing", _) => return Err(bad_request("skip_missing takes only true")),
-            ("keep", value) => keep = Some(parse_keep_time(&value).map_err(bad_request)?),
+            ("keep", value) => keep_time = Some(parse_keep_time(&value).map_err(bad_request)?),
             (name, _) => {
                 return Err(unknown_parameter(name, "host, route, keep, skip_missing and blobs"));
             }
         }
     }
-    if keep == Some(KeepTime::Release) || keep.is_some() && mode == ImportMode::Blobs {
+    if keep_time == Some(KeepTime::Release) || keep_time.is_some() && mode == ImportMode::Blobs {
         return Err(bad_request(
             "keep takes a time above 0 or forever, and needs names, so not blobs=true",
         ));
@@ -174,34 +177,37 @@ async fn store(
         }
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
-    let before = if is_offline { Some(OfflineStock::capture(node).await) } else { None };
-    let request = ImportRequest { operator: &operator, requester, mode, keep, skips_missing };
-    let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
-    match &stored {
+    let stock_before = if is_offline { Some(OfflineStock::capture(node).await) } else { None };
+    let request =
+        ImportRequest { operator: &operator, requester, mode, keep: keep_time, skips_missing };
+    let import_result = node.artifacts.import(proxy, request, bundle.boxed()).await;
+    match &import_result {
         Ok((report, _)) => {
             tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
         }
         Err(error) => tracing::warn!(%error, "an import has failed"),
     }
-    let evicted = match before {
-        Some(Ok(before)) => before.find_evicted(node).await,
+    let evicted = match stock_before {
+        Some(Ok(stock_before)) => stock_before.find_evicted(node).await,
         Some(Err(cause)) => Err(cause),
         None => Ok(BTreeSet::new()),
     };
-    let loss = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
+    let eviction_message = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
     // Add the eviction warning to an error too, because even a failed import may have evicted other artifacts.
-    let (report, kept) = stored.map_err(Problem::from).map_err(|problem| match &loss {
-        Some(loss) => problem.append_detail(loss),
-        None => problem,
-    })?;
-    let has_no_service = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
-    let is_at_risk = has_no_service && keep.is_none() && mode == ImportMode::Artifacts;
-    let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_LISTED_VERSIONS);
-    let warnings = loss
+    let (report, keep_report) =
+        import_result.map_err(Problem::from).map_err(|problem| match &eviction_message {
+            Some(eviction_message) => problem.append_detail(eviction_message),
+            None => problem,
+        })?;
+    let has_no_origin = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
+    let is_at_risk = has_no_origin && keep_time.is_none() && mode == ImportMode::Artifacts;
+    let replica_warnings =
+        keep_report.keeps.iter().filter_map(KeepSummary::warning).take(MAX_LISTED_VERSIONS);
+    let warnings = eviction_message
         .into_iter()
         .chain(skip_warning(&report.skipped))
         .chain(is_at_risk.then(|| NOT_KEPT_WARNING.to_owned()))
-        .chain(short)
+        .chain(replica_warnings)
         .collect();
     json_response(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
 }
@@ -245,8 +251,8 @@ fn admit<'a>(
     authorize(node, &head.headers, GuardedAction::Manage)?;
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxy().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
-    let busy = |_| Problem::busy("too many imports and exports are running; try again later");
-    let permit = TRANSFER_PERMITS.try_acquire().map_err(busy)?;
+    let busy_error = |_| Problem::busy("too many imports and exports are running; try again later");
+    let permit = TRANSFER_PERMITS.try_acquire().map_err(busy_error)?;
     Ok((proxy, operator_of(node, &head.headers), permit))
 }
 

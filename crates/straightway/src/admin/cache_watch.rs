@@ -25,12 +25,13 @@ pub(super) const STALLED_MESSAGE: &str = "the disk of the cache file does not an
 /// Periodically checks that the disk responds, and logs when that changes. Runs until `stop` is signalled. This is a separate task because
 /// [`watch_files()`] blocks on a stalled disk.
 pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let mut stalled = None;
+    let mut stalled_path = None;
     while timeout_at(next_check(DISK_CHECK_INTERVAL), stop.changed()).await.is_err() {
         node.storage.retire_failing_disks().await;
         let disks = node.storage.disk_reports();
-        let now = disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());
-        match (std::mem::replace(&mut stalled, now), &stalled) {
+        let new_stalled_path =
+            disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());
+        match (std::mem::replace(&mut stalled_path, new_stalled_path), &stalled_path) {
             (None, Some(path)) => tracing::error!(path = %path.display(), "{STALLED_MESSAGE}"),
             (Some(path), None)
                 if disks.iter().any(|disk| disk.path == path && disk.fault.is_none()) =>
@@ -47,7 +48,7 @@ pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<b
 pub(super) async fn watch_files(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut ticks = interval(FILE_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut unknown = false;
+    let mut has_warned = false;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -55,9 +56,9 @@ pub(super) async fn watch_files(node: Arc<NodeState>, mut stop: watch::Receiver<
         }
         data_folder::check_space(&node).await;
         match node.storage.check_file_presence(log_presence_change).await {
-            Ok(()) => unknown = false,
-            Err(error) if !unknown => {
-                unknown = true;
+            Ok(()) => has_warned = false,
+            Err(error) if !has_warned => {
+                has_warned = true;
                 tracing::warn!(%error, "the node cannot tell whether its cache file is still there");
             }
             Err(_) => {}
@@ -65,10 +66,12 @@ pub(super) async fn watch_files(node: Arc<NodeState>, mut stop: watch::Receiver<
     }
 }
 
-fn log_presence_change(path: &Path, before: Presence, now: Presence) {
+fn log_presence_change(path: &Path, previous: Presence, current: Presence) {
     let path = path.display();
-    match (loss_message(before), loss_message(now)) {
-        (before, Some(loss)) if before != Some(loss) => tracing::error!(%path, "{loss}"),
+    match (loss_message(previous), loss_message(current)) {
+        (previous, Some(loss_text)) if previous != Some(loss_text) => {
+            tracing::error!(%path, "{loss_text}")
+        }
         (Some(_), None) => tracing::info!(%path, "the cache file is back in its place"),
         _ => {}
     }
@@ -76,13 +79,13 @@ fn log_presence_change(path: &Path, before: Presence, now: Presence) {
 
 /// Returns the state of the first cache file that was deleted, replaced or truncated, or `InPlace` if there is no such file.
 pub(super) fn presence(disks: &[DiskReport]) -> Presence {
-    let mut all = disks.iter().map(|disk| disk.presence);
-    all.find(|found| *found != Presence::InPlace).unwrap_or(Presence::InPlace)
+    let mut presences = disks.iter().map(|disk| disk.presence);
+    presences.find(|presence| *presence != Presence::InPlace).unwrap_or(Presence::InPlace)
 }
 
 /// Returns a message that tells the operator what happened to the cache file and what to do. Returns `None` for [`Presence::InPlace`].
-pub(super) fn loss_message(found: Presence) -> Option<&'static str> {
-    match found {
+pub(super) fn loss_message(presence: Presence) -> Option<&'static str> {
+    match presence {
         Presence::InPlace => None,
         Presence::Missing => Some(
             "the cache file was deleted or moved: its objects are served until the node stops, and are lost then; move the \

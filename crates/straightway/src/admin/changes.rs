@@ -25,17 +25,17 @@ pub(super) async fn answer(
         HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };
     for parameter in parameters(query) {
         let (name, value) = parameter?;
-        let is_on =
+        let parse_flag =
             || value.parse::<bool>().map_err(|_| bad_request(format!("{name} is true or false")));
         match name {
             "name" => value.trim().clone_into(&mut request.name),
-            "exact" => request.is_exact = is_on()?,
+            "exact" => request.is_exact = parse_flag()?,
             "limit" => request.limit = parse_number(name, &value)?,
-            "clients" if is_on()? && !shows_clients => return Err(Problem::unauthorized()),
+            "clients" if parse_flag()? && !shows_clients => return Err(Problem::unauthorized()),
             "clients" => {}
             _ => return Err(unknown_parameter(name, "name, exact, limit and clients")),
         }
     }
-    let _turn = READER_PERMITS.acquire().await;
+    let _permit = READER_PERMITS.acquire().await;
     Ok(node.artifacts.history(request).await?)
 }

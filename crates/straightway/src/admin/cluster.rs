@@ -49,8 +49,8 @@ pub(super) async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<AnswerBody>, Problem> {
     let action = request.uri().path().trim_start_matches("/api/cluster").to_owned();
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    match (action.as_str(), reads) {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    match (action.as_str(), is_read) {
         ("", true) => match node.cluster() {
             Some(cluster) => json_response(&cluster.status()),
             None => json_response(&json!({ "node": null, "leader": null, "members": [] })),
@@ -63,17 +63,17 @@ pub(super) async fn answer(
         }
         ("/add" | "/remove" | "/transfer", false) => {
             let cluster = authorized_cluster(node, &request)?;
-            let connection = request.extensions().clone();
+            let extensions = request.extensions().clone();
             let Member { id } = read_json(request).await?;
-            let done = match action.as_str() {
+            let result = match action.as_str() {
                 "/add" => cluster.add(id).await,
                 "/remove" => {
-                    with_pulse(&connection, node.artifacts.keeps.drain(id)).await?;
+                    with_pulse(&extensions, node.artifacts.keeps.drain(id)).await?;
                     cluster.remove_member(id).await
                 }
                 _ => cluster.transfer(id).await,
             };
-            done.map_err(ObjectError::from)?;
+            result.map_err(ObjectError::from)?;
             json_response(&cluster.status())
         }
         _ => Err(Problem::new(
@@ -93,14 +93,14 @@ fn authorized_cluster<'a>(
     node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
 }
 
-async fn issue_ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<AnswerBody>, Problem> {
-    let lifetime = wanted.lifetime_s.map_or(DEFAULT_TICKET_LIFETIME, Duration::from_secs);
+async fn issue_ticket(cluster: &Cluster, request: Wanted) -> Result<Response<AnswerBody>, Problem> {
+    let lifetime = request.lifetime_s.map_or(DEFAULT_TICKET_LIFETIME, Duration::from_secs);
     if lifetime > MAX_TICKET_LIFETIME {
         let detail =
             format!("the lifetime of a ticket is at most {} s", MAX_TICKET_LIFETIME.as_secs());
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
-    let role = match wanted.role {
+    let role = match request.role {
         Some(Role::Learner) => JoinRole::Learner,
         Some(Role::Voter) | None => JoinRole::Voter,
     };

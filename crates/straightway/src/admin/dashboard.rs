@@ -41,7 +41,7 @@ const FILES: &[(&str, &str, &str)] = files! {
 /// Returns a response with the dashboard file at `path`, or `None` if there is no such file.
 pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
     let path = if path == "/" { "/index.html" } else { path };
-    let &(_, content_type, text) = FILES.iter().find(|(known, ..)| *known == path)?;
+    let &(_, content_type, text) = FILES.iter().find(|(file_path, ..)| *file_path == path)?;
     let mut response = Response::new(full_body(Bytes::from_static(text.as_bytes())));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -19,18 +19,18 @@ pub(super) async fn check_space(node: &NodeState) {
         return;
     }
     let path = node.storage.data_dir().to_owned();
-    let Ok(measured) = spawn_blocking(move || statvfs(path)).await else { return };
+    let Ok(stat_result) = spawn_blocking(move || statvfs(path)).await else { return };
     let path = node.storage.data_dir().display();
-    let mount = match measured {
-        Ok(mount) => mount,
+    let fs_stats = match stat_result {
+        Ok(fs_stats) => fs_stats,
         Err(error) => {
             tracing::debug!(%path, %error, "the free space of the data folder is unknown");
             return;
         }
     };
-    let free_bytes = mount.f_bavail.saturating_mul(mount.f_frsize);
+    let free_bytes = fs_stats.f_bavail.saturating_mul(fs_stats.f_frsize);
     // Ignore file systems that report a total size of zero, which would otherwise always look full.
-    let is_full = mount.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
+    let is_full = fs_stats.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
     match (node.is_data_folder_full.swap(is_full, Ordering::Relaxed), is_full) {
         (false, true) => tracing::warn!(%path, free_bytes, "{FULL_MESSAGE}"),
         (true, false) => tracing::info!(%path, "the data folder has room again"),

@@ -30,23 +30,24 @@ pub(super) struct UsageAnswer {
 
 /// Handles `/api/du` with the given query string.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer, Problem> {
-    let (wanted, limit) = parse(query)?;
-    if let Some(name) = parse_name_unless_key(node, &wanted.0, true).await? {
+    let (prefix_and_host, limit) = parse(query)?;
+    if let Some(name) = parse_name_unless_key(node, &prefix_and_host.0, true).await? {
         let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
         return Ok(UsageAnswer { usage, missing_members });
     }
-    let surveying = async {
+    let run_survey = async {
         if let Some(cluster) = node.cluster() {
-            return collect_surveys(cluster, wanted).await;
+            return collect_surveys(cluster, prefix_and_host).await;
         }
         let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-        let report = survey(node.storage.clone(), routes, wanted, SurveyScope::All).await?;
+        let report =
+            survey(node.storage.clone(), routes, prefix_and_host, SurveyScope::All).await?;
         Ok((vec![report], Vec::new()))
     };
-    let surveyed = tokio::time::timeout(USAGE_TIMEOUT, surveying).await.map_err(|_| {
+    let survey_result = tokio::time::timeout(USAGE_TIMEOUT, run_survey).await.map_err(|_| {
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")
     })?;
-    let (surveys, missing_members) = surveyed.map_err(Problem::busy)?;
+    let (surveys, missing_members) = survey_result.map_err(Problem::busy)?;
     Ok(UsageAnswer { usage: UsageReport::of(&surveys, limit), missing_members })
 }
 

@@ -63,54 +63,60 @@ pub(super) fn answer(
     if !is_allowed(node, headers, GuardedAction::List("/")) {
         return Err(Problem::unauthorized());
     }
-    let (wanted, mut requests) = from_query(request.uri().query().unwrap_or_default())
+    let (subscription, mut request_filter) = from_query(request.uri().query().unwrap_or_default())
         .map_err(|e| bad_request(e.to_string()))?;
-    if let Some(filter) = &mut requests {
+    if let Some(filter) = &mut request_filter {
         filter.is_admin = is_allowed(node, headers, GuardedAction::Manage);
     }
-    let upgrades =
+    let is_websocket =
         header_items(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
-    if upgrades {
-        return upgrade(Source::new(node, requests)?, request, wanted, peer, permit);
+    if is_websocket {
+        return upgrade(Source::new(node, request_filter)?, request, subscription, peer, permit);
     }
     if header_items(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
         let pulse = request.extensions().get::<Arc<Pulse>>().cloned().unwrap_or_default();
-        return start_event_stream(Source::new(node, requests)?, headers, &wanted, pulse, permit);
+        return start_event_stream(
+            Source::new(node, request_filter)?,
+            headers,
+            &subscription,
+            pulse,
+            permit,
+        );
     }
     let detail = "ask for a WebSocket (Upgrade: websocket), or for Accept: text/event-stream";
     Err(Problem::upgrade_required("websocket", detail))
 }
 
-/// The feed that a client subscribes to: the filtered feed of HTTP requests if `requests` is set, or else the node's main event feed.
+/// The feed that a client subscribes to: the filtered feed of HTTP requests if `request_feed` is set, or else the node's main event feed.
 struct Source {
     node: Arc<NodeState>,
-    requests: Option<(Arc<Feed>, RequestFilter)>,
+    request_feed: Option<(Arc<Feed>, RequestFilter)>,
 }
 
 impl Source {
-    fn new(node: &Arc<NodeState>, requests: Option<RequestFilter>) -> Result<Self, Problem> {
+    fn new(node: &Arc<NodeState>, request_filter: Option<RequestFilter>) -> Result<Self, Problem> {
         let node = node.clone();
-        let Some(filter) = requests else { return Ok(Self { node, requests: None }) };
+        let Some(filter) = request_filter else { return Ok(Self { node, request_feed: None }) };
         let feed = node.feed.request_feed().map_err(|error| Problem::busy(error.to_string()))?;
         let feed = feed.ok_or_else(|| Problem::busy("the node is stopping"))?;
-        Ok(Self { node, requests: Some((feed, filter)) })
+        Ok(Self { node, request_feed: Some((feed, filter)) })
     }
 
     fn feed(&self) -> &Feed {
-        self.requests.as_ref().map_or(&self.node.feed, |(feed, _)| feed)
+        self.request_feed.as_ref().map_or(&self.node.feed, |(feed, _)| feed)
     }
 
-    fn filter(&self, wanted: &Subscribe) -> Result<Filter, Problem> {
-        match &self.requests {
+    fn filter(&self, subscription: &Subscribe) -> Result<Filter, Problem> {
+        match &self.request_feed {
             Some((_, filter)) => Ok(Filter::for_requests(filter.clone())),
-            None => Filter::of(wanted).map_err(|error| bad_request(error.to_string())),
+            None => Filter::of(subscription).map_err(|error| bad_request(error.to_string())),
         }
     }
 
     /// Makes the node publish the HTTP requests that match this client's filter. Returns `Ok(None)` if the client did not subscribe to
     /// requests. Determine the client's start offset before this call, so that it misses no event.
     fn watch_requests(&self) -> Result<Option<RequestWatcher>, Problem> {
-        let Some((_, filter)) = &self.requests else { return Ok(None) };
+        let Some((_, filter)) = &self.request_feed else { return Ok(None) };
         let watcher = self.node.feed.add_watcher(filter);
         watcher.map(Some).ok_or_else(|| Problem::busy("too many clients watch requests"))
     }
@@ -120,15 +126,15 @@ impl Source {
         offers: impl Iterator<Item = &'a str> + Clone,
     ) -> Result<Agreed, Problem> {
         let fallback = self.feed().fallback();
-        if self.requests.is_none() {
+        if self.request_feed.is_none() {
             return fallback.negotiate(offers).ok_or_else(|| {
                 bad_request("none of these subprotocols is spoken; offer straightway.v1.json or straightway.v1.rkyv")
             });
         }
-        let json =
+        let json_protocol =
             Agreed { subprotocol: Some(JSON_SUBPROTOCOL), encoding: Encoding::Json, zstd: false };
-        let agreed = fallback.negotiate_among(&[json], offers);
-        agreed
+        let protocol = fallback.negotiate_among(&[json_protocol], offers);
+        protocol
             .ok_or_else(|| bad_request("requests are sent only as JSON; offer straightway.v1.json"))
     }
 }
@@ -149,31 +155,32 @@ fn header_items<'a>(
 
 /// Checks the request's token, which may also be sent as a WebSocket subprotocol. If the node has any tokens, the feed requires a token,
 /// because events reveal object keys.
-fn is_allowed(node: &NodeState, headers: &HeaderMap, act: GuardedAction<'_>) -> bool {
-    let hidden = offered_tokens(headers).any(|shown| node.tokens.secret_allows(&shown, act));
-    hidden || node.tokens.authorize(headers, act).is_ok()
+fn is_allowed(node: &NodeState, headers: &HeaderMap, action: GuardedAction<'_>) -> bool {
+    let has_valid_offer =
+        offered_tokens(headers).any(|token| node.tokens.secret_allows(&token, action));
+    has_valid_offer || node.tokens.authorize(headers, action).is_ok()
 }
 
 /// Returns the bearer tokens that the client sent as WebSocket subprotocols.
 fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
-    let offered: Vec<Vec<u8>> = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
+    let decoded_tokens: Vec<Vec<u8>> = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
         .filter_map(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok())
         .collect();
-    offered.into_iter()
+    decoded_tokens.into_iter()
 }
 
 fn upgrade(
     source: Source,
     mut request: Request<Incoming>,
-    wanted: Subscribe,
+    subscription: Subscribe,
     peer: Option<IpAddr>,
     permit: Option<FeedPermit>,
 ) -> Result<Response<AnswerBody>, Problem> {
     let headers = request.headers();
-    let connection_upgrades =
+    let has_upgrade_token =
         header_items(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
-    if request.version() != Version::HTTP_11 || !connection_upgrades {
+    if request.version() != Version::HTTP_11 || !has_upgrade_token {
         return Err(bad_request("a WebSocket begins with HTTP/1.1 and Connection: Upgrade"));
     }
     if headers.get(SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
@@ -185,10 +192,10 @@ fn upgrade(
     check_key(key).map_err(|error| bad_request(error.to_string()))?;
     let offers = header_items(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter(|offer| !offer.starts_with(BEARER_SUBPROTOCOL));
-    let agreed = source.negotiate(offers)?;
+    let protocol = source.negotiate(offers)?;
     // If the client offered only its token as a subprotocol, echo that back. A browser closes the connection unless the response selects
     // one of its offers.
-    let subprotocol = agreed.subprotocol.map(HeaderValue::from_static).or_else(|| {
+    let subprotocol = protocol.subprotocol.map(HeaderValue::from_static).or_else(|| {
         let token = header_items(headers, &SEC_WEBSOCKET_PROTOCOL).next()?;
         let mut value = HeaderValue::from_str(token).ok()?;
         value.set_sensitive(true);
@@ -200,37 +207,44 @@ fn upgrade(
         .filter_map(|value| value.to_str().ok())
         .find_map(answer_deflate);
     let accept = accept_key(key);
-    let reserved = source.feed().reserve_for(source.filter(&wanted)?, peer);
-    let mut reserved =
-        reserved.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
-    reserved.set_watcher(source.watch_requests()?);
-    reserved.set_permit(permit);
-    let upgrading = hyper::upgrade::on(&mut request);
+    let reservation = source.feed().reserve_for(source.filter(&subscription)?, peer);
+    let mut reservation =
+        reservation.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
+    reservation.set_watcher(source.watch_requests()?);
+    reservation.set_permit(permit);
+    let on_upgrade = hyper::upgrade::on(&mut request);
     let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let answer = response.headers_mut();
-    answer.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    answer.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    let response_headers = response.headers_mut();
+    response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     if let Ok(accept) = HeaderValue::try_from(accept) {
-        answer.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        response_headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     if let Some(subprotocol) = subprotocol {
-        answer.insert(SEC_WEBSOCKET_PROTOCOL, subprotocol);
+        response_headers.insert(SEC_WEBSOCKET_PROTOCOL, subprotocol);
     }
     if let Some(deflate) = deflate {
-        answer.insert(SEC_WEBSOCKET_EXTENSIONS, HeaderValue::from_static(deflate));
+        response_headers.insert(SEC_WEBSOCKET_EXTENSIONS, HeaderValue::from_static(deflate));
     }
     // Send the starting feed position in a header, because JSON connections get no greeting message that would carry it.
-    let place = format!("{}-{}", source.feed().epoch(), reserved.start_offset().saturating_sub(1));
-    if let Ok(place) = HeaderValue::try_from(place) {
-        answer.insert(LAST_EVENT_ID, place);
+    let position =
+        format!("{}-{}", source.feed().epoch(), reservation.start_offset().saturating_sub(1));
+    if let Ok(position) = HeaderValue::try_from(position) {
+        response_headers.insert(LAST_EVENT_ID, position);
     }
     let deflate = deflate.is_some();
     boxed::spawn(async move {
-        match take_upgraded_socket(upgrading).await {
-            Ok((stream, unread)) => {
-                let subscriber = Subscriber { stream, unread, agreed, deflate, wanted };
-                source.feed().join(reserved, subscriber);
+        match take_upgraded_socket(on_upgrade).await {
+            Ok((stream, unread_bytes)) => {
+                let subscriber = Subscriber {
+                    stream,
+                    unread: unread_bytes,
+                    agreed: protocol,
+                    deflate,
+                    wanted: subscription,
+                };
+                source.feed().join(reservation, subscriber);
             }
             Err(error) => {
                 tracing::debug!(%error, "a subscriber disconnected during the WebSocket upgrade");
@@ -242,9 +256,9 @@ fn upgrade(
 
 /// Takes an upgraded connection from hyper. Returns its socket, and the bytes that were read after the request.
 async fn take_upgraded_socket(
-    upgrading: OnUpgrade,
+    on_upgrade: OnUpgrade,
 ) -> Result<(std::net::TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-    let upgraded: Upgraded = upgrading.await?;
+    let upgraded: Upgraded = on_upgrade.await?;
     let parts = upgraded
         .downcast::<TokioIo<TcpStream>>()
         .map_err(|_| "the connection is no bare socket")?;
@@ -255,12 +269,12 @@ async fn take_upgraded_socket(
 fn start_event_stream(
     source: Source,
     headers: &HeaderMap,
-    wanted: &Subscribe,
+    subscription: &Subscribe,
     pulse: Arc<Pulse>,
     permit: Option<FeedPermit>,
 ) -> Result<Response<AnswerBody>, Problem> {
-    let filter = source.filter(wanted)?;
-    let last_seen = headers
+    let filter = source.filter(subscription)?;
+    let last_event_id = headers
         .get(LAST_EVENT_ID)
         .and_then(|id| id.to_str().ok())
         .and_then(|id| id.split_once('-'))
@@ -268,43 +282,43 @@ fn start_event_stream(
             Some((epoch.parse::<u64>().ok()?, offset.parse::<u64>().ok()?))
         });
     let feed = source.feed();
-    let resume = match last_seen {
+    let resume_position = match last_event_id {
         Some((epoch, offset)) => Some((Some(epoch), offset.saturating_add(1))),
-        None => wanted.from.map(|from| (wanted.epoch, from)),
+        None => subscription.from.map(|from| (subscription.epoch, from)),
     };
-    let (cursor, why) = match resume {
+    let (cursor, gap_reason) = match resume_position {
         // The client's position is from another run of the node, so report a gap and then send all buffered events.
         Some((Some(epoch), _)) if epoch != feed.epoch() => (0, GapReason::Restarted),
         // Treat an offset beyond the newest event as coming from another run too.
         Some((_, from)) if from > feed.head() => (0, GapReason::Restarted),
         Some((_, from)) => (from, GapReason::Expired),
-        None if source.requests.is_some() => (feed.head(), GapReason::Lagging),
+        None if source.request_feed.is_some() => (feed.head(), GapReason::Lagging),
         None => (feed.head(), GapReason::Expired),
     };
-    let seat = feed
+    let stream_slot = feed
         .reserve_stream()
         .ok_or_else(|| Problem::busy("there is no room for another stream"))?;
-    let reading = Reading {
+    let reader = Reading {
         filter,
         cursor,
-        why,
+        gap_reason,
         stats_seen: 0,
         sent_position: None,
-        head: feed.watch(),
+        head_receiver: feed.watch(),
         pulse,
         permit,
-        _seat: seat,
+        _stream_slot: stream_slot,
         _watcher: source.watch_requests()?,
         source,
     };
-    let pieces = futures_util::stream::unfold(reading, |mut reading| async move {
-        let piece = reading.next().await?;
-        Some((Ok::<_, Infallible>(Frame::data(piece)), reading))
+    let chunks = futures_util::stream::unfold(reader, |mut reader| async move {
+        let chunk = reader.next().await?;
+        Some((Ok::<_, Infallible>(Frame::data(chunk)), reader))
     });
-    let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(pieces)));
-    let answer = response.headers_mut();
-    answer.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    answer.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(chunks)));
+    let response_headers = response.headers_mut();
+    response_headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    response_headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
 
@@ -314,55 +328,55 @@ struct Reading {
     filter: Filter,
     cursor: u64,
     /// The reason to report in the next `gap` event, which tells the client that it has missed events.
-    why: GapReason,
+    gap_reason: GapReason,
     stats_seen: u64,
     /// The last position that was sent to the client.
     sent_position: Option<u64>,
-    head: watch::Receiver<u64>,
+    head_receiver: watch::Receiver<u64>,
     pulse: Arc<Pulse>,
     permit: Option<FeedPermit>,
-    _seat: StreamSeat,
+    _stream_slot: StreamSeat,
     _watcher: Option<RequestWatcher>,
 }
 
 impl Reading {
     /// Waits for the next body chunk. Returns `None` if the node is stopping or the client's token was revoked.
     async fn next(&mut self) -> Option<Bytes> {
-        let heartbeat = self.source.feed().limits().heartbeat;
+        let heartbeat_interval = self.source.feed().limits().heartbeat;
         // Mark the connection as active. It polls for another chunk only when it has room to send, so the client must be reading.
         self.pulse.beat();
         loop {
-            self.head.borrow_and_update();
+            self.head_receiver.borrow_and_update();
             if self.source.feed().is_stopping()
                 || self.permit.as_ref().is_some_and(FeedPermit::is_revoked)
             {
                 return None;
             }
-            let (piece, more) = self.format_batch();
-            if !piece.is_empty() {
-                return Some(piece);
+            let (chunk, has_more) = self.format_batch();
+            if !chunk.is_empty() {
+                return Some(chunk);
             }
             // With no events to send, announce the position as an `id` without data. That fires no event in a browser, but lets the client
             // resume from there.
-            let place = self.cursor.saturating_sub(1);
+            let position = self.cursor.saturating_sub(1);
             if self.sent_position.is_none() {
-                return Some(self.announce_position(place));
+                return Some(self.announce_position(position));
             }
-            if more {
+            if has_more {
                 tokio::task::yield_now().await;
-            } else if self.wait_for_change(heartbeat).await.is_none() {
-                return Some(self.announce_position(place));
+            } else if self.wait_for_change(heartbeat_interval).await.is_none() {
+                return Some(self.announce_position(position));
             }
         }
     }
 
-    fn announce_position(&mut self, place: u64) -> Bytes {
-        self.sent_position = Some(place);
-        Bytes::from(format!("id: {}-{place}\n\n", self.source.feed().epoch()))
+    fn announce_position(&mut self, position: u64) -> Bytes {
+        self.sent_position = Some(position);
+        Bytes::from(format!("id: {}-{position}\n\n", self.source.feed().epoch()))
     }
 
-    async fn wait_for_change(&mut self, time: Duration) -> Option<()> {
-        tokio::time::timeout(time, self.head.changed()).await.ok()?.ok()
+    async fn wait_for_change(&mut self, timeout: Duration) -> Option<()> {
+        tokio::time::timeout(timeout, self.head_receiver.changed()).await.ok()?.ok()
     }
 
     /// Formats the next batch of events as server-sent events. The flag is true if the batch was full, so more events may be pending.
@@ -373,7 +387,7 @@ impl Reading {
         if let Some((from, to)) = batch.gap {
             let gap = serde_json::json!({
                 "offset": to, "kind": "gap", "key": "", "node": feed.node(),
-                "timestamp": crate::clock::now_ms(), "from": from, "to": to, "reason": std::mem::replace(&mut self.why, GapReason::Lagging),
+                "timestamp": crate::clock::now_ms(), "from": from, "to": to, "reason": std::mem::replace(&mut self.gap_reason, GapReason::Lagging),
             });
             write_event(
                 &mut out,
@@ -384,8 +398,9 @@ impl Reading {
             );
         }
         for slot in &batch.slots {
-            let lives = slot.expires_ms.is_none_or(|end| crate::clock::now_ms() < end);
-            if lives && self.filter.matches(slot) {
+            let is_unexpired =
+                slot.expires_ms.is_none_or(|expires_ms| crate::clock::now_ms() < expires_ms);
+            if is_unexpired && self.filter.matches(slot) {
                 write_event(
                     &mut out,
                     feed.epoch(),
@@ -395,7 +410,7 @@ impl Reading {
                 );
             }
         }
-        self.cursor = batch.next;
+        self.cursor = batch.next_offset;
         if self.filter.wants(Kind::Stats)
             && batch.slots.len() < MAX_EVENTS_PER_CHUNK
             && let Some(slot) = feed.newer_stats(&mut self.stats_seen)

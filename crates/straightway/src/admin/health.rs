@@ -70,7 +70,7 @@ pub(super) struct HealthSigns<'a> {
     pub(super) disks: &'a [DiskReport],
     /// The path of a member's data folder, if it is full or nearly so.
     pub(super) full_data_folder: Option<&'a Path>,
-    pub(super) troubles: TroubleCounts,
+    pub(super) error_counts: TroubleCounts,
     /// Whether the node may have missed purges. If so, its cached responses or its list of artifacts protected from eviction may still
     /// include purged content.
     pub(super) is_in_doubt: bool,
@@ -86,14 +86,14 @@ pub(super) struct ClusterSigns {
     has_leader: bool,
     has_lease: bool,
     /// The IDs of the members that do not respond.
-    silent: Vec<u64>,
+    unresponsive_members: Vec<u64>,
 }
 
 impl From<&Metrics> for ClusterSigns {
     fn from(metrics: &Metrics) -> Self {
-        let silent =
+        let unresponsive_members =
             metrics.peers.iter().filter(|peer| !peer.healthy).map(|peer| peer.id).collect();
-        Self { has_leader: metrics.has_leader, has_lease: metrics.lease_held, silent }
+        Self { has_leader: metrics.has_leader, has_lease: metrics.lease_held, unresponsive_members }
     }
 }
 
@@ -187,7 +187,7 @@ impl Health {
 
     fn check_cache(&mut self, signs: HealthSigns<'_>) {
         // Losing one of several disks only degrades the node, because the objects on the other disks remain available.
-        let of_loss =
+        let loss_status =
             if signs.disks.len() > 1 { HealthStatus::Degraded } else { HealthStatus::Failing };
         for disk in signs.disks {
             let path = &disk.path.to_string_lossy();
@@ -195,45 +195,46 @@ impl Health {
                 self.add(HealthStatus::Failing, ReasonKind::Disk, path, STALLED_MESSAGE);
             }
             if let Some(text) = loss_message(disk.presence) {
-                self.add(of_loss, ReasonKind::Disk, path, text);
+                self.add(loss_status, ReasonKind::Disk, path, text);
             }
-            if let Some(why) = &disk.fault {
+            if let Some(fault) = &disk.fault {
                 let text = format!(
-                    "the node goes on without the disk {path} and its objects ({why}); repair or replace it and restart \
+                    "the node goes on without the disk {path} and its objects ({fault}); repair or replace it and restart \
                      the node, or leave it out of --cache"
                 );
-                self.add(of_loss, ReasonKind::Disk, path, &text);
+                self.add(loss_status, ReasonKind::Disk, path, &text);
             }
         }
         // `signs.troubles` sums the counters of all disks, so each health reason names the disk with the highest count.
-        let worst = |count: fn(&CacheStats) -> u64| {
-            let worst =
+        let worst_disk = |count: fn(&CacheStats) -> u64| {
+            let worst_disk =
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
-            worst.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
+            worst_disk.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
         };
-        let TroubleCounts { io_errors, damaged, index_evictions } = signs.troubles;
-        let check = "check the device and the kernel's log";
+        let TroubleCounts { io_errors, checksum_failures: damaged, index_evictions } =
+            signs.error_counts;
+        let advice = "check the device and the kernel's log";
         if io_errors > 0 {
-            let failed = if io_errors == 1 {
+            let failed_operations = if io_errors == 1 {
                 "1 read or write".to_owned()
             } else {
                 format!("{io_errors} reads or writes")
             };
-            let text = format!("{failed} of the cache file failed recently; {check}");
+            let text = format!("{failed_operations} of the cache file failed recently; {advice}");
             self.add(
                 HealthStatus::Degraded,
                 ReasonKind::Disk,
-                &worst(|troubles| troubles.io_errors),
+                &worst_disk(|stats| stats.io_errors),
                 &text,
             );
         }
         if damaged > 0 {
             let objects = count_with_noun(damaged, "damaged object");
-            let text = format!("the node recently dropped {objects} from the cache file; {check}");
+            let text = format!("the node recently dropped {objects} from the cache file; {advice}");
             self.add(
                 HealthStatus::Degraded,
                 ReasonKind::Disk,
-                &worst(|troubles| troubles.checksum_failures),
+                &worst_disk(|stats| stats.checksum_failures),
                 &text,
             );
         }
@@ -246,7 +247,7 @@ impl Health {
             self.add(
                 HealthStatus::Degraded,
                 ReasonKind::Index,
-                &worst(|troubles| troubles.index_evictions),
+                &worst_disk(|stats| stats.index_evictions),
                 &text,
             );
         }
@@ -271,10 +272,10 @@ impl Health {
             };
             self.add(HealthStatus::Degraded, ReasonKind::Keep, name, &text);
         }
-        if let Some(more @ 1..) = losses.len().checked_sub(MAX_LISTED_LOSSES) {
+        if let Some(omitted_count @ 1..) = losses.len().checked_sub(MAX_LISTED_LOSSES) {
             let text = format!(
                 "files of {} are lost too; straightway ls KIND: shows them",
-                count_with_noun(more, "further keep")
+                count_with_noun(omitted_count, "further keep")
             );
             self.add(HealthStatus::Degraded, ReasonKind::Keep, "", &text);
         }
@@ -284,22 +285,23 @@ impl Health {
     /// they are grouped into at most two reports: one for lack of space, and one for other causes.
     fn check_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
         for lacks_room in [true, false] {
-            let mut short: Vec<_> = shortages
+            let mut affected_keeps: Vec<_> = shortages
                 .iter()
                 .filter(|(_, shortage)| shortage.lacks_room == lacks_room)
                 .collect();
-            short.sort_by_key(|(_, shortage)| shortage.replicas);
-            let Some((subject, worst)) = short.first() else { continue };
-            let named = short.iter().take(MAX_LISTED_SHORTAGES);
+            affected_keeps.sort_by_key(|(_, shortage)| shortage.replicas);
+            let Some((subject, worst_shortage)) = affected_keeps.first() else { continue };
+            let listed_keeps = affected_keeps.iter().take(MAX_LISTED_SHORTAGES);
             let mut parts: Vec<_> =
-                named.map(|(name, shortage)| format!("{name} has {shortage}")).collect();
-            if let more @ 1.. = short.len() - parts.len() {
+                listed_keeps.map(|(name, shortage)| format!("{name} has {shortage}")).collect();
+            if let omitted_count @ 1.. = affected_keeps.len() - parts.len() {
                 parts.push(format!(
                     "and replicas of {} are missing",
-                    count_with_noun(more, "further keep")
+                    count_with_noun(omitted_count, "further keep")
                 ));
             }
-            let text = format!("the keep {}, because {}", parts.join(", "), worst.advice());
+            let text =
+                format!("the keep {}, because {}", parts.join(", "), worst_shortage.advice());
             self.add(HealthStatus::Degraded, ReasonKind::Replicas, subject, &text);
         }
     }
@@ -315,7 +317,7 @@ impl Health {
                         leader with straightway cluster status";
             self.add(HealthStatus::Failing, ReasonKind::Lease, "", text);
         }
-        for id in &cluster.silent {
+        for id in &cluster.unresponsive_members {
             let text = format!(
                 "member {id} does not answer; start it or check the network, or give it up with straightway cluster remove {id}"
             );
@@ -329,7 +331,7 @@ fn describe_outage(
     Outage { fault, requests, age, is_mirrored, .. }: Outage,
 ) -> String {
     let is_folder = origin.starts_with('/');
-    let (what, advice) = match fault {
+    let (problem, advice) = match fault {
         _ if is_folder => ("cannot be read", "check that the folder is mounted and readable"),
         OriginFault::Unreachable => {
             ("cannot be reached", "check that it runs, and its address and certificate")
@@ -345,9 +347,12 @@ fn describe_outage(
     } else {
         advice.to_owned()
     };
-    let failed = if requests == 1 { "request".to_owned() } else { format!("{requests} requests") };
+    let failed_requests =
+        if requests == 1 { "request".to_owned() } else { format!("{requests} requests") };
     let age = human_duration(Duration::from_secs(age.as_secs().max(1)));
-    format!("the origin {origin} {what} (the last {failed} failed, {age} ago); {advice}")
+    format!(
+        "the origin {origin} {problem} (the last {failed_requests} failed, {age} ago); {advice}"
+    )
 }
 
 #[cfg(test)]
@@ -393,15 +398,18 @@ mod tests {
             is_draining: false,
             disks: &sound,
             full_data_folder: None,
-            troubles: none,
+            error_counts: none,
             losses: &[],
             shortages: &[],
             is_in_doubt: false,
             origins: &[],
             cluster: None,
         };
-        let cluster =
-            |has_leader, has_lease, silent| ClusterSigns { has_leader, has_lease, silent };
+        let cluster = |has_leader, has_lease, silent| ClusterSigns {
+            has_leader,
+            has_lease,
+            unresponsive_members: silent,
+        };
         let whole = cluster(true, true, vec![]);
         let short = cluster(true, true, vec![3]);
         let alone = cluster(false, false, vec![2]);
@@ -424,16 +432,19 @@ mod tests {
             (HealthSigns { disks: &missing, ..well }, "failing disk=file"),
             (HealthSigns { disks: &several, ..well }, "degraded disk=file disk=other"),
             (
-                HealthSigns { troubles: TroubleCounts { io_errors: 1, ..none }, ..well },
+                HealthSigns { error_counts: TroubleCounts { io_errors: 1, ..none }, ..well },
                 "degraded disk=file",
             ),
             (
-                HealthSigns { troubles: TroubleCounts { damaged: 1, ..none }, ..well },
+                HealthSigns {
+                    error_counts: TroubleCounts { checksum_failures: 1, ..none },
+                    ..well
+                },
                 "degraded disk=file",
             ),
             (HealthSigns { origins: &spared, ..well }, "degraded origin=http://a:80"),
             (
-                HealthSigns { origins: &needed, troubles: index, ..well },
+                HealthSigns { origins: &needed, error_counts: index, ..well },
                 "failing origin=http://a:80 index=file",
             ),
             (HealthSigns { cluster: Some(&short), ..well }, "degraded member=3"),

@@ -56,9 +56,9 @@ pub(super) struct StatsHistory(Mutex<Kept>);
 struct Kept {
     samples: VecDeque<Sample>,
     /// Samples older than those in `samples`, merged into five-minute periods.
-    long_samples: VecDeque<Sample>,
+    merged_samples: VecDeque<Sample>,
     /// The time of the newest sample and the counter values at that time. The next sample measures its increase from these values.
-    last: Option<(Instant, CounterValues)>,
+    baseline: Option<(Instant, CounterValues)>,
     /// The recent counters of origins and routes, each with its time in milliseconds since the Unix epoch.
     records: VecDeque<(u64, CounterRecord)>,
     old_records: VecDeque<(u64, CounterRecord)>,
@@ -69,15 +69,15 @@ struct Kept {
 struct Sample {
     /// When the period ended, in milliseconds since the Unix epoch.
     end_ms: u64,
-    lasted: Duration,
-    grown: CounterValues,
+    duration: Duration,
+    increase: CounterValues,
 }
 
 /// A timestamped snapshot of the node's counters.
 struct Moment {
-    at: Instant,
+    captured_at: Instant,
     unix_ms: u64,
-    figures: CounterValues,
+    counters: CounterValues,
     record: CounterRecord,
 }
 
@@ -128,15 +128,15 @@ impl StatsHistory {
 }
 
 fn parse_range_s(query: &str) -> Result<u64, Problem> {
-    let known = 60..=MAX_RANGE_S;
+    let valid_range = 60..=MAX_RANGE_S;
     match query.strip_prefix("range_s=").map(str::parse) {
         None if query.is_empty() => Ok(DEFAULT_RANGE_S),
-        Some(Ok(range_s)) if known.contains(&range_s) => Ok(range_s),
+        Some(Ok(range_s)) if valid_range.contains(&range_s) => Ok(range_s),
         _ => {
             let detail = format!(
                 "only range_s is known here, in seconds from {} to {}",
-                known.start(),
-                known.end()
+                valid_range.start(),
+                valid_range.end()
             );
             Err(Problem::new(StatusCode::BAD_REQUEST, detail))
         }
@@ -146,8 +146,13 @@ fn parse_range_s(query: &str) -> Result<u64, Problem> {
 impl Moment {
     fn capture(node: &NodeState) -> Self {
         let snapshot = StatsSnapshot::capture(node);
-        let figures = CounterValues::from_snapshot(&snapshot);
-        Self { at: Instant::now(), unix_ms: now_ms(), figures, record: snapshot.routes.into() }
+        let counters = CounterValues::from_snapshot(&snapshot);
+        Self {
+            captured_at: Instant::now(),
+            unix_ms: now_ms(),
+            counters,
+            record: snapshot.routes.into(),
+        }
     }
 }
 
@@ -156,8 +161,8 @@ impl Default for Kept {
         // Allocate the full capacity now, because a deque that grows by doubling would use more memory than it needs.
         Self {
             samples: VecDeque::with_capacity(MAX_SAMPLES),
-            long_samples: VecDeque::new(),
-            last: None,
+            merged_samples: VecDeque::new(),
+            baseline: None,
             records: VecDeque::with_capacity(MAX_RECORDS),
             old_records: VecDeque::new(),
         }
@@ -169,15 +174,16 @@ impl Kept {
         if self.samples.len() == MAX_SAMPLES {
             self.combine_oldest_sample();
         }
-        if let Some((at, figures)) = &self.last {
+        if let Some((captured_at, counters)) = &self.baseline {
             self.samples.push_back(Sample {
                 end_ms: now.unix_ms,
-                lasted: now.at.saturating_duration_since(*at),
-                grown: now.figures.since(figures),
+                duration: now.captured_at.saturating_duration_since(*captured_at),
+                increase: now.counters.since(counters),
             });
         }
-        self.last = Some((now.at, now.figures));
-        let is_due = |(then_ms, _): &(u64, _)| now.unix_ms.abs_diff(*then_ms) >= RECORD_INTERVAL_MS;
+        self.baseline = Some((now.captured_at, now.counters));
+        let is_due =
+            |(recorded_ms, _): &(u64, _)| now.unix_ms.abs_diff(*recorded_ms) >= RECORD_INTERVAL_MS;
         if self.records.back().is_none_or(is_due) {
             if self.records.len() == MAX_RECORDS {
                 self.thin_oldest_record();
@@ -189,24 +195,24 @@ impl Kept {
     fn combine_oldest_sample(&mut self) {
         let Some(oldest) = self.samples.pop_front() else { return };
         let period = |sample: &Sample| sample.end_ms / 1000 / LONG_SAMPLE_INTERVAL.as_secs();
-        if let Some(long) =
-            self.long_samples.back_mut().filter(|sample| period(sample) == period(&oldest))
+        if let Some(merged_sample) =
+            self.merged_samples.back_mut().filter(|sample| period(sample) == period(&oldest))
         {
-            long.end_ms = oldest.end_ms;
-            long.lasted += oldest.lasted;
-            return long.grown.add(&oldest.grown);
+            merged_sample.end_ms = oldest.end_ms;
+            merged_sample.duration += oldest.duration;
+            return merged_sample.increase.add(&oldest.increase);
         }
-        if self.long_samples.len() == MAX_LONG_SAMPLES {
-            self.long_samples.pop_front();
+        if self.merged_samples.len() == MAX_LONG_SAMPLES {
+            self.merged_samples.pop_front();
         }
-        self.long_samples.reserve_exact(MAX_LONG_SAMPLES - self.long_samples.len());
-        self.long_samples.push_back(oldest);
+        self.merged_samples.reserve_exact(MAX_LONG_SAMPLES - self.merged_samples.len());
+        self.merged_samples.push_back(oldest);
     }
 
     fn thin_oldest_record(&mut self) {
         let Some(oldest) = self.records.pop_front() else { return };
         let is_due =
-            |(then_ms, _): &(u64, _)| oldest.0.abs_diff(*then_ms) >= OLD_RECORD_INTERVAL_MS;
+            |(recorded_ms, _): &(u64, _)| oldest.0.abs_diff(*recorded_ms) >= OLD_RECORD_INTERVAL_MS;
         if self.old_records.back().is_none_or(is_due) {
             if self.old_records.len() == MAX_OLD_RECORDS {
                 self.old_records.pop_front();
@@ -218,78 +224,81 @@ impl Kept {
     fn answer(&self, range_s: u64, now: &Moment) -> HistoryAnswer {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
         // Use coarse steps only once merged samples exist. A node that has just started has few samples and shows each of them.
-        let is_long = range_s > MAX_SAMPLES as u64 * SAMPLE_INTERVAL.as_secs()
-            && !self.long_samples.is_empty();
-        let samples = self.long_samples.iter().filter(|_| is_long).chain(&self.samples);
+        let is_long_range = range_s > MAX_SAMPLES as u64 * SAMPLE_INTERVAL.as_secs()
+            && !self.merged_samples.is_empty();
+        let samples = self.merged_samples.iter().filter(|_| is_long_range).chain(&self.samples);
         let first_ms = samples.clone().next().map_or(now.unix_ms, |sample| sample.end_ms);
         let covered_s = (now.unix_ms.saturating_sub(first_ms) / 1000).clamp(1, range_s);
-        let period = if is_long { LONG_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
+        let period = if is_long_range { LONG_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
         let step_s = covered_s.div_ceil(MAX_POINTS).next_multiple_of(period.as_secs());
         let mut steps: Vec<(u64, Duration, CounterValues)> = Vec::new();
         for sample in samples.filter(|sample| sample.end_ms > since_ms) {
-            let begins_s = sample.end_ms / 1000 / step_s * step_s;
+            let start_s = sample.end_ms / 1000 / step_s * step_s;
             match steps.last_mut() {
-                Some((known, lasted, sum)) if *known == begins_s => {
-                    *lasted += sample.lasted;
-                    sum.add(&sample.grown);
+                Some((last_start_s, duration, sum)) if *last_start_s == start_s => {
+                    *duration += sample.duration;
+                    sum.add(&sample.increase);
                 }
-                _ => steps.push((begins_s, sample.lasted, sample.grown.clone())),
+                _ => steps.push((start_s, sample.duration, sample.increase.clone())),
             }
         }
         let mut columns: BTreeMap<&'static str, Vec<Value>> = BTreeMap::new();
-        let (mut covered, mut total) = self.since_last_sample(now);
-        for (begins_s, lasted, sum) in &steps {
-            covered += *lasted;
+        let (mut total_duration, mut total) = self.since_last_sample(now);
+        for (start_s, duration, sum) in &steps {
+            total_duration += *duration;
             total.add(sum);
-            columns.entry("time_s").or_default().push((*begins_s).into());
-            for (name, value) in json_fields(*lasted, sum) {
+            columns.entry("time_s").or_default().push((*start_s).into());
+            for (name, value) in json_fields(*duration, sum) {
                 columns.entry(name).or_default().push(value);
             }
         }
-        let (lasted, sum) = self.latest_period(now);
-        let now_is = json_fields(lasted, &sum).collect();
-        let at_start = CounterRecord::default();
-        let before =
-            self.old_records.iter().chain(&self.records).rfind(|(then_ms, _)| *then_ms <= since_ms);
-        let before = before.map_or(&at_start, |(_, record)| record);
+        let (duration, sum) = self.latest_period(now);
+        let latest_stats = json_fields(duration, &sum).collect();
+        let empty_record = CounterRecord::default();
+        let baseline = self
+            .old_records
+            .iter()
+            .chain(&self.records)
+            .rfind(|(recorded_ms, _)| *recorded_ms <= since_ms);
+        let baseline = baseline.map_or(&empty_record, |(_, record)| record);
         HistoryAnswer {
             now_ms: now.unix_ms,
             range_s,
             step_s,
-            now: now_is,
-            total: json_fields(covered, &total).collect(),
+            now: latest_stats,
+            total: json_fields(total_duration, &total).collect(),
             steps: columns,
-            origins: now.record.origins_since(before),
-            routes: now.record.routes_since(before),
+            origins: now.record.origins_since(baseline),
+            routes: now.record.routes_since(baseline),
         }
     }
 
     /// Returns the time since the newest sample, and the increase of the counters in that time.
     fn since_last_sample(&self, now: &Moment) -> (Duration, CounterValues) {
-        let Some((at, figures)) = &self.last else { return Default::default() };
-        (now.at.saturating_duration_since(*at), now.figures.since(figures))
+        let Some((captured_at, counters)) = &self.baseline else { return Default::default() };
+        (now.captured_at.saturating_duration_since(*captured_at), now.counters.since(counters))
     }
 
     /// Returns the length of the most recent period and the increase of the counters in it. The period extends back over whole samples
     /// until it covers at least [`MIN_LATEST_PERIOD`].
     fn latest_period(&self, now: &Moment) -> (Duration, CounterValues) {
-        let (mut lasted, mut sum) = self.since_last_sample(now);
+        let (mut duration, mut sum) = self.since_last_sample(now);
         for sample in self.samples.iter().rev() {
-            if lasted >= MIN_LATEST_PERIOD {
+            if duration >= MIN_LATEST_PERIOD {
                 break;
             }
-            lasted += sample.lasted;
-            sum.add(&sample.grown);
+            duration += sample.duration;
+            sum.add(&sample.increase);
         }
-        (lasted, sum)
+        (duration, sum)
     }
 }
 
 fn json_fields(
-    lasted: Duration,
+    duration: Duration,
     sum: &CounterValues,
 ) -> impl Iterator<Item = (&'static str, Value)> {
-    let seconds = ("seconds", Value::from(lasted.as_secs_f64()));
+    let seconds = ("seconds", Value::from(duration.as_secs_f64()));
     std::iter::once(seconds).chain(sum.named_values().map(|(name, value)| (name, value.into())))
 }
 
@@ -308,9 +317,9 @@ mod tests {
         let mut route: RouteCounts = RouteCounts::default();
         route.requests[Served::Hit as usize] = requests;
         Moment {
-            at: started + Duration::from_secs(second),
+            captured_at: started + Duration::from_secs(second),
             unix_ms: 1_800_000_000_000 + second * 1000,
-            figures: CounterValues::counted(requests),
+            counters: CounterValues::counted(requests),
             record: CounterRecord { origins: vec![origin], routes: vec![("r".into(), route)] },
         }
     }
@@ -353,7 +362,7 @@ mod tests {
             kept.add_sample(moment(started, second));
         }
         assert_eq!(
-            (kept.long_samples.len(), kept.old_records.len()),
+            (kept.merged_samples.len(), kept.old_records.len()),
             (MAX_LONG_SAMPLES, MAX_OLD_RECORDS)
         );
         let answer = kept.answer(MAX_RANGE_S, &moment(started, 30 * 3600));

@@ -44,28 +44,31 @@ pub(super) async fn answer(
         Method::POST => {
             authorize(node, request.headers(), GuardedAction::Purge)?;
             let token = member_token(node, request.headers());
-            let connection = request.extensions().clone();
-            let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
-            let paths: usize = wanted.keeps.iter().map(|keep| keep.files.len()).sum();
-            let _turn = swap_permit_if_short(turn, paths);
+            let extensions = request.extensions().clone();
+            let (permit, keep_request) = read_paths::<KeepRequest>(request).await?;
+            let path_count: usize = keep_request.keeps.iter().map(|keep| keep.files.len()).sum();
+            let _permit = swap_permit_if_short(permit, path_count);
             json_response(
-                &with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?,
+                &with_pulse(&extensions, node.artifacts.keep(keep_request, token, requester))
+                    .await?,
             )
         }
         Method::DELETE => {
             authorize(node, request.headers(), GuardedAction::Purge)?;
             let mut name = None;
-            let mut lock = None;
+            let mut lock_file = None;
             for parameter in parameters(request.uri().query().unwrap_or_default()) {
                 match parameter? {
                     ("name", value) => name = Some(value),
-                    ("lock", value) => lock = Some(value),
+                    ("lock", value) => lock_file = Some(value),
                     (other, _) => return Err(unknown_parameter(other, "name and lock")),
                 }
             }
             let name =
                 name.ok_or_else(|| bad_request("give the name or the path of a keep as ?name="))?;
-            json_response(&node.artifacts.keeps.release(&name, lock.as_deref(), requester).await?)
+            json_response(
+                &node.artifacts.keeps.release(&name, lock_file.as_deref(), requester).await?,
+            )
         }
         _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
@@ -81,24 +84,25 @@ pub(super) async fn answer_leases(
     authorize(node, request.headers(), GuardedAction::Purge)?;
     match *request.method() {
         Method::POST => {
-            let connection = request.extensions().clone();
-            let (turn, wanted) = read_paths::<LeaseRequest>(request).await?;
-            let _turn = swap_permit_if_short(turn, wanted.files.len());
+            let extensions = request.extensions().clone();
+            let (permit, lease_request) = read_paths::<LeaseRequest>(request).await?;
+            let _permit = swap_permit_if_short(permit, lease_request.files.len());
             json_response(
-                &with_pulse(&connection, node.artifacts.keeps.lease(wanted, requester)).await?,
+                &with_pulse(&extensions, node.artifacts.keeps.lease(lease_request, requester))
+                    .await?,
             )
         }
         Method::DELETE => {
-            let mut lease = None;
+            let mut lease_id = None;
             for parameter in parameters(request.uri().query().unwrap_or_default()) {
                 match parameter? {
-                    ("lease", value) => lease = value.parse().ok(),
+                    ("lease", value) => lease_id = value.parse().ok(),
                     (other, _) => return Err(unknown_parameter(other, "lease")),
                 }
             }
-            let lease =
-                lease.ok_or_else(|| bad_request("give the number of a lease as ?lease="))?;
-            node.artifacts.keeps.end_lease(lease, requester).await;
+            let lease_id =
+                lease_id.ok_or_else(|| bad_request("give the number of a lease as ?lease="))?;
+            node.artifacts.keeps.end_lease(lease_id, requester).await;
             json_response(&serde_json::json!({}))
         }
         _ => Err(Problem::method("POST, DELETE")),
@@ -112,9 +116,10 @@ async fn read_paths<T: DeserializeOwned>(
     let read = async {
         (BODY_PERMITS.acquire().await.ok(), read_json_up_to(request, MAX_BODY_BYTES).await)
     };
-    let late = |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
-    let (turn, body) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
-    Ok((turn, body?))
+    let timeout_error =
+        |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
+    let (permit, body) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(timeout_error)?;
+    Ok((permit, body?))
 }
 
 /// Handles `POST /api/choices`. For each named model, records that the operator wants only the files that are stored now. The model then
@@ -126,14 +131,14 @@ pub(super) async fn answer_choices(
 ) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
-    let model = |name: &String| {
+    let parse_model = |name: &String| {
         name.parse::<ArtifactName>()
             .ok()
             .filter(|name| name.kind.is_hub() && name.version.is_some())
     };
     let names = names
         .iter()
-        .map(model)
+        .map(parse_model)
         .collect::<Option<_>>()
         .ok_or_else(|| bad_request("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
@@ -147,14 +152,14 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Lets a request with few `paths` trade `turn`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns the
-/// permit to hold. A request can spend hours replicating files. Holding `turn` that long could block other `warm` runs, which need
+/// Lets a request with few `path_count` trade `permit`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns the
+/// permit to hold. A request can spend hours replicating files. Holding `permit` that long could block other `warm` runs, which need
 /// [`BODY_PERMITS`] to renew their leases.
 fn swap_permit_if_short(
-    turn: Option<SemaphorePermit<'static>>,
-    paths: usize,
+    permit: Option<SemaphorePermit<'static>>,
+    path_count: usize,
 ) -> Option<SemaphorePermit<'static>> {
-    SHORT_BODY_PERMITS.try_acquire().ok().filter(|_| paths <= MAX_SHORT_BODY_PATHS).or(turn)
+    SHORT_BODY_PERMITS.try_acquire().ok().filter(|_| path_count <= MAX_SHORT_BODY_PATHS).or(permit)
 }
 
 #[cfg(test)]

@@ -64,50 +64,51 @@ fn render_open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
 /// Converts OpenMetrics to the Prometheus text format. In that format, a counter's metadata lines include the `_total` suffix. Times are
 /// converted to seconds, as `promtool check metrics` requires.
 fn to_prometheus_text(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     let mut help = None;
     for line in text.lines() {
-        let Some(described) = line.strip_prefix("# ") else {
-            append_sample(&mut plain, line);
+        let Some(metadata) = line.strip_prefix("# ") else {
+            append_sample(&mut output, line);
             continue;
         };
-        let mut words = described.splitn(3, ' ');
+        let mut words = metadata.splitn(3, ' ');
         match (words.next(), words.next(), words.next()) {
             (Some("HELP"), Some(_), Some(text)) => help = Some(text),
             (Some("TYPE"), Some(name), Some(kind)) => {
-                let end = if kind == "counter" { "_total" } else { "" };
+                let suffix = if kind == "counter" { "_total" } else { "" };
                 let (name, unit, _) = seconds_conversion(name);
                 if let Some(text) = help.take() {
-                    plain.extend(["# HELP ", name, unit, end, " ", text, "\n"]);
+                    output.extend(["# HELP ", name, unit, suffix, " ", text, "\n"]);
                 }
-                plain.extend(["# TYPE ", name, unit, end, " ", kind, "\n"]);
+                output.extend(["# TYPE ", name, unit, suffix, " ", kind, "\n"]);
             }
             _ => {}
         }
     }
-    plain
+    output
 }
 
-/// Appends the metric sample `line` to `plain`, converting milliseconds and nanoseconds to seconds.
-fn append_sample(plain: &mut String, line: &str) {
+/// Appends the metric sample `line` to `output`, converting milliseconds and nanoseconds to seconds.
+fn append_sample(output: &mut String, line: &str) {
     let (name, rest) = line.split_at(line.find(['{', ' ']).unwrap_or(line.len()));
-    let (name, unit, parts) = seconds_conversion(name);
-    plain.extend([name, unit]);
+    let (name, unit, divisor) = seconds_conversion(name);
+    output.extend([name, unit]);
     match rest.rsplit_once(' ').map(|(labels, value)| (labels, value.parse::<f64>())) {
-        Some((labels, Ok(value))) if parts > 1.0 => {
-            plain.extend([labels, " ", &(value / parts).to_string()]);
+        Some((labels, Ok(value))) if divisor > 1.0 => {
+            output.extend([labels, " ", &(value / divisor).to_string()]);
         }
-        _ => plain.push_str(rest),
+        _ => output.push_str(rest),
     }
-    plain.push('\n');
+    output.push('\n');
 }
 
 /// Returns `(base name, new suffix, divisor)` for converting a metric to seconds: `"wait_ms"` gives `("wait", "_seconds", 1e3)`. A name
 /// without `_ms` or `_ns` gives `(name, "", 1.0)`.
 fn seconds_conversion(name: &str) -> (&str, &str, f64) {
     let parts = [("_ms", 1e3), ("_ns", 1e9)];
-    let found = parts.into_iter().find_map(|(unit, parts)| Some((name.strip_suffix(unit)?, parts)));
-    found.map_or((name, "", 1.0), |(name, parts)| (name, "_seconds", parts))
+    let conversion =
+        parts.into_iter().find_map(|(unit, parts)| Some((name.strip_suffix(unit)?, parts)));
+    conversion.map_or((name, "", 1.0), |(name, parts)| (name, "_seconds", parts))
 }
 
 #[derive(Debug)]
@@ -166,7 +167,7 @@ impl Collector for Once {
 }
 
 fn to_owned_labels(counts: &[(&'static str, u64)]) -> Vec<(String, u64)> {
-    counts.iter().map(|(why, count)| ((*why).to_owned(), *count)).collect()
+    counts.iter().map(|(label, count)| ((*label).to_owned(), *count)).collect()
 }
 
 fn encode_cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
@@ -195,12 +196,12 @@ fn encode_wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Res
     let name = "cluster_wire_message";
     let kind = MetricType::Histogram;
     let mut family = encoder.encode_descriptor(name, help, Some(&Unit::Bytes), kind)?;
-    for (direction, passed) in [("sent", &wire.sent), ("received", &wire.received)] {
+    for (direction, traffic) in [("sent", &wire.sent), ("received", &wire.received)] {
         let bounds = SIZE_BOUNDS.into_iter().map(|bytes| bytes as f64).chain([f64::INFINITY]);
-        let buckets: Vec<(f64, u64)> = bounds.zip(passed.sizes).collect();
+        let buckets: Vec<(f64, u64)> = bounds.zip(traffic.sizes).collect();
         family.encode_family(&[("direction", direction)])?.encode_histogram::<NoLabelSet>(
-            passed.bytes as f64,
-            passed.messages(),
+            traffic.bytes as f64,
+            traffic.messages(),
             &buckets,
             None,
         )?;
@@ -247,13 +248,13 @@ fn encode_group<S>(
     Ok(())
 }
 
-/// Encodes `stat` as a metric family with one series per entry of `things`. Each entry pairs a value for `label` with the statistics to
+/// Encodes `stat` as a metric family with one series per entry of `series`. Each entry pairs a value for `label` with the statistics to
 /// read from.
 fn encode_labelled<S>(
     encoder: &mut DescriptorEncoder,
     (prefix, label): (&str, &str),
     stat: &Stat<S>,
-    things: &[(String, S)],
+    series: &[(String, S)],
 ) -> fmt::Result {
     let kind = match stat.kind {
         Kind::Counter => MetricType::Counter,
@@ -261,8 +262,8 @@ fn encode_labelled<S>(
     };
     let name = format!("{prefix}_{}", stat.name);
     let mut family = encoder.encode_descriptor(&name, stat.help, None, kind)?;
-    for (thing, stats) in things {
-        let labels = [(label, thing.as_str())];
+    for (label_value, stats) in series {
+        let labels = [(label, label_value.as_str())];
         let metric = family.encode_family(&labels)?;
         match stat.kind {
             Kind::Counter => ConstCounter::new((stat.read)(stats)).encode(metric)?,
@@ -275,17 +276,20 @@ fn encode_labelled<S>(
 fn encode_requests(
     encoder: &mut DescriptorEncoder,
     http: &HttpStats,
-    served: &ServedStats,
+    route_stats: &ServedStats,
 ) -> fmt::Result {
     let help =
         "Requests answered, by method and status; what is not listed by name is 'other' or 0.";
     let mut family = encoder.encode_descriptor("http_requests", help, None, MetricType::Counter)?;
-    for ((method, counts), more) in METHODS.into_iter().zip(&http.requests).zip(&served.statuses) {
-        let named = |status| if status == 0 { more.iter().sum() } else { 0 };
+    for ((method, counts), origin_counts) in
+        METHODS.into_iter().zip(&http.requests).zip(&route_stats.statuses)
+    {
+        let counted_separately = |status| if status == 0 { origin_counts.iter().sum() } else { 0 };
         let counts = STATUSES.into_iter().zip(counts);
-        let counts = counts.map(|(status, count)| (status, count.saturating_sub(named(status))));
-        let more = ORIGIN_STATUSES.into_iter().zip(more.iter().copied());
-        for (status, count) in counts.chain(more).filter(|(_, count)| *count > 0) {
+        let counts = counts
+            .map(|(status, count)| (status, count.saturating_sub(counted_separately(status))));
+        let origin_counts = ORIGIN_STATUSES.into_iter().zip(origin_counts.iter().copied());
+        for (status, count) in counts.chain(origin_counts).filter(|(_, count)| *count > 0) {
             let status = status.to_string();
             let labels = [("method", method), ("status", status.as_str())];
             ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
@@ -316,20 +320,21 @@ fn encode_latency_histogram(
 }
 
 /// Encodes the metrics of the routes and their origins.
-fn encode_routes(encoder: &mut DescriptorEncoder, routed: &RoutingStats) -> fmt::Result {
-    encode_group(encoder, "route", ROUTING_STATS, routed)?;
+fn encode_routes(encoder: &mut DescriptorEncoder, routing_stats: &RoutingStats) -> fmt::Result {
+    encode_group(encoder, "route", ROUTING_STATS, routing_stats)?;
     for stat in RESULT_STATS {
-        encode_labelled(encoder, ("route", "result"), stat, &routed.results())?;
+        encode_labelled(encoder, ("route", "result"), stat, &routing_stats.results())?;
     }
     for stat in REASON_STATS {
-        let counts = to_owned_labels(&by_route::counts_by_reason(&routed.served.total));
+        let counts = to_owned_labels(&by_route::counts_by_reason(&routing_stats.served.total));
         encode_labelled(encoder, ("route", "reason"), stat, &counts)?;
     }
-    encode_each_route(encoder, &routed.by_route)?;
-    let origins = &routed.served.origins;
-    let named: Vec<_> = origins.iter().map(|stats| (stats.origin.clone(), stats.clone())).collect();
+    encode_each_route(encoder, &routing_stats.by_route)?;
+    let origins = &routing_stats.served.origins;
+    let labelled_origins: Vec<_> =
+        origins.iter().map(|stats| (stats.origin.clone(), stats.clone())).collect();
     for stat in ORIGIN_STATS {
-        encode_labelled(encoder, ("origin", "origin"), stat, &named)?;
+        encode_labelled(encoder, ("origin", "origin"), stat, &labelled_origins)?;
     }
     for stat in ORIGIN_ERROR_STATS {
         let name = format!("origin_{}", stat.name);
@@ -409,7 +414,7 @@ mod tests {
         let shard = ThreadCounters::default();
         shard.count_request(&http::Method::GET, StatusCode::BAD_GATEWAY);
         let miss =
-            RouteOutcome { route: RouteId(0), how: Served::Miss, reason: Some(Reason::ALL[0]) };
+            RouteOutcome { route: RouteId(0), served: Served::Miss, reason: Some(Reason::ALL[0]) };
         shard.count_served(miss);
         shard.count_served_bytes(miss, 1200);
         let origins = OriginCounters::default();
@@ -431,7 +436,7 @@ mod tests {
         assert_eq!(by_route.len(), 129);
         let mut registry = Registry::with_prefix("straightway");
         registry.register_collector(Box::new(Only(RoutingStats {
-            configured: 1,
+            route_count: 1,
             wrong_digests: 3,
             hashed_bytes: 0,
             background_tasks: 0,

@@ -20,11 +20,11 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let url = url_for(node, &host)?;
     let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let routes = reachable_routes(routes.iter().map(|route| &route.settings));
-    let listed = routes
+    let mirrors = routes
         .into_iter()
         .filter_map(|route| ListedMirror::from_route(route, &node.tokens, url.as_ref()?));
     Ok(
-        json!({ "url": url.as_ref().map(ToString::to_string), "mirrors": listed.collect::<Vec<_>>() }),
+        json!({ "url": url.as_ref().map(ToString::to_string), "mirrors": mirrors.collect::<Vec<_>>() }),
     )
 }
 

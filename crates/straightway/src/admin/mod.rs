@@ -68,7 +68,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// The running admin listener, and the monitoring listener if there is one.
 #[derive(Debug)]
 pub(crate) struct AdminServer {
-    stop: watch::Sender<bool>,
+    stop_sender: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -79,23 +79,29 @@ impl AdminServer {
         admin: TcpListener,
         monitor: Option<TcpListener>,
     ) -> Self {
-        let (stop, stopped) = watch::channel(false);
-        boxed::spawn(ticker::run(node.clone(), stopped.clone()));
-        boxed::spawn(cache_watch::watch_files(node.clone(), stopped.clone()));
-        boxed::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
+        let (stop_sender, stop_receiver) = watch::channel(false);
+        boxed::spawn(ticker::run(node.clone(), stop_receiver.clone()));
+        boxed::spawn(cache_watch::watch_files(node.clone(), stop_receiver.clone()));
+        boxed::spawn(cache_watch::watch_disk(node.clone(), stop_receiver.clone()));
         let history = Arc::new(StatsHistory::default());
-        boxed::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
+        boxed::spawn(history::run(node.clone(), history.clone(), stop_receiver.clone()));
         let spawn = |listener, scope| {
-            boxed::spawn(accept(node.clone(), history.clone(), listener, scope, stopped.clone()))
+            boxed::spawn(accept(
+                node.clone(),
+                history.clone(),
+                listener,
+                scope,
+                stop_receiver.clone(),
+            ))
         };
         let mut tasks = vec![spawn(admin, ListenerScope::Admin)];
         tasks.extend(monitor.map(|listener| spawn(listener, ListenerScope::Monitor)));
-        Self { stop, tasks }
+        Self { stop_sender, tasks }
     }
 
     /// Stops accepting and lets open connections finish.
     pub(crate) async fn stop(self) {
-        let _ = self.stop.send(true);
+        let _ = self.stop_sender.send(true);
         for task in self.tasks {
             let _ = task.await;
         }
@@ -120,9 +126,9 @@ async fn accept(
         };
         match accepted {
             Ok((stream, permit)) => {
-                let serving = serve(node.clone(), history.clone(), stream, scope, stop.clone());
+                let connection = serve(node.clone(), history.clone(), stream, scope, stop.clone());
                 boxed::spawn(async move {
-                    serving.await;
+                    connection.await;
                     drop(permit);
                 });
             }
@@ -133,8 +139,8 @@ async fn accept(
         }
     }
     drop(listener);
-    let all = u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX);
-    let _ = tokio::time::timeout(STOP_TIMEOUT, permits.acquire_many(all)).await;
+    let permit_count = u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX);
+    let _ = tokio::time::timeout(STOP_TIMEOUT, permits.acquire_many(permit_count)).await;
 }
 
 async fn serve(
@@ -146,14 +152,14 @@ async fn serve(
 ) {
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());
     let pulse = Arc::new(Pulse::default());
-    let beating = pulse.clone();
+    let service_pulse = pulse.clone();
     // Duplicate the file descriptor for use at shutdown, because hyper takes the socket and does not return it.
     let socket = stream.as_fd().try_clone_to_owned().ok();
     let state = node.clone();
     let service = service_fn(move |mut request| {
         let node = node.clone();
         let history = history.clone();
-        request.extensions_mut().insert(beating.clone());
+        request.extensions_mut().insert(service_pulse.clone());
         async move { Ok::<_, Infallible>(api::answer(&node, &history, scope, request, peer).await) }
     });
     let connection = Builder::new()

@@ -63,32 +63,32 @@ impl From<ObjectMeta> for ListedObject {
 /// Handles `/api/objects` by returning one page of stored objects.
 pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnswer, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
-    let objects::ObjectPage { objects, cursor, missing } = match node.proxy() {
+    let objects::ObjectPage { objects, cursor, missing_members } = match node.proxy() {
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
         None => node.objects.list(&prefix, limit, cursor.as_deref()).await?,
     };
     let mut objects: Vec<_> = objects.into_iter().map(ListedObject::from).collect();
-    let names: Vec<_> = objects
+    let name_objects: Vec<_> = objects
         .iter_mut()
         .filter(|object| {
             ResponseKey::of_response(&object.key).is_some_and(|key| key.form == KeyForm::Name)
         })
         .collect();
-    let keys: Vec<_> = names.iter().map(|name| name.key.clone()).collect();
+    let keys: Vec<_> = name_objects.iter().map(|name| name.key.clone()).collect();
     // Skip the lookup of file sizes if a member did not respond, because waiting for that member would delay the page a second time.
     if !keys.is_empty()
-        && missing.is_empty()
+        && missing_members.is_empty()
         && let Ok((files, _)) =
             with_inventory(node, move |inventory| inventory.files_behind(&keys)).await
     {
         for (name, file) in
-            names.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))
+            name_objects.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))
         {
             name.len = file.len;
             name.stored_bytes = Some(file.stored_bytes);
         }
     }
-    Ok(ObjectListAnswer { objects, cursor, missing_members: missing })
+    Ok(ObjectListAnswer { objects, cursor, missing_members })
 }
 
 #[derive(Debug, PartialEq, Eq)]

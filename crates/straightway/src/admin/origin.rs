@@ -25,13 +25,15 @@ pub(super) fn check(
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let origin = origin.to_str().ok();
-    let named = |host: &str| {
-        let local = peer.is_none_or(|peer| peer.to_canonical().is_loopback());
-        node.tokens.has_any() || !local || is_safe_from_rebinding(host)
+    let is_trusted_host = |host: &str| {
+        let is_local = peer.is_none_or(|peer| peer.to_canonical().is_loopback());
+        node.tokens.has_any() || !is_local || is_safe_from_rebinding(host)
     };
-    let is_dashboard = |origin: &str| is_same_origin(origin, host) && host.is_some_and(named);
+    let is_dashboard =
+        |origin: &str| is_same_origin(origin, host) && host.is_some_and(is_trusted_host);
     let is_listed = |origin: &str| {
-        node.cors_origins().is_some_and(|pages| pages.iter().any(|known| known == origin))
+        node.cors_origins()
+            .is_some_and(|allowed_origins| allowed_origins.iter().any(|allowed| allowed == origin))
     };
     match origin {
         Some(origin) if is_dashboard(origin) || is_listed(origin) => Ok(()),

@@ -19,9 +19,9 @@ pub(super) async fn answer(
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());
-    let wanted = read_json(request).await?;
+    let prune_request = read_json(request).await?;
     let report =
-        with_pulse(&extensions, node.artifacts.prune(wanted, &operator, requester)).await?;
+        with_pulse(&extensions, node.artifacts.prune(prune_request, &operator, requester)).await?;
     if report.removed {
         let versions = report.versions.iter().filter(|version| version.remove).count();
         let token = requester.token.as_deref();

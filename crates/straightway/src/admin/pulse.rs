@@ -12,12 +12,12 @@ impl Pulse {
     }
 }
 
-/// Completes when `pulse` shows no activity for a whole period. Each call of `lifetime` returns a timer for one period.
-pub(super) async fn wait_until_idle<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut() -> F) {
+/// Completes when `pulse` shows no activity for a whole period. Each call of `new_timer` returns a timer for one period.
+pub(super) async fn wait_until_idle<F: Future>(pulse: &Pulse, mut new_timer: impl FnMut() -> F) {
     loop {
-        let before = pulse.0.load(Ordering::Relaxed);
-        lifetime().await;
-        if pulse.0.load(Ordering::Relaxed) == before {
+        let previous_count = pulse.0.load(Ordering::Relaxed);
+        new_timer().await;
+        if pulse.0.load(Ordering::Relaxed) == previous_count {
             return;
         }
     }
@@ -25,17 +25,20 @@ pub(super) async fn wait_until_idle<F: Future>(pulse: &Pulse, mut lifetime: impl
 
 /// Runs `work` while periodically marking the request's connection as active, so that it is not closed. `work` must enforce its own
 /// timeouts.
-pub(super) async fn with_pulse<T>(request: &http::Extensions, work: impl Future<Output = T>) -> T {
+pub(super) async fn with_pulse<T>(
+    extensions: &http::Extensions,
+    work: impl Future<Output = T>,
+) -> T {
     /// Interval at which the connection is marked as active. It is far shorter than the connection's idle timeout.
     const BEAT: std::time::Duration = std::time::Duration::from_secs(30);
     let mut work = Box::pin(work);
     loop {
         // Mark the connection as active before waiting, because the request may have arrived just before the idle timeout expires.
-        if let Some(pulse) = request.get::<std::sync::Arc<Pulse>>() {
+        if let Some(pulse) = extensions.get::<std::sync::Arc<Pulse>>() {
             pulse.beat();
         }
-        if let Ok(done) = tokio::time::timeout(BEAT, work.as_mut()).await {
-            return done;
+        if let Ok(output) = tokio::time::timeout(BEAT, work.as_mut()).await {
+            return output;
         }
     }
 }

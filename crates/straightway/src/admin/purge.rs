@@ -42,10 +42,10 @@ pub(super) async fn answer(
     requester: Requester,
 ) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
-    let wanted: Wanted = read_json(request).await?;
-    let soft = wanted.soft;
-    let is_dry_run = wanted.dry_run;
-    let what = match wanted {
+    let purge_request: Wanted = read_json(request).await?;
+    let soft = purge_request.soft;
+    let is_dry_run = purge_request.dry_run;
+    let what = match purge_request {
         Wanted { key: Some(key), prefix: None, tag: None, all: false, .. } => Purge::Key(key),
         Wanted { key: None, prefix: Some(prefix), tag: None, all: false, .. } => {
             Purge::Prefix(prefix)
@@ -58,8 +58,8 @@ pub(super) async fn answer(
         }
     };
     if is_dry_run {
-        let kept = if soft { KeptNames::default() } else { preview(node, what).await? };
-        return json_response(&preview_document(&kept));
+        let kept_names = if soft { KeptNames::default() } else { preview(node, what).await? };
+        return json_response(&preview_document(&kept_names));
     }
     let token = requester.token.as_deref();
     let client = requester.client.map(tracing::field::display);

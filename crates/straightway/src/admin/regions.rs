@@ -30,11 +30,11 @@ struct Segment {
 
 /// The map of the cache's regions at this moment.
 pub(super) fn current(node: &NodeState) -> RegionMap {
-    let size = node.storage.info().region_size;
-    let mut all = RegionMap { count: 0, size, segments: Vec::new() };
+    let max_region_size = node.storage.info().region_size;
+    let mut map = RegionMap { count: 0, size: max_region_size, segments: Vec::new() };
     for (info, segments) in node.storage.segments() {
-        all.segments.extend(segments.into_iter().map(|segment| Segment {
-            first: all.count + segment.first_region,
+        map.segments.extend(segments.into_iter().map(|segment| Segment {
+            first: map.count + segment.first_region,
             regions: segment.regions,
             kind: match segment.kind {
                 SegmentKind::SmallNew => "small_new",
@@ -44,9 +44,10 @@ pub(super) fn current(node: &NodeState) -> RegionMap {
             },
             live_bytes: segment.live_bytes,
             open: segment.open,
-            region_size: Some(info.region_size).filter(|region_size| *region_size != size),
+            region_size:
+                Some(info.region_size).filter(|region_size| *region_size != max_region_size),
         }));
-        all.count += info.regions;
+        map.count += info.regions;
     }
-    all
+    map
 }

@@ -13,30 +13,30 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         // HTML forms encode a space as a plus sign.
-        let value = pairs.find(|(have, _)| *have == name)?.1.replace('+', " ");
+        let value = pairs.find(|(pair_name, _)| *pair_name == name)?.1.replace('+', " ");
         Some(percent_decode_str(&value).decode_utf8_lossy().into_owned())
     };
     if let Some(kind) = value("kind") {
-        let found = straightway_mirrors::named(&kind).zip(node.proxy());
-        let places =
-            found.map(|(kind, proxy)| MirrorPlaces::from_routes(&proxy.routes.load(), kind));
-        return Ok(json!(places.unwrap_or_default()));
+        let resolved = straightway_mirrors::named(&kind).zip(node.proxy());
+        let locations =
+            resolved.map(|(kind, proxy)| MirrorPlaces::from_routes(&proxy.routes.load(), kind));
+        return Ok(json!(locations.unwrap_or_default()));
     }
-    let (typed, is_prefix) = match (value("key"), value("prefix")) {
+    let (input, is_prefix) = match (value("key"), value("prefix")) {
         (Some(key), None) => (key, false),
         (None, Some(prefix)) => (prefix, true),
         _ => return Err(Problem::new(StatusCode::BAD_REQUEST, "give either key or prefix")),
     };
-    let Some(origins) = node.proxy() else { return Ok(json!({ "keys": [] })) };
-    let routes = origins.routes.load();
+    let Some(node_proxy) = node.proxy() else { return Ok(json!({ "keys": [] })) };
+    let routes = node_proxy.routes.load();
     let host = value("host").unwrap_or_default();
     if is_prefix {
-        return Ok(json!({ "keys": routes.resolve_prefix(&typed, &host) }));
+        return Ok(json!({ "keys": routes.resolve_prefix(&input, &host) }));
     }
     let mut keys: Vec<String> = routes
-        .resolve(&typed, &host)
+        .resolve(&input, &host)
         .into_iter()
-        .flat_map(|found| [found.key, found.spelled_key])
+        .flat_map(|resolved| [resolved.key, resolved.spelled_key])
         .collect();
     keys.dedup();
     Ok(json!({ "keys": keys }))

@@ -46,11 +46,11 @@ pub(super) async fn change(
     require_token(node, request.headers())?;
     let change: Change = read_json(request).await?;
     let manager = node.storage.zero_copy(None);
-    let old = manager.config();
+    let old_config = manager.config();
     node.storage.set_zero_copy(ZeroCopyConfig {
-        mmap_threshold: change.mmap_threshold.unwrap_or(old.mmap_threshold),
-        enable_sendfile: change.enable_sendfile.unwrap_or(old.enable_sendfile),
-        adaptive: change.adaptive.unwrap_or(old.adaptive),
+        mmap_threshold: change.mmap_threshold.unwrap_or(old_config.mmap_threshold),
+        enable_sendfile: change.enable_sendfile.unwrap_or(old_config.enable_sendfile),
+        adaptive: change.adaptive.unwrap_or(old_config.adaptive),
     });
     tracing::info!(settings = ?manager.config(), "settings changed");
     json_response(&current(node))
@@ -64,19 +64,19 @@ pub(super) async fn reload(
 ) -> Result<Response<AnswerBody>, Problem> {
     let (head, _) = request.into_parts();
     if let Err(refusal) = require_token(node, &head.headers)
-        && !node.reloads.would_admit(&head.headers).await
+        && !node.reload_handle.would_admit(&head.headers).await
     {
         return Err(refusal);
     }
-    match node.reloads.request_reload().await {
-        Ok(reloaded) => json_response(&reloaded),
+    match node.reload_handle.request_reload().await {
+        Ok(report) => json_response(&report),
         Err(error @ ReloadError::Busy) => Err(Problem::busy(error.to_string())),
         Err(error) => {
             let mut detail = error.to_string();
             let mut cause = std::error::Error::source(&error);
-            while let Some(why) = cause {
-                detail.extend([": ", &why.to_string()]);
-                cause = why.source();
+            while let Some(source) = cause {
+                detail.extend([": ", &source.to_string()]);
+                cause = source.source();
             }
             Err(Problem::new(StatusCode::CONFLICT, detail))
         }

@@ -24,20 +24,20 @@ use crate::http::problem::Problem;
 /// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
 #[derive(Debug)]
 pub(crate) struct StartupAdmin {
-    stop: watch::Sender<bool>,
+    stop_sender: watch::Sender<bool>,
     task: JoinHandle<TcpListener>,
 }
 
 impl StartupAdmin {
     /// Starts serving requests on `listener`.
     pub(crate) fn begin(listener: TcpListener) -> Self {
-        let (stop, stopped) = watch::channel(false);
-        Self { stop, task: tokio::spawn(accept(listener, stopped)) }
+        let (stop_sender, stop_receiver) = watch::channel(false);
+        Self { stop_sender, task: tokio::spawn(accept(listener, stop_receiver)) }
     }
 
     /// Stops accepting connections and returns the listener. New connections wait in its backlog.
     pub(crate) async fn end(self) -> io::Result<TcpListener> {
-        drop(self.stop);
+        drop(self.stop_sender);
         self.task.await.map_err(io::Error::other)
     }
 }
@@ -76,13 +76,13 @@ async fn serve(stream: TcpStream) {
     let service = service_fn(|request: Request<Incoming>| {
         std::future::ready(Ok::<_, Infallible>(answer(request.uri().path())))
     });
-    let served = Builder::new()
+    let result = Builder::new()
         .timer(TokioTimer::new())
         .keep_alive(false)
         .max_buf_size(BUFFER_BYTES)
         .serve_connection(TokioIo::new(stream), service)
         .await;
-    if let Err(error) = served {
+    if let Err(error) = result {
         tracing::debug!(%error, "an admin connection ended early");
     }
 }

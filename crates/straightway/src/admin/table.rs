@@ -238,10 +238,10 @@ impl StatsSnapshot {
             cache_file: presence(&disks),
             disks,
             keeps: KeepStats {
-                room: node.storage.keep_room(),
+                keep_space: node.storage.keep_room(),
                 losses: node.artifacts.keeps.losses(),
                 short_keeps: shortages.len(),
-                oldest_check: node.artifacts.keeps.oldest_check(),
+                oldest_check_age: node.artifacts.keeps.oldest_check(),
             },
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
@@ -267,7 +267,7 @@ impl StatsSnapshot {
                 || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.losses,
             shortages: &shortages,
-            troubles: node.troubles.sample(&snapshot.cache, node.uptime()),
+            error_counts: node.recent_errors.sample(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
             cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),
         });
@@ -306,7 +306,7 @@ impl StatsSnapshot {
         let encoding = self
             .encoding
             .iter()
-            .map(|(name, known)| (name.clone(), group_json(ENCODING, known).into()));
+            .map(|(name, type_stats)| (name.clone(), group_json(ENCODING, type_stats).into()));
         document.insert("encoding".into(), Value::Object(encoding.collect()));
         if let Some(metrics) = &self.cluster {
             document.insert("cluster".into(), cluster_json(metrics));

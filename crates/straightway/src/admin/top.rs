@@ -36,17 +36,17 @@ pub(super) async fn answer(
     let name = parse_name_unless_key(node, &prefix, true).await?;
     let name = name
         .map(|name| NameFilter { mirrors: MirrorPlaces::from_routes(&routes, name.kind), name });
-    let is_wanted = |url: &str| {
+    let matches_filter = |url: &str| {
         let path = url
             .split_once("://")
             .filter(|_| !url.starts_with('/'))
             .and_then(|(_, rest)| rest.get(rest.find('/')?..));
-        let is_below =
+        let has_prefix =
             || url.starts_with(&prefix) || path.is_some_and(|path| path.starts_with(&prefix));
-        name.as_ref().map_or_else(is_below, |name| name.matches_target(path.unwrap_or(url)))
+        name.as_ref().map_or_else(has_prefix, |name| name.matches_target(path.unwrap_or(url)))
     };
     let mut urls: Vec<_> = sum_url_counts(node, &routes).into_iter().collect();
-    urls.retain(|((url, _), counts)| measure(counts) > 0 && is_wanted(url));
+    urls.retain(|((url, _), counts)| measure(counts) > 0 && matches_filter(url));
     urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
     let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
         let UrlCounts { requests, bytes, misses } = counts;
@@ -61,13 +61,13 @@ fn sum_url_counts(
     node: &NodeState,
     routes: &Routes,
 ) -> BTreeMap<(String, Option<Arc<str>>), UrlCounts> {
-    let for_any_host = routes.iter().filter(|route| {
+    let any_host_routes = routes.iter().filter(|route| {
         route.settings.host.is_none() && route.settings.host_header != HostHeader::Client
     });
-    let for_any_host: HashSet<_> = for_any_host.map(|route| route.id()).collect();
+    let any_host_routes: HashSet<_> = any_host_routes.map(|route| route.id()).collect();
     let mut sums = BTreeMap::<_, UrlCounts>::new();
-    for (url, counts) in node.all_thread_counters().iter().flat_map(|shard| shard.top.urls()) {
-        let with_host = url.route.is_some_and(|route| !for_any_host.contains(&route));
+    for (url, counts) in node.all_thread_counters().iter().flat_map(|shard| shard.top_urls.urls()) {
+        let with_host = url.route.is_some_and(|route| !any_host_routes.contains(&route));
         let route = url.route.map(|route| routes.name_of(route));
         *sums.entry((display_url(&url, with_host), route)).or_default() += counts;
     }
@@ -78,12 +78,12 @@ fn sum_url_counts(
 fn display_url(url: &RequestedUrl, with_host: bool) -> String {
     let (host, target) = url.host_and_target();
     let target = redacted(target);
-    let end = if url.is_cut { "…" } else { "" };
+    let ellipsis = if url.is_truncated { "…" } else { "" };
     if !with_host || host.is_empty() {
-        return format!("{target}{end}");
+        return format!("{target}{ellipsis}");
     }
     let scheme = if url.is_https { "https" } else { "http" };
-    format!("{scheme}://{}{target}{end}", host.to_ascii_lowercase())
+    format!("{scheme}://{}{target}{ellipsis}", host.to_ascii_lowercase())
 }
 
 fn parse(query: &str) -> Result<(Measure, usize, String), Problem> {

@@ -33,8 +33,8 @@ pub(super) async fn answer(
     authorize(node, request.headers(), GuardedAction::Manage)?;
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;
-    let busy = |_| Problem::busy("too many artifacts are being verified; try again later");
-    let permit = VERIFY_PERMITS.try_acquire().map_err(busy)?;
+    let busy_error = |_| Problem::busy("too many artifacts are being verified; try again later");
+    let permit = VERIFY_PERMITS.try_acquire().map_err(busy_error)?;
     let verification = with_pulse(&extensions, node.artifacts.verification(names)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
     boxed::spawn(async move {
@@ -51,14 +51,14 @@ pub(super) async fn answer(
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
-async fn run(verification: Verification, lines: &mpsc::Sender<VerifyLine>) {
+async fn run(verification: Verification, line_sender: &mpsc::Sender<VerifyLine>) {
     let progress = VerifyProgress::default();
     let progress_line = || VerifyLine::Progress {
         done_bytes: progress.done_bytes.load(Ordering::Relaxed),
         total_bytes: progress.total_bytes.load(Ordering::Relaxed),
     };
     let until_client_leaves = async {
-        while lines.send(progress_line()).await.is_ok() {
+        while line_sender.send(progress_line()).await.is_ok() {
             sleep(PROGRESS_INTERVAL).await;
         }
     };
@@ -67,12 +67,12 @@ async fn run(verification: Verification, lines: &mpsc::Sender<VerifyLine>) {
         outcome = verification.run(&progress) => outcome,
         () = until_client_leaves => return,
     };
-    let last = match outcome {
+    let last_line = match outcome {
         Ok(report) => {
             tracing::info!(artifacts = report.artifacts.len(), sound = report.sound, "verify");
             VerifyLine::Report(report)
         }
         Err(error) => VerifyLine::Error(error.to_string()),
     };
-    drop(lines.send(last).await);
+    drop(line_sender.send(last_line).await);
 }

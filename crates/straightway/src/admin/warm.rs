@@ -63,23 +63,25 @@ async fn start(
 ) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
-    let usual = default_host(node, request.headers());
+    let fallback_host = default_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;
     let keep = keep.as_deref().map(parse_keep_time).transpose();
-    let keep = keep.map_err(|why| bad_request(format!("keep is faulty; {why}")))?;
+    let keep = keep.map_err(|reason| bad_request(format!("keep is faulty; {reason}")))?;
     if host.as_ref().is_some_and(|host| host.contains('@') || host.parse::<Authority>().is_err()) {
         return Err(bad_request("host is no host; give a name, and a port if needed"));
     }
-    let is_given = host.is_some();
+    let has_explicit_host = host.is_some();
     let mut transport =
-        InProcess { node: node.clone(), host: host.unwrap_or(usual), token, requester };
+        InProcess { node: node.clone(), host: host.unwrap_or(fallback_host), token, requester };
     let targets = names.iter().map(|name| WarmTarget::read(clean(name), &transport));
     let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad_request)?;
-    let first = targets.first().ok_or_else(|| bad_request("give at least one name"))?;
-    if let Some(host) = host_of_mirror(node, &transport.host, first).filter(|_| !is_given) {
+    let first_target = targets.first().ok_or_else(|| bad_request("give at least one name"))?;
+    if let Some(host) =
+        host_of_mirror(node, &transport.host, first_target).filter(|_| !has_explicit_host)
+    {
         transport.host = host;
     }
-    let thread = node.first_thread.get().filter(|_| !node.is_draining());
+    let thread = node.first_runtime.get().filter(|_| !node.is_draining());
     let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
     let job = node.warm_jobs.add(targets.iter().map(ToString::to_string).collect());
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
@@ -95,13 +97,15 @@ async fn run(
     keep: Option<KeepTime>,
     job: Arc<Mutex<WarmJob>>,
 ) {
-    let _turn = transport.node.warm_jobs.turns.acquire().await;
+    let _permit = transport.node.warm_jobs.fetch_permits.acquire().await;
     let options = WarmOptions { jobs: MAX_CONCURRENT_FILES, ..WarmOptions::default() };
     let progress = JobProgress(&job);
     let mut warming = Warming::new(&transport, targets, &options, &progress);
     let result = match keep {
         // Pass a cancellation future that never completes, because the transport itself detects when the node stops.
-        Some(time) => warming.run_keeping(&transport, time, Box::pin(std::future::pending())).await,
+        Some(keep_time) => {
+            warming.run_keeping(&transport, keep_time, Box::pin(std::future::pending())).await
+        }
         None => warming.run().await,
     };
     if let Err(error) = result {
@@ -116,24 +120,25 @@ async fn run(
 
 /// Returns the default `host:port` for warming: the host from the admin request's `Host` header, with the data listener's port.
 fn default_host(node: &NodeState, headers: &HeaderMap) -> String {
-    let data = node.url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
-    let admin = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let Some(data) = data else { return String::new() };
-    let host = admin.as_ref().map_or(data.host(), Authority::host);
-    data.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
+    let data_authority = node.url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
+    let admin_authority =
+        headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let Some(data_authority) = data_authority else { return String::new() };
+    let host = admin_authority.as_ref().map_or(data_authority.host(), Authority::host);
+    data_authority.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// Finds a `host:port` at which a mirror serves `target`. Tries `usual` first, then each route's configured host with the port of `usual`.
-fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
+/// Finds a `host:port` at which a mirror serves `target`. Tries `preferred_host` first, then each route's configured host with the port of `preferred_host`.
+fn host_of_mirror(node: &NodeState, preferred_host: &str, target: &WarmTarget) -> Option<String> {
     let proxy = node.proxy()?;
     let kind = target.name()?.kind;
     let routes = proxy.routes.load();
-    let port = usual.rsplit(':').next()?;
-    let named = routes.iter().filter_map(|route| match &route.settings.host {
+    let port = preferred_host.rsplit(':').next()?;
+    let route_hosts = routes.iter().filter_map(|route| match &route.settings.host {
         Some(HostPattern::Exact(host)) => Some(format!("{host}:{port}")),
         _ => None,
     });
-    let mut hosts = [usual.to_owned()].into_iter().chain(named);
+    let mut hosts = [preferred_host.to_owned()].into_iter().chain(route_hosts);
     hosts.find(|host| mirror_path(proxy, host, kind).is_some())
 }
 
@@ -154,8 +159,8 @@ impl WarmObserver for JobProgress<'_> {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         let mut job = self.0.lock();
         job.error = Some(match job.error.take() {
-            Some(earlier) if earlier.len() >= MAX_ERROR_BYTES => earlier,
-            Some(earlier) => format!("{earlier}\n{error}{cause}"),
+            Some(earlier_errors) if earlier_errors.len() >= MAX_ERROR_BYTES => earlier_errors,
+            Some(earlier_errors) => format!("{earlier_errors}\n{error}{cause}"),
             None => format!("{error}{cause}"),
         });
     }

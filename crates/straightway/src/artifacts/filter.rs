@@ -32,8 +32,9 @@ impl NameFilter {
     pub(crate) fn matches_target(&self, target: &str) -> bool {
         let (path, query) =
             target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-        let mut below = self.mirrors.paths.iter().filter_map(|prefix| path.strip_prefix(prefix));
-        below.any(|path| {
+        let mut relative_paths =
+            self.mirrors.paths.iter().filter_map(|prefix| path.strip_prefix(prefix));
+        relative_paths.any(|path| {
             self.matches_place(&self.name.kind.locate(path, query, Origin { host: "", path: "" }))
         })
     }
@@ -49,12 +50,12 @@ impl NameFilter {
         if let Some(path) = self.mirrors.keys.iter().find_map(|root| url.strip_prefix(root)) {
             return self.matches_place(&place(None, path));
         }
-        let elsewhere = url.split_once("://").and_then(|(_, rest)| {
+        let external_place = url.split_once("://").and_then(|(_, rest)| {
             let (host, path) = rest.split_at(rest.find('/')?);
             Some(place(Some(host), path.strip_prefix(self.name.kind.base_of_others())?))
         });
         // The URL is not under a mirror's origin, so only the file's name can identify the artifact that it belongs to.
-        let subject = elsewhere
+        let subject = external_place
             .filter(|_| !self.name.kind.is_hub())
             .and_then(|place| self.name.kind.subject(&place));
         subject.is_some_and(|subject| {

@@ -10,22 +10,22 @@ use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Parses the user input `typed` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object,
-/// which takes precedence. If `is_beginning` is true, `typed` is matched as a prefix.
+/// Parses the user input `input` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object,
+/// which takes precedence. If `is_prefix` is true, `input` is matched as a prefix.
 pub(crate) async fn parse_name_unless_key(
     node: &NodeState,
-    typed: &str,
-    is_beginning: bool,
+    input: &str,
+    is_prefix: bool,
 ) -> Result<Option<ArtifactName>, Problem> {
-    let name = node.artifacts.name_in(typed, is_beginning).map_err(Problem::from);
+    let name = node.artifacts.name_in(input, is_prefix).map_err(Problem::from);
     if matches!(name, Ok(None)) {
         return name;
     }
     // Listing one object is enough, because an exact match sorts before all longer keys with the same prefix.
-    let is_own = node.objects.list(typed, 1, None).await.is_ok_and(|page| {
-        page.objects.first().is_some_and(|first| is_beginning || first.key == typed)
+    let is_own_object = node.objects.list(input, 1, None).await.is_ok_and(|page| {
+        page.objects.first().is_some_and(|first| is_prefix || first.key == input)
     });
-    if is_own { Ok(None) } else { name }
+    if is_own_object { Ok(None) } else { name }
 }
 
 /// Builds the error response for a name that matches no artifact.

@@ -31,7 +31,7 @@ impl SavedTables {
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);
-        let (stop, stopped) = oneshot::channel();
+        let (stop, stop_signal) = oneshot::channel();
         let path_to_load = path.clone();
         if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&path_to_load)).await {
             if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
@@ -43,7 +43,7 @@ impl SavedTables {
         let reader = proxy.clone();
         let folder = data_dir.to_owned();
         drop(spawn_blocking(move || reader.open_journals(&folder)).await);
-        Self { stop, task: boxed::spawn(write_loop(proxy, path, stopped)) }
+        Self { stop, task: boxed::spawn(write_loop(proxy, path, stop_signal)) }
     }
 
     /// Saves the pull counts one last time, at shutdown.
@@ -61,15 +61,15 @@ enum WriteCause {
     Stop,
 }
 
-async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
+async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stop_signal: oneshot::Receiver<()>) {
     let mut has_failed = false;
     // Schedule the first save immediately, so that the file records when counting began even if the process is killed early.
-    let mut period_end = Instant::now();
+    let mut next_save = Instant::now();
     loop {
         let cause = tokio::select! {
             biased;
-            _ = &mut stopped => WriteCause::Stop,
-            () = sleep_until(period_end) => WriteCause::Period,
+            _ = &mut stop_signal => WriteCause::Stop,
+            () = sleep_until(next_save) => WriteCause::Period,
             () = proxy.pulls().await_news(), if !has_failed => WriteCause::News,
         };
         let writer = proxy.clone();
@@ -82,7 +82,7 @@ async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Rece
         has_failed = error.is_some();
         match cause {
             WriteCause::News => sleep(DELAY_AFTER_APPEND).await,
-            WriteCause::Period => period_end = Instant::now() + SAVE_INTERVAL,
+            WriteCause::Period => next_save = Instant::now() + SAVE_INTERVAL,
             WriteCause::Stop => return,
         }
     }

@@ -101,7 +101,7 @@ pub(crate) struct FileRow {
 
 impl KeptState {
     pub(crate) fn from_artifact(artifact: &Artifact) -> Self {
-        let kept = || artifact.files.iter().filter(|file| file.is_kept);
+        let kept_files = || artifact.files.iter().filter(|file| file.is_kept);
         let lost_files = artifact.lost_files();
         Self {
             total_files: artifact.files.len(),
@@ -110,29 +110,36 @@ impl KeptState {
                 .iter()
                 .filter(|file| file.missing == Some(MissingReason::NotChosen))
                 .count(),
-            kept_files: kept().count(),
-            kept_bytes: kept().map(|file| file.stored_bytes).fold(0, u64::saturating_add),
+            kept_files: kept_files().count(),
+            kept_bytes: kept_files().map(|file| file.stored_bytes).fold(0, u64::saturating_add),
             lost_files,
             lost: lost_files > 0 || artifact.has_lost_lists,
             offline: artifact.route.settings.offline,
         }
     }
 
-    /// Returns advice on how to get the version's missing files. The suggested command normally repeats `typed`, the name that the user
+    /// Returns advice on how to get the version's missing files. The suggested command normally repeats `input_name`, the name that the user
     /// entered. For lost files it uses the exact `versioned_name`, because a branch may now point to another revision.
-    pub(crate) fn remedy(&self, typed: &ArtifactName, versioned_name: &str) -> String {
-        let first = if self.lost { "bring back any disk or member that is away, or " } else { "" };
+    pub(crate) fn remedy(&self, input_name: &ArtifactName, versioned_name: &str) -> String {
+        let recovery_hint =
+            if self.lost { "bring back any disk or member that is away, or " } else { "" };
         if self.offline {
-            return format!("{first}import a bundle that has it, because the node is offline");
+            return format!(
+                "{recovery_hint}import a bundle that has it, because the node is offline"
+            );
         }
-        let name = if self.lost { versioned_name.to_owned() } else { typed.to_string() };
-        format!("{first}fetch the rest with: straightway warm {name}")
+        let name = if self.lost { versioned_name.to_owned() } else { input_name.to_string() };
+        format!("{recovery_hint}fetch the rest with: straightway warm {name}")
     }
 }
 
 impl ArtifactRow {
-    pub(crate) fn from_artifact(artifact: Artifact, has_files: bool, kept: &KeptVersions) -> Self {
-        let until_ms = kept.until_ms(&artifact);
+    pub(crate) fn from_artifact(
+        artifact: Artifact,
+        include_files: bool,
+        kept_versions: &KeptVersions,
+    ) -> Self {
+        let until_ms = kept_versions.until_ms(&artifact);
         let file = |file: &ArtifactFile| FileRow {
             name: file.name.clone(),
             path: format!("{}{}", artifact.route.settings.path, file.path),
@@ -154,10 +161,10 @@ impl ArtifactRow {
             listed: artifact.is_listed,
             kept: until_ms.is_some(),
             kept_until_ms: until_ms.filter(|ms| *ms != Keep::FOREVER),
-            shortage: kept.shortage(&artifact),
+            shortage: kept_versions.shortage(&artifact),
             state: KeptState::from_artifact(&artifact),
-            files: has_files.then(|| artifact.files.iter().map(file).collect()),
-            arrived_ms: kept.arrived_ms(&artifact),
+            files: include_files.then(|| artifact.files.iter().map(file).collect()),
+            arrived_ms: kept_versions.arrived_ms(&artifact),
             revision: artifact.revision,
             pointers: artifact.pointers,
             platforms: artifact.platforms,

@@ -33,9 +33,10 @@ impl OfflineStock {
     /// Lists the versions that are stored now. The error tells the operator why a cache cannot be read.
     pub(crate) async fn capture(node: &NodeState) -> Result<Self, String> {
         let listing = with_inventory(node, |inventory| {
-            let unkept = |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
+            let unkept_names =
+                |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
             let repositories =
-                inventory.kinds().into_iter().map(unkept).collect::<Result<_, _>>()?;
+                inventory.kinds().into_iter().map(unkept_names).collect::<Result<_, _>>()?;
             Ok((entries_of(inventory, &repositories)?, repositories))
         });
         let ((entries, repositories), missing) = listing.await.map_err(Problem::into_detail)?;
@@ -46,21 +47,23 @@ impl OfflineStock {
     /// Returns the versions that have lost content since this snapshot was taken. Fails with a message for the operator if a cache cannot
     /// be read or a member has stopped responding.
     pub(crate) async fn find_evicted(self, node: &NodeState) -> Result<BTreeSet<String>, String> {
-        let Self { repositories, entries: earlier, missing_members } = self;
+        let Self { repositories, entries: old_entries, missing_members } = self;
         let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));
-        let (present, missing) = listing.await.map_err(Problem::into_detail)?;
-        if let Some(member) = missing.iter().find(|member| !missing_members.contains(&member.id)) {
+        let (new_entries, now_missing) = listing.await.map_err(Problem::into_detail)?;
+        if let Some(member) =
+            now_missing.iter().find(|member| !missing_members.contains(&member.id))
+        {
             return Err(format!("member {}: {}", member.name, member.reason));
         }
-        let shrunk = earlier.into_iter().filter(|(key, old)| {
-            present.get(key).is_none_or(|new| {
+        let shrunk_entries = old_entries.into_iter().filter(|(key, old)| {
+            new_entries.get(key).is_none_or(|new| {
                 // Compare only entries for the same version. An import may move a branch or tag to a smaller version, which is not an
                 // eviction.
                 new.versioned_name == old.versioned_name
                     && (new.stored_bytes < old.stored_bytes || old.is_complete && !new.is_complete)
             })
         });
-        Ok(shrunk.map(|(_, old)| old.versioned_name).collect())
+        Ok(shrunk_entries.map(|(_, old)| old.versioned_name).collect())
     }
 }
 

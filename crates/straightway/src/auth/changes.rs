@@ -21,29 +21,30 @@ impl TokenChange {
     /// Compares the old and new tokens, and returns the changes per token name. Fails if a token file looks damaged (see
     /// [`detect_damage`]).
     pub(crate) fn between(
-        before: &[TokenSettings],
-        after: &[TokenSettings],
+        old_tokens: &[TokenSettings],
+        new_tokens: &[TokenSettings],
     ) -> Result<Vec<Self>, String> {
         let names: BTreeSet<_> =
-            before.iter().chain(after).map(TokenSettings::display_name).collect();
+            old_tokens.iter().chain(new_tokens).map(TokenSettings::display_name).collect();
         let mut changes = Vec::new();
         for name in names {
-            let old = secrets(before, &name);
-            let new = secrets(after, &name);
-            let added = &new - &old;
-            let withdrawn = &old - &new;
+            let old_secrets = secrets(old_tokens, &name);
+            let new_secrets = secrets(new_tokens, &name);
+            let added = &new_secrets - &old_secrets;
+            let withdrawn = &old_secrets - &new_secrets;
             if added.len() == 1
                 && let Some(token) = added.first()
-                && let Some(why) = withdrawn.iter().find_map(|former| detect_damage(former, token))
+                && let Some(reason) =
+                    withdrawn.iter().find_map(|old_token| detect_damage(old_token, token))
             {
-                return Err(format!("the file of the token {name} {why}"));
+                return Err(format!("the file of the token {name} {reason}"));
             }
-            if old != new {
+            if old_secrets != new_secrets {
                 changes.push(Self {
                     name,
                     added: added.len(),
                     withdrawn: withdrawn.len(),
-                    valid: new.len(),
+                    valid: new_secrets.len(),
                 });
             }
         }
@@ -51,15 +52,16 @@ impl TokenChange {
     }
 }
 
-/// Returns an error message if the new `token` looks like a damaged copy of the `former` token. The token may be truncated, because its
+/// Returns an error message if the new `token` looks like a damaged copy of the `old_token` token. The token may be truncated, because its
 /// file is still being written. Or it may be two tokens on one line, because `>>` appended to a file that had no final newline.
-fn detect_damage(former: &str, token: &str) -> Option<&'static str> {
-    if former.len() >= MIN_RANDOM_TOKEN_BYTES
+fn detect_damage(old_token: &str, token: &str) -> Option<&'static str> {
+    if old_token.len() >= MIN_RANDOM_TOKEN_BYTES
         && token.len() < MIN_RANDOM_TOKEN_BYTES
-        && former.starts_with(token)
+        && old_token.starts_with(token)
     {
         Some("has only the beginning of its former token; complete it, or write a new one")
-    } else if token.strip_prefix(former).is_some_and(|rest| rest.len() >= MIN_RANDOM_TOKEN_BYTES) {
+    } else if token.strip_prefix(old_token).is_some_and(|rest| rest.len() >= MIN_RANDOM_TOKEN_BYTES)
+    {
         Some("has its former token and a new one on the same line; put a line break between them")
     } else {
         None
@@ -67,16 +69,16 @@ fn detect_damage(former: &str, token: &str) -> Option<&'static str> {
 }
 
 fn secrets<'a>(tokens: &'a [TokenSettings], name: &str) -> BTreeSet<&'a str> {
-    let named = tokens.iter().filter(|token| token.display_name() == name);
-    named.flat_map(|token| token_file::tokens(&token.secret)).map(node_token).collect()
+    let matching_tokens = tokens.iter().filter(|token| token.display_name() == name);
+    matching_tokens.flat_map(|token| token_file::tokens(&token.secret)).map(node_token).collect()
 }
 
 impl fmt::Display for TokenChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "token {}: ", self.name)?;
-        for (count, what) in [(self.added, "added"), (self.withdrawn, "withdrawn")] {
+        for (count, label) in [(self.added, "added"), (self.withdrawn, "withdrawn")] {
             if count > 0 {
-                write!(f, "{count} {what}, ")?;
+                write!(f, "{count} {label}, ")?;
             }
         }
         write!(f, "{} valid", self.valid)

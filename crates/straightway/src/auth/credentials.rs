@@ -31,12 +31,12 @@ pub(super) fn all_secrets(headers: &HeaderMap) -> impl Iterator<Item = Cow<'_, [
 }
 
 fn parse_secret(value: &[u8]) -> Option<Cow<'_, [u8]>> {
-    let (scheme, shown) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
-    let shown = shown.trim_ascii();
+    let (scheme, credentials) = value.split_at(value.iter().position(|byte| *byte == b' ')?);
+    let credentials = credentials.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {
-        Some(shown.into())
+        Some(credentials.into())
     } else if scheme.eq_ignore_ascii_case(b"Basic") {
-        decode_password(shown).map(Cow::Owned)
+        decode_password(credentials).map(Cow::Owned)
     } else {
         None
     }
@@ -45,14 +45,15 @@ fn parse_secret(value: &[u8]) -> Option<Cow<'_, [u8]>> {
 /// Decodes Base64-encoded `NAME:PASSWORD` and returns the password.
 fn decode_password(encoded: &[u8]) -> Option<Vec<u8>> {
     // Convert URL-safe Base64, which Bazel sends, to the standard alphabet.
-    let standard = |byte: &u8| match byte {
+    let to_standard = |byte: &u8| match byte {
         b'-' => b'+',
         b'_' => b'/',
         other => *other,
     };
-    let mut pair = BASE64.decode(encoded.iter().map(standard).collect::<Vec<_>>()).ok()?;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some(pair.split_off(colon + 1))
+    let mut credentials =
+        BASE64.decode(encoded.iter().map(to_standard).collect::<Vec<_>>()).ok()?;
+    let colon = credentials.iter().position(|byte| *byte == b':')?;
+    Some(credentials.split_off(colon + 1))
 }
 
 #[cfg(test)]

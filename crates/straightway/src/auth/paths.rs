@@ -10,29 +10,29 @@ use straightway_proxy::reading;
 /// differences, so every possible interpretation of a path is checked.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathPrefixes {
-    all: Vec<PathPrefix>,
+    prefixes: Vec<PathPrefix>,
     /// Length of the longest prefix in bytes.
-    longest: usize,
+    max_len: usize,
 }
 
 impl PathPrefixes {
-    pub(super) fn new(all: &[PathPrefix]) -> Self {
-        let longest = all.iter().map(|prefix| prefix.as_str().len()).max().unwrap_or(0);
-        Self { all: all.to_vec(), longest }
+    pub(super) fn new(prefixes: &[PathPrefix]) -> Self {
+        let max_len = prefixes.iter().map(|prefix| prefix.as_str().len()).max().unwrap_or(0);
+        Self { prefixes: prefixes.to_vec(), max_len }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.prefixes.is_empty()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.all.iter().map(PathPrefix::as_str)
+        self.prefixes.iter().map(PathPrefix::as_str)
     }
 
     /// Whether `path` starts with one of the prefixes under at least one way of decoding and normalizing it. `/a` also matches the prefix
     /// `/a/`.
     pub(super) fn may_match(&self, path: &str) -> bool {
-        if reading::is_literal(path, self.longest) {
+        if reading::is_literal(path, self.max_len) {
             return self.match_literal(path.as_bytes(), true);
         }
         path_readings(path).any(|path| self.match_literal(&path, true))
@@ -42,12 +42,12 @@ impl PathPrefixes {
     /// `/Org/`, `/org/a` gives `/Org/a`.
     pub(super) fn case_variants(&self, path: &str) -> Vec<String> {
         let folder = format!("{path}/");
-        let respelled = |prefix: &str| {
+        let with_prefix_case = |prefix: &str| {
             let start = folder.get(..prefix.len()).filter(|start| *start != prefix)?;
             let rest = path.get(prefix.len()..).unwrap_or_default();
             start.eq_ignore_ascii_case(prefix).then(|| format!("{prefix}{rest}"))
         };
-        self.all.iter().filter_map(|prefix| respelled(prefix.as_str())).collect()
+        self.prefixes.iter().filter_map(|prefix| with_prefix_case(prefix.as_str())).collect()
     }
 
     /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it.
@@ -61,24 +61,24 @@ impl PathPrefixes {
         self.match_all_readings(path, true)
     }
 
-    fn match_all_readings(&self, path: &str, or_folder: bool) -> bool {
-        if reading::is_literal(path, self.longest) {
-            return self.match_literal(path.as_bytes(), or_folder);
+    fn match_all_readings(&self, path: &str, include_folder: bool) -> bool {
+        if reading::is_literal(path, self.max_len) {
+            return self.match_literal(path.as_bytes(), include_folder);
         }
-        path_readings(path).all(|path| self.match_literal(&path, or_folder))
+        path_readings(path).all(|path| self.match_literal(&path, include_folder))
     }
 
-    fn match_literal(&self, path: &[u8], or_folder: bool) -> bool {
-        self.all.iter().map(|prefix| prefix.as_str().as_bytes()).any(|prefix| {
-            path.starts_with(prefix) || or_folder && prefix.strip_suffix(b"/") == Some(path)
+    fn match_literal(&self, path: &[u8], include_folder: bool) -> bool {
+        self.prefixes.iter().map(|prefix| prefix.as_str().as_bytes()).any(|prefix| {
+            path.starts_with(prefix) || include_folder && prefix.strip_suffix(b"/") == Some(path)
         })
     }
 }
 
 /// The percent-decoded path, followed by each way in which an origin may interpret it.
 fn path_readings(path: &str) -> impl Iterator<Item = Vec<u8>> {
-    let plain = std::iter::once_with(|| percent_decode_str(path).collect());
-    plain.chain(reading::all(path).map(|read| read.path))
+    let decoded_path = std::iter::once_with(|| percent_decode_str(path).collect());
+    decoded_path.chain(reading::all(path).map(|interpretation| interpretation.path))
 }
 
 #[cfg(test)]

@@ -37,21 +37,21 @@ fn bucket(ns: u64) -> usize {
         return usize::try_from(ns).unwrap_or(0);
     }
     let power = ns.ilog2();
-    let part = (ns >> (power - PART_BITS)) & (PARTS - 1);
-    let index = u64::from(power - PART_BITS + 1) * PARTS + part;
+    let sub_bucket = (ns >> (power - PART_BITS)) & (PARTS - 1);
+    let index = u64::from(power - PART_BITS + 1) * PARTS + sub_bucket;
     usize::try_from(index).unwrap_or(BUCKETS - 1).min(BUCKETS - 1)
 }
 
 /// Returns the highest latency that falls into `bucket`, in nanoseconds.
 fn longest(bucket: usize) -> u64 {
     let row = bucket as u64 / PARTS;
-    let part = bucket as u64 % PARTS;
+    let sub_bucket = bucket as u64 % PARTS;
     if row == 0 {
-        return part;
+        return sub_bucket;
     }
     let shift = row - 1;
-    let first = (PARTS + part) << shift;
-    first + ((1 << shift) - 1)
+    let lower_bound = (PARTS + sub_bucket) << shift;
+    lower_bound + ((1 << shift) - 1)
 }
 
 impl Latencies {
@@ -64,8 +64,8 @@ impl Latencies {
 
     /// Adds the counts of another histogram.
     pub fn merge(&mut self, other: &Self) {
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
+        for (count, other_count) in self.counts.iter_mut().zip(&other.counts) {
+            *count += other_count;
         }
         self.count += other.count;
         self.max_ns = self.max_ns.max(other.max_ns);
@@ -90,11 +90,11 @@ impl Latencies {
         )]
         let rank =
             ((percent / 100.0 * self.count as f64).ceil() as u64).clamp(1, self.count.max(1));
-        let mut before = 0;
-        for (at, count) in self.counts.iter().enumerate() {
-            before += count;
-            if before >= rank {
-                return longest(at).min(self.max_ns);
+        let mut cumulative_count = 0;
+        for (index, count) in self.counts.iter().enumerate() {
+            cumulative_count += count;
+            if cumulative_count >= rank {
+                return longest(index).min(self.max_ns);
             }
         }
         self.max_ns
@@ -103,12 +103,12 @@ impl Latencies {
     /// Returns `(lower bound in nanoseconds, count)` for each power-of-two range. Leading and trailing empty ranges are omitted.
     pub fn histogram(&self) -> Vec<(u64, u64)> {
         let mut powers = [0u64; 64];
-        for (at, count) in self.counts.iter().enumerate() {
-            powers[longest(at).max(1).ilog2() as usize] += count;
+        for (index, count) in self.counts.iter().enumerate() {
+            powers[longest(index).max(1).ilog2() as usize] += count;
         }
-        let used = |count: &u64| *count > 0;
+        let is_nonzero = |count: &u64| *count > 0;
         let (Some(first), Some(last)) =
-            (powers.iter().position(used), powers.iter().rposition(used))
+            (powers.iter().position(is_nonzero), powers.iter().rposition(is_nonzero))
         else {
             return Vec::new();
         };

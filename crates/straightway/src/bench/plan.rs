@@ -69,14 +69,14 @@ impl FromStr for Mix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parts = match text {
+        let weights = match text {
             "get" => Some((1, 0)),
             "put" => Some((0, 1)),
             _ => text
                 .split_once(':')
                 .and_then(|(get, put)| get.trim().parse().ok().zip(put.trim().parse().ok())),
         };
-        match parts {
+        match weights {
             Some((get, put)) if (get, put) != (0, 0) => Ok(Self { get, put }),
             _ => Err(format!("{text:?} is no mix; write get, put, or GET:PUT such as 90:10")),
         }

@@ -24,13 +24,13 @@ pub struct Live {
     pub failed: AtomicU64,
     /// Bytes of objects received and sent.
     pub bytes: AtomicU64,
-    stop: AtomicBool,
+    should_stop: AtomicBool,
 }
 
 impl Live {
     /// Signals the benchmark to start no more requests, and returns immediately. Requests in flight still complete.
     pub fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
     }
 }
 
@@ -73,16 +73,16 @@ impl Outcome {
 
     /// Returns the combined results of reads and writes.
     pub fn all(&self) -> Side {
-        let mut all = self.get.clone();
-        all.merge(&self.put);
-        all
+        let mut combined = self.get.clone();
+        combined.merge(&self.put);
+        combined
     }
 
     fn merge(&mut self, other: Self) {
         self.get.merge(&other.get);
         self.put.merge(&other.put);
-        for (what, count) in other.errors {
-            *self.errors.entry(what).or_default() += count;
+        for (kind, count) in other.errors {
+            *self.errors.entry(kind).or_default() += count;
         }
         self.example = self.example.take().or(other.example);
     }
@@ -98,29 +98,29 @@ struct Workload {
     options: Options,
     keys: Vec<Uri>,
     body: Bytes,
-    live: Arc<Live>,
+    progress: Arc<Live>,
 }
 
 impl Bench {
     /// Prepares the keys and the body of a run, without sending a request.
     pub fn new(client: Client, options: Options) -> Result<Self, ClientError> {
-        let key = |n: usize| {
+        let key_uri = |n: usize| {
             let path = Client::key_path(&format!("{}{n:08}", options.prefix));
-            let refused = |error: http::uri::InvalidUri| ClientError::Url {
+            let url_error = |error: http::uri::InvalidUri| ClientError::Url {
                 url: path.clone(),
                 reason: error.to_string(),
             };
-            path.parse().map_err(refused)
+            path.parse().map_err(url_error)
         };
-        let keys = (0..options.keys.max(1)).map(key).collect::<Result<Vec<Uri>, _>>()?;
+        let keys = (0..options.keys.max(1)).map(key_uri).collect::<Result<Vec<Uri>, _>>()?;
         let body = Xorshift::new(1).bytes(options.size).into();
-        let live = Arc::default();
-        Ok(Self(Arc::new(Workload { client, options, keys, body, live })))
+        let progress = Arc::default();
+        Ok(Self(Arc::new(Workload { client, options, keys, body, progress })))
     }
 
     /// The progress counters, which can be read during the run.
     pub fn live(&self) -> Arc<Live> {
-        self.0.live.clone()
+        self.0.progress.clone()
     }
 
     /// Stores every test object. Stops at the first request that the node rejects.
@@ -130,177 +130,183 @@ impl Bench {
 
     /// Removes every object that [`Self::fill`] or [`Self::measure`] may have stored.
     pub async fn clean(&self) -> Result<(), ClientError> {
-        let gone = |status: http::StatusCode| status.is_success() || status.as_u16() == 404;
+        let is_removed = |status: http::StatusCode| status.is_success() || status.as_u16() == 404;
         // Clear the stop flag, so that an interrupted run still removes its objects.
-        self.0.live.stop.store(false, Ordering::Relaxed);
-        self.0.clone().each_key(Method::DELETE, gone).await
+        self.0.progress.should_stop.store(false, Ordering::Relaxed);
+        self.0.clone().each_key(Method::DELETE, is_removed).await
     }
 
     /// Runs the timed phase of the benchmark. Fails if any of the initial connections cannot be opened. Later failures are only counted in
     /// the [`Outcome`].
     pub async fn measure(&self) -> Result<Outcome, ClientError> {
-        let live = &self.0.live;
-        for counter in [&live.requests, &live.failed, &live.bytes] {
+        let progress = &self.0.progress;
+        for counter in [&progress.requests, &progress.failed, &progress.bytes] {
             counter.store(0, Ordering::Relaxed);
         }
         let mut connections = Vec::new();
         for _ in 0..self.0.options.connections.max(1) {
             connections.push(self.0.client.keep().await?);
         }
-        let issued = Arc::new(AtomicU64::new(0));
-        let started = Instant::now();
+        let request_count = Arc::new(AtomicU64::new(0));
+        let start_time = Instant::now();
         let mut workers = JoinSet::new();
-        for (number, connection) in connections.into_iter().enumerate() {
-            let shared = self.0.clone();
-            let issued = issued.clone();
-            workers.spawn(shared.work(number as u64, connection, started, issued));
+        for (worker_index, connection) in connections.into_iter().enumerate() {
+            let workload = self.0.clone();
+            let request_count = request_count.clone();
+            workers.spawn(workload.work(
+                worker_index as u64,
+                connection,
+                start_time,
+                request_count,
+            ));
         }
         let mut outcome = Outcome::default();
-        while let Some(done) = workers.join_next().await {
+        while let Some(result) = workers.join_next().await {
             // Skip a worker that panicked, because the panic has already been reported.
-            if let Ok(part) = done {
-                outcome.merge(part);
+            if let Ok(worker_outcome) = result {
+                outcome.merge(worker_outcome);
             }
         }
-        outcome.elapsed = started.elapsed();
+        outcome.elapsed = start_time.elapsed();
         Ok(outcome)
     }
 }
 
 impl Workload {
     fn stopped(&self) -> bool {
-        self.live.stop.load(Ordering::Relaxed)
+        self.progress.should_stop.load(Ordering::Relaxed)
     }
 
-    /// Sends one `method` request per key, spread over all connections. Fails at the first response whose status `good` rejects.
+    /// Sends one `method` request per key, spread over all connections. Fails at the first response whose status `is_accepted` rejects.
     async fn each_key(
         self: Arc<Self>,
         method: Method,
-        good: fn(http::StatusCode) -> bool,
+        is_accepted: fn(http::StatusCode) -> bool,
     ) -> Result<(), ClientError> {
-        let next = Arc::new(AtomicUsize::new(0));
+        let next_index = Arc::new(AtomicUsize::new(0));
         let mut workers = JoinSet::new();
         for _ in 0..self.options.connections.clamp(1, self.keys.len()) {
-            let shared = self.clone();
-            let next = next.clone();
+            let workload = self.clone();
+            let next_index = next_index.clone();
             let method = method.clone();
             workers.spawn(async move {
-                let mut connection = shared.client.keep().await?;
-                let body = if method == Method::PUT { shared.body.clone() } else { Bytes::new() };
-                while !shared.stopped()
-                    && let Some(path) = shared.keys.get(next.fetch_add(1, Ordering::Relaxed))
+                let mut connection = workload.client.keep().await?;
+                let body = if method == Method::PUT { workload.body.clone() } else { Bytes::new() };
+                while !workload.stopped()
+                    && let Some(path) =
+                        workload.keys.get(next_index.fetch_add(1, Ordering::Relaxed))
                 {
-                    let answer = connection.request(method.clone(), path, body.clone()).await?;
-                    if !good(answer.status) {
+                    let response = connection.request(method.clone(), path, body.clone()).await?;
+                    if !is_accepted(response.status) {
                         return Err(ClientError::Refused {
                             method,
                             key: path.path().to_owned(),
-                            status: answer.status,
-                            detail: answer.detail,
+                            status: response.status,
+                            detail: response.detail,
                         });
                     }
-                    if answer.closes {
-                        connection = shared.client.keep().await?;
+                    if response.closes {
+                        connection = workload.client.keep().await?;
                     }
-                    shared.live.requests.fetch_add(1, Ordering::Relaxed);
-                    shared.live.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
+                    workload.progress.requests.fetch_add(1, Ordering::Relaxed);
+                    workload.progress.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
                 }
                 Ok(())
             });
         }
-        while let Some(done) = workers.join_next().await {
+        while let Some(result) = workers.join_next().await {
             // Returning an error drops `workers`, which aborts the other workers and closes their connections.
-            done.unwrap_or(Ok(()))?;
+            result.unwrap_or(Ok(()))?;
         }
         Ok(())
     }
 
     async fn work(
         self: Arc<Self>,
-        number: u64,
+        worker_index: u64,
         connection: Kept,
-        started: Instant,
-        issued: Arc<AtomicU64>,
+        start_time: Instant,
+        request_count: Arc<AtomicU64>,
     ) -> Outcome {
-        let mut random = Xorshift::new(number + 2);
+        let mut rng = Xorshift::new(worker_index + 2);
         let mut connection = Some(connection);
         let mut outcome = Outcome::default();
-        while !self.stopped() && self.goes_on(started, &issued) {
-            let get = self.options.mix.reads(random.next());
-            let at = usize::try_from(random.next()).unwrap_or(0) % self.keys.len();
-            let begun = Instant::now();
-            let done = self.one(&mut connection, get, &self.keys[at]).await;
-            let ns = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            self.live.requests.fetch_add(1, Ordering::Relaxed);
-            match done {
+        while !self.stopped() && self.goes_on(start_time, &request_count) {
+            let is_get = self.options.mix.reads(rng.next());
+            let key_index = usize::try_from(rng.next()).unwrap_or(0) % self.keys.len();
+            let request_start = Instant::now();
+            let result = self.one(&mut connection, is_get, &self.keys[key_index]).await;
+            let latency_ns = u64::try_from(request_start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            self.progress.requests.fetch_add(1, Ordering::Relaxed);
+            match result {
                 Ok(bytes) => {
-                    let side = if get { &mut outcome.get } else { &mut outcome.put };
-                    side.latencies.note(ns);
-                    side.bytes += bytes;
-                    self.live.bytes.fetch_add(bytes, Ordering::Relaxed);
+                    let method_stats = if is_get { &mut outcome.get } else { &mut outcome.put };
+                    method_stats.latencies.note(latency_ns);
+                    method_stats.bytes += bytes;
+                    self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
-                Err((what, words)) => {
-                    *outcome.errors.entry(what).or_default() += 1;
-                    outcome.example.get_or_insert(words);
-                    self.live.failed.fetch_add(1, Ordering::Relaxed);
+                Err((kind, message)) => {
+                    *outcome.errors.entry(kind).or_default() += 1;
+                    outcome.example.get_or_insert(message);
+                    self.progress.failed.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
         outcome
     }
 
-    fn goes_on(&self, started: Instant, issued: &AtomicU64) -> bool {
+    fn goes_on(&self, start_time: Instant, request_count: &AtomicU64) -> bool {
         match self.options.until {
-            Until::Elapsed(time) => started.elapsed() < time,
-            Until::Requests(limit) => issued.fetch_add(1, Ordering::Relaxed) < limit,
+            Until::Elapsed(duration) => start_time.elapsed() < duration,
+            Until::Requests(limit) => request_count.fetch_add(1, Ordering::Relaxed) < limit,
         }
     }
 
-    /// Sends one request: a GET if `get` is true, otherwise a PUT. Returns the number of object bytes transferred, or
+    /// Sends one request: a GET if `is_get` is true, otherwise a PUT. Returns the number of object bytes transferred, or
     /// `(failure kind, message)`. If the connection breaks, the next request reconnects.
     async fn one(
         &self,
         connection: &mut Option<Kept>,
-        get: bool,
+        is_get: bool,
         path: &Uri,
     ) -> Result<u64, (String, String)> {
-        let broken = |error: ClientError| {
-            let what = match error {
+        let to_failure = |error: ClientError| {
+            let kind = match error {
                 ClientError::Silent { .. } => "time-out",
                 _ => "connection",
             };
-            (what.to_owned(), error.to_string())
+            (kind.to_owned(), error.to_string())
         };
-        let open = match connection {
-            Some(open) => open,
+        let open_connection = match connection {
+            Some(open_connection) => open_connection,
             None => match self.client.keep().await {
-                Ok(open) => connection.insert(open),
+                Ok(open_connection) => connection.insert(open_connection),
                 Err(error) => {
                     tokio::time::sleep(PAUSE).await;
-                    return Err(broken(error));
+                    return Err(to_failure(error));
                 }
             },
         };
         let (method, body) =
-            if get { (Method::GET, Bytes::new()) } else { (Method::PUT, self.body.clone()) };
-        let answer = match open.request(method.clone(), path, body).await {
-            Ok(answer) => answer,
+            if is_get { (Method::GET, Bytes::new()) } else { (Method::PUT, self.body.clone()) };
+        let response = match open_connection.request(method.clone(), path, body).await {
+            Ok(response) => response,
             Err(error) => {
                 *connection = None;
-                return Err(broken(error));
+                return Err(to_failure(error));
             }
         };
-        if answer.closes {
+        if response.closes {
             *connection = None;
         }
         let size = self.body.len() as u64;
-        if !answer.status.is_success() {
-            let words = format!("{method} {path}: {}: {}", answer.status, answer.detail);
-            return Err((answer.status.as_u16().to_string(), words));
+        if !response.status.is_success() {
+            let message = format!("{method} {path}: {}: {}", response.status, response.detail);
+            return Err((response.status.as_u16().to_string(), message));
         }
-        if get && answer.bytes != size {
-            let words = format!("GET {path}: {} bytes instead of {size}", answer.bytes);
-            return Err(("length".to_owned(), words));
+        if is_get && response.bytes != size {
+            let message = format!("GET {path}: {} bytes instead of {size}", response.bytes);
+            return Err(("length".to_owned(), message));
         }
         Ok(size)
     }

@@ -39,21 +39,21 @@ pub(super) fn for_failure(matches: &ArgMatches, failure: &Failure) -> Option<Str
         }
     }
     let (command, matches) = matches.subcommand()?;
-    let id = match command {
+    let arg_id = match command {
         "warm" => "targets",
         "export" => "names",
         "get" | "stat" => "key",
         "explain" => "name",
         _ => return None,
     };
-    matches.try_get_many::<String>(id).ok()??.find_map(|typed| match command {
-        "warm" | "export" if Path::new(typed).is_file() => Some(format!(
-            "{typed} is a file on this machine; for a lock file or a list, write '{command} --file {typed}'"
+    matches.try_get_many::<String>(arg_id).ok()??.find_map(|input| match command {
+        "warm" | "export" if Path::new(input).is_file() => Some(format!(
+            "{input} is a file on this machine; for a lock file or a list, write '{command} --file {input}'"
         )),
-        "get" => typed.parse::<ArtifactName>().is_ok().then(|| {
-            format!("get takes the path of one file; 'warm {typed}' fetches all its files into the node")
+        "get" => input.parse::<ArtifactName>().is_ok().then(|| {
+            format!("get takes the path of one file; 'warm {input}' fetches all its files into the node")
         }),
-        _ => for_name(typed),
+        _ => for_name(input),
     })
 }
 
@@ -75,11 +75,11 @@ fn for_cache_folder(error: &(dyn Error + 'static)) -> Option<String> {
 }
 
 /// Suggests a correct artifact name for input that matched nothing and lacks a valid kind prefix such as `huggingface:`.
-pub(super) fn for_name(typed: &str) -> Option<String> {
-    if ArtifactName::beginning(typed) != Err(NameError::NoKind) {
+pub(super) fn for_name(input: &str) -> Option<String> {
+    if ArtifactName::beginning(input) != Err(NameError::NoKind) {
         return None;
     }
-    let meant = |kind: &str, rest: &str| {
+    let suggest = |kind: &str, rest: &str| {
         let name = format!("{kind}:{rest}");
         ArtifactName::beginning(&name).ok()?;
         Some(if rest.is_empty() {
@@ -90,29 +90,29 @@ pub(super) fn for_name(typed: &str) -> Option<String> {
             )
         })
     };
-    let (first, rest) = typed.split_once(':').unwrap_or((typed, ""));
-    if let Some(kind) = kind_of(first) {
-        return meant(kind, rest.trim_start_matches('/'));
+    let (before_colon, rest) = input.split_once(':').unwrap_or((input, ""));
+    if let Some(kind) = kind_of(before_colon) {
+        return suggest(kind, rest.trim_start_matches('/'));
     }
     if let Some(("huggingface" | "huggingface.co", model)) =
-        typed.trim_start_matches("https://").split_once('/')
+        input.trim_start_matches("https://").split_once('/')
     {
-        return meant("huggingface", model);
+        return suggest("huggingface", model);
     }
-    let has_file_ending = typed
+    let has_extension = input
         .rsplit_once('.')
-        .is_some_and(|(_, ending)| ending.bytes().all(|byte| byte.is_ascii_alphabetic()));
-    if first.is_empty() || typed.starts_with('/') || has_file_ending || typed.contains("://") {
+        .is_some_and(|(_, extension)| extension.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    if before_colon.is_empty() || input.starts_with('/') || has_extension || input.contains("://") {
         return None;
     }
-    let kind = match typed.matches('/').count() {
-        _ if typed.starts_with('@') => "npm",
-        _ if typed.contains(':') => "docker",
+    let kind = match input.matches('/').count() {
+        _ if input.starts_with('@') => "npm",
+        _ if input.contains(':') => "docker",
         1 => "huggingface",
-        0 if typed.contains("==") => "pypi",
+        0 if input.contains("==") => "pypi",
         _ => return None,
     };
-    meant(kind, typed)
+    suggest(kind, input)
 }
 
 fn kind_of(word: &str) -> Option<&str> {
@@ -120,9 +120,9 @@ fn kind_of(word: &str) -> Option<&str> {
         return Some(word);
     }
     let word = word.to_ascii_lowercase();
-    let row = KIND_SYNONYMS.iter().find(|(kind, others)| {
+    let row = KIND_SYNONYMS.iter().find(|(kind, synonyms)| {
         strsim::osa_distance(&word, kind) <= kind.len() / 5
-            || others.split(' ').any(|other| other == word)
+            || synonyms.split(' ').any(|synonym| synonym == word)
     });
     row.map(|(kind, _)| *kind)
 }

@@ -31,21 +31,21 @@ const ENDPOINT: &str = "/api/artifacts";
 /// Number of hex digits to which tables shorten a commit hash or digest.
 const SHORT_HASH_DIGITS: usize = 12;
 
-/// Whether `typed` starts with a mirror kind and a colon, such as `huggingface:`.
-pub(super) fn has_kind(typed: &str) -> bool {
-    ArtifactName::beginning(typed) != Err(NameError::NoKind)
+/// Whether `input` starts with a mirror kind and a colon, such as `huggingface:`.
+pub(super) fn has_kind(input: &str) -> bool {
+    ArtifactName::beginning(input) != Err(NameError::NoKind)
 }
 
-/// Parses the user input `typed` as an artifact name, or as a name prefix if `is_beginning` is true.
+/// Parses the user input `input` as an artifact name, or as a name prefix if `is_prefix` is true.
 ///
 /// Returns `None` if the input should be treated as an object key instead. That is the case if it names no mirror kind that the node has,
 /// if it matches a stored object's key, or if the node cannot be queried.
 pub(super) async fn parse_name_unless_key(
     admin: &Client,
-    typed: &str,
-    is_beginning: bool,
+    input: &str,
+    is_prefix: bool,
 ) -> Result<Option<NameFilter>, Failure> {
-    let kind = typed
+    let kind = input
         .split_once(':')
         .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
     let Some(kind) = kind.map(|name| name.kind.about().name) else { return Ok(None) };
@@ -54,14 +54,14 @@ pub(super) async fn parse_name_unless_key(
         .expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None)
         .await
     {
-        Ok(reply) => serde_json::from_str(&reply.text(1 << 20).await)?,
+        Ok(response) => serde_json::from_str(&response.text(1 << 20).await)?,
         // An older node rejects this query, so treat the input as an object key.
         Err(ClientError::Refused { .. }) => return Ok(None),
         // The admin listener is unavailable. Treat the input as an object key, because keys need only the data listener.
         Err(error) => {
             eprintln!(
                 "warning: {} is taken for a key, because names need the admin listener: {}",
-                escape_controls(typed),
+                escape_controls(input),
                 escape_controls(&error.to_string())
             );
             return Ok(None);
@@ -70,43 +70,43 @@ pub(super) async fn parse_name_unless_key(
     if mirrors.paths.is_empty() {
         return Ok(None);
     }
-    if is_object_key(admin, typed, is_beginning).await {
+    if is_object_key(admin, input, is_prefix).await {
         return Ok(None);
     }
-    let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
+    let name = if is_prefix { ArtifactName::beginning(input) } else { input.parse() };
     let name =
         name.map_err(|error| ConfigError::Value { key: "name", message: error.to_string() })?;
     Ok(Some(NameFilter { name, mirrors }))
 }
 
-async fn is_object_key(admin: &Client, typed: &str, is_beginning: bool) -> bool {
-    let prefix = utf8_percent_encode(typed, NON_ALPHANUMERIC);
+async fn is_object_key(admin: &Client, input: &str, is_prefix: bool) -> bool {
+    let prefix = utf8_percent_encode(input, NON_ALPHANUMERIC);
     let page = fetch_json::<Value>(admin, &format!("/api/objects?prefix={prefix}&limit=1")).await;
     // Listing one object is enough, because an exact match sorts before all longer keys with the same prefix.
     page.is_ok_and(|page| {
-        page["objects"][0]["key"].as_str().is_some_and(|key| is_beginning || key == typed)
+        page["objects"][0]["key"].as_str().is_some_and(|key| is_prefix || key == input)
     })
 }
 
-/// Reports that the user input `typed` matched nothing. Returns an error if the parsed `name` includes a repository, as in
+/// Reports that the user input `input` matched nothing. Returns an error if the parsed `name` includes a repository, as in
 /// `huggingface:ORG/MODEL`. Otherwise prints at most a notice.
 pub(super) fn report_no_match(
     global: &GlobalOptions,
-    typed: &str,
+    input: &str,
     name: Option<&ArtifactName>,
 ) -> Result<(), Failure> {
     let Some(name) = name.filter(|name| !name.repository.is_empty()) else {
-        if !global.quiet && !global.json && !typed.is_empty() {
-            let hint = if name.is_none() && has_kind(typed) {
+        if !global.quiet && !global.json && !input.is_empty() {
+            let hint = if name.is_none() && has_kind(input) {
                 ", and the node has no mirror of that kind"
             } else {
                 ""
             };
             eprintln!(
                 "nothing that is stored matches {}{hint}",
-                escape_controls(&crate::shown::redacted_key(typed))
+                escape_controls(&crate::shown::redacted_key(input))
             );
-            argument_tips::print(global, argument_tips::for_name(typed));
+            argument_tips::print(global, argument_tips::for_name(input));
         }
         return Ok(());
     };
@@ -148,12 +148,12 @@ pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(
         let headings = ["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL", "ARRIVED"];
         let is_terminal = std::io::stdout().is_terminal();
         let cells = |row: &ArtifactRow| {
-            let stored = human_bytes(row.stored_bytes);
+            let stored_size = human_bytes(row.stored_bytes);
             let size = match row.bytes.map(human_bytes) {
-                Some(whole) if row.state.lost => format!("{stored} of {whole}"),
-                Some(whole) => whole,
-                None if row.state.lost => stored,
-                None => format!("{stored} or more"),
+                Some(total_size) if row.state.lost => format!("{stored_size} of {total_size}"),
+                Some(total_size) => total_size,
+                None if row.state.lost => stored_size,
+                None => format!("{stored_size} or more"),
             };
             vec![
                 row.name.clone(),
@@ -180,15 +180,15 @@ pub(super) async fn describe(
     let path = format!("{}&files=true", request_target(name));
     // Ask for the list of pulling clients explicitly, because only then does the node demand a token. If authorization fails, retry without
     // that list.
-    let with_clients = format!("{path}&clients=true");
+    let path_with_clients = format!("{path}&clients=true");
     let list: ArtifactList = match admin
-        .expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None)
+        .expect_success(Method::GET, ENDPOINT, &path_with_clients, HeaderMap::new(), None)
         .await
     {
         Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
             fetch_json(admin, &path).await?
         }
-        reply => serde_json::from_str(&reply?.text(256 << 20).await)?,
+        response => serde_json::from_str(&response?.text(256 << 20).await)?,
     };
     MissingMembers::new(list.missing_members).warn("counted");
     let is_default = |row: &ArtifactRow| {
@@ -201,24 +201,25 @@ pub(super) async fn describe(
     if rows.is_empty() {
         return report_no_match(global, "", Some(name));
     }
-    for (number, row) in rows.iter().enumerate() {
+    for (index, row) in rows.iter().enumerate() {
         if global.json {
             print_json(row)?;
         } else {
-            (number > 0).then(|| print_line("")).transpose()?;
+            (index > 0).then(|| print_line("")).transpose()?;
             print_details(row)?;
         }
     }
     let Some(row) = rows.iter().find(|row| !row.complete) else { return Ok(()) };
-    let missing = row.files.iter().flatten().filter(|file| file.missing.is_some()).count();
-    let fault = match (row.state.lost_files, missing.saturating_sub(row.state.omitted_files)) {
-        (0, _) if row.state.lost => "has lost a list that leads to its files".to_owned(),
-        (0, 0) => "lacks the list of its files".to_owned(),
-        (0, count) => format!("lacks {}", count_with_noun(count, "file")),
-        (count, _) => format!("has lost {}", count_with_noun(count, "kept file")),
-    };
+    let missing_count = row.files.iter().flatten().filter(|file| file.missing.is_some()).count();
+    let problem =
+        match (row.state.lost_files, missing_count.saturating_sub(row.state.omitted_files)) {
+            (0, _) if row.state.lost => "has lost a list that leads to its files".to_owned(),
+            (0, 0) => "lacks the list of its files".to_owned(),
+            (0, count) => format!("lacks {}", count_with_noun(count, "file")),
+            (count, _) => format!("has lost {}", count_with_noun(count, "kept file")),
+        };
     let remedy = row.state.remedy(name, &row.versioned_name);
-    Err(Failure::Error(format!("{} {fault}; {remedy}", row.versioned_name).into()))
+    Err(Failure::Error(format!("{} {problem}; {remedy}", row.versioned_name).into()))
 }
 
 /// Removes the artifacts that match `name` and prints the result, for `rm`. Returns `false` if nothing matches or a member did not answer,
@@ -258,7 +259,7 @@ pub(super) async fn remove(
     let removal: ArtifactRemoval =
         match admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await {
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
-            reply => serde_json::from_str(&reply?.text(64 << 20).await)?,
+            response => serde_json::from_str(&response?.text(64 << 20).await)?,
         };
     MissingMembers::new(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
@@ -268,9 +269,9 @@ pub(super) async fn remove(
         );
     }
     if removal.may_leave_parts {
-        let all = ArtifactName { version: None, ..name.clone() };
+        let all_versions = ArtifactName { version: None, ..name.clone() };
         eprintln!(
-            "warning: a member is away, so parts of {name} may stay under their commits or digests; rm {all} removes all versions"
+            "warning: a member is away, so parts of {name} may stay under their commits or digests; rm {all_versions} removes all versions"
         );
     }
     if removal.is_leased {
@@ -287,9 +288,9 @@ pub(super) async fn preview_removal(
     name: &ArtifactName,
 ) -> Result<KeptNames, Failure> {
     let path = format!("{}&beginning={}&dry_run=true", request_target(name), name.is_beginning);
-    let reply =
+    let response =
         admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await?;
-    Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
+    Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
 }
 
 fn request_target(name: &ArtifactName) -> String {
@@ -299,21 +300,22 @@ fn request_target(name: &ArtifactName) -> String {
 fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     let token = row.last_token.as_ref().map(|token| format!(" with the token {token}"));
     let client = row.last_client.map(|address| format!(", by {address}"));
-    let pulled = [Some(format_last_pull(row)), client, token].into_iter().flatten().collect();
-    let of = row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
+    let last_pull = [Some(format_last_pull(row)), client, token].into_iter().flatten().collect();
+    let total_suffix =
+        row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
     let shortage =
         row.shortage.map(|shortage| format!("replicas are missing, because {}", shortage.advice()));
     for (label, text) in [
         ("name", row.name.clone()),
         ("revision", format_revision(row, false)),
         ("platforms", row.platforms.join(", ")),
-        ("stored", format!("{}{of}", human_bytes(row.stored_bytes))),
+        ("stored", format!("{}{total_suffix}", human_bytes(row.stored_bytes))),
         ("complete", format_completeness(row)),
         ("kept", format_keep(row)),
         ("warning", shortage.unwrap_or_default()),
         ("arrived", format_date(row.arrived_ms)),
         ("pulls", row.pulls.to_string()),
-        ("last pull", pulled),
+        ("last pull", last_pull),
     ] {
         if !text.is_empty() {
             print_line(&format!("{label:<11}{}", escape_controls(&text)))?;
@@ -325,17 +327,19 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
             None if file.kept && is_partly_kept(row) => Cow::Borrowed("stored, kept"),
             None => Cow::Borrowed("stored"),
             Some(MissingReason::NotChosen) => Cow::Borrowed("not chosen"),
-            Some(why) if file.stored_bytes == 0 => format!("missing: it {}", why.cause()).into(),
-            Some(why) => {
-                format!("{} stored; the rest {}", human_bytes(file.stored_bytes), why.cause())
+            Some(reason) if file.stored_bytes == 0 => {
+                format!("missing: it {}", reason.cause()).into()
+            }
+            Some(reason) => {
+                format!("{} stored; the rest {}", human_bytes(file.stored_bytes), reason.cause())
                     .into()
             }
         };
         vec![file.name.clone(), file.bytes.map_or("-".to_owned(), human_bytes), state.into_owned()]
     };
     let check_cells = |file: &FileRow| {
-        let checked = file.checked_ms.map_or("-".to_owned(), time_ago);
-        vec![file.name.clone(), checked, file.digest.clone().unwrap_or("-".to_owned())]
+        let last_check = file.checked_ms.map_or("-".to_owned(), time_ago);
+        vec![file.name.clone(), last_check, file.digest.clone().unwrap_or("-".to_owned())]
     };
     let files = || row.files.iter().flatten();
     print_line("")?;
@@ -395,15 +399,15 @@ fn format_completeness(row: &ArtifactRow) -> String {
 
 fn format_keep(row: &ArtifactRow) -> String {
     let KeptState { kept_files, total_files, .. } = row.state;
-    let time = match (row.kept, row.kept_until_ms) {
+    let keep_time = match (row.kept, row.kept_until_ms) {
         (false, _) => "no".to_owned(),
         (true, None) => "forever".to_owned(),
-        (true, Some(end)) => format!("for {}", time_between(now_ms(), end)),
+        (true, Some(until_ms)) => format!("for {}", time_between(now_ms(), until_ms)),
     };
     let files = is_partly_kept(row).then(|| format!("{kept_files} of {total_files} files"));
     let notes: Vec<_> =
         files.into_iter().chain(row.shortage.map(|shortage| shortage.to_string())).collect();
-    if notes.is_empty() { time } else { format!("{time} ({})", notes.join(", ")) }
+    if notes.is_empty() { keep_time } else { format!("{keep_time} ({})", notes.join(", ")) }
 }
 
 fn is_partly_kept(row: &ArtifactRow) -> bool {
@@ -414,8 +418,8 @@ fn format_last_pull(row: &ArtifactRow) -> String {
     row.last_pulled_ms.map_or("-".to_owned(), time_ago)
 }
 
-pub(super) fn time_ago(then_ms: u64) -> String {
-    format!("{} ago", time_between(then_ms, now_ms()))
+pub(super) fn time_ago(time_ms: u64) -> String {
+    format!("{} ago", time_between(time_ms, now_ms()))
 }
 
 /// The day in UTC, as `2026-01-31`.

@@ -56,8 +56,8 @@ pub(super) struct BenchArgs {
 
 fn object_size(text: &str) -> Result<usize, String> {
     let bytes = size(text)?;
-    let fits = usize::try_from(bytes).ok().filter(|_| bytes <= MAX_SIZE);
-    fits.ok_or_else(|| "give at most 1GiB".to_owned())
+    let valid_size = usize::try_from(bytes).ok().filter(|_| bytes <= MAX_SIZE);
+    valid_size.ok_or_else(|| "give at most 1GiB".to_owned())
 }
 
 impl BenchArgs {
@@ -71,83 +71,83 @@ impl BenchArgs {
             mix: self.mix,
             prefix: self.prefix,
         };
-        let run = Bench::new(client, options.clone())?;
-        let line = LiveLine::start(global.quiet, run.live());
-        let live = run.live();
-        let asked = tokio::spawn(async move {
+        let bench = Bench::new(client, options.clone())?;
+        let progress_line = LiveLine::start(global.quiet, bench.live());
+        let progress = bench.live();
+        let ctrl_c_task = tokio::spawn(async move {
             // On Ctrl-C, only stop sending requests, so that the results so far are still printed and the objects removed.
             if tokio::signal::ctrl_c().await.is_ok() {
-                live.stop();
+                progress.stop();
             }
         });
-        let outcome = measure(&run, &line, options.mix).await;
-        let cleaned = if self.keep {
+        let outcome = measure(&bench, &progress_line, options.mix).await;
+        let cleanup_result = if self.keep {
             Ok(())
         } else {
-            line.now("removing");
-            run.clean().await
+            progress_line.now("removing");
+            bench.clean().await
         };
-        asked.abort();
-        line.end();
+        ctrl_c_task.abort();
+        progress_line.end();
         let outcome = outcome?;
         if global.json {
             print_json(&as_json(&options, &outcome))?;
         } else if !global.quiet {
             tell(&options, &outcome)?;
         }
-        cleaned?;
+        cleanup_result?;
         if outcome.failed() > 0 { Err(Failure::Printed) } else { Ok(()) }
     }
 }
 
-async fn measure(run: &Bench, line: &LiveLine, mix: Mix) -> Result<Outcome, Failure> {
+async fn measure(bench: &Bench, progress_line: &LiveLine, mix: Mix) -> Result<Outcome, Failure> {
     if mix.get > 0 {
-        line.now("filling");
-        run.fill().await?;
+        progress_line.now("filling");
+        bench.fill().await?;
     }
-    line.now("measuring");
-    Ok(run.measure().await?)
+    progress_line.now("measuring");
+    Ok(bench.measure().await?)
 }
 
 /// A line that shows the progress, on a terminal only.
 struct LiveLine {
     bar: ProgressBar,
-    what: Arc<parking_lot::Mutex<(&'static str, Instant)>>,
+    phase: Arc<parking_lot::Mutex<(&'static str, Instant)>>,
     task: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl LiveLine {
-    fn start(quiet: bool, live: Arc<Live>) -> Self {
-        let what = Arc::new(parking_lot::Mutex::new(("connecting", Instant::now())));
+    fn start(quiet: bool, progress: Arc<Live>) -> Self {
+        let phase = Arc::new(parking_lot::Mutex::new(("connecting", Instant::now())));
         if quiet || !io::stderr().is_terminal() {
-            return Self { bar: ProgressBar::hidden(), what, task: None };
+            return Self { bar: ProgressBar::hidden(), phase, task: None };
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
-        let shown = bar.clone();
-        let seen = what.clone();
+        let task_bar = bar.clone();
+        let shared_phase = phase.clone();
         let task = tokio::spawn(async move {
-            let mut turns = tokio::time::interval(Duration::from_millis(200));
-            let mut before = live.requests.load(Ordering::Relaxed);
+            let mut interval = tokio::time::interval(Duration::from_millis(200));
+            let mut previous_requests = progress.requests.load(Ordering::Relaxed);
             loop {
-                turns.tick().await;
-                let (what, since) = *seen.lock();
-                let requests = live.requests.load(Ordering::Relaxed);
-                let rate = requests.saturating_sub(before) * 5;
-                before = requests;
-                let seconds = since.elapsed().as_secs();
-                let bytes = human_bytes(live.bytes.load(Ordering::Relaxed));
-                let failed = live.failed.load(Ordering::Relaxed);
-                shown.set_message(format!(
-                    "{what}: {seconds} s, {requests} requests, {rate}/s, {bytes}, {failed} failed"
+                interval.tick().await;
+                let (phase, phase_start) = *shared_phase.lock();
+                let requests = progress.requests.load(Ordering::Relaxed);
+                let rate = requests.saturating_sub(previous_requests) * 5;
+                previous_requests = requests;
+                let seconds = phase_start.elapsed().as_secs();
+                let bytes = human_bytes(progress.bytes.load(Ordering::Relaxed));
+                let failed = progress.failed.load(Ordering::Relaxed);
+                task_bar.set_message(format!(
+                    "{phase}: {seconds} s, {requests} requests, {rate}/s, {bytes}, {failed} failed"
                 ));
-                shown.tick();
+                task_bar.tick();
             }
         });
-        Self { bar, what, task: Some(task) }
+        Self { bar, phase, task: Some(task) }
     }
 
-    fn now(&self, what: &'static str) {
-        *self.what.lock() = (what, Instant::now());
+    fn now(&self, phase: &'static str) {
+        *self.phase.lock() = (phase, Instant::now());
     }
 
     fn end(self) {
@@ -167,9 +167,9 @@ fn rate(count: u64, elapsed: Duration) -> f64 {
 }
 
 fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
-    let latency = |latencies: &Latencies| {
-        let at = |percent| microseconds(latencies.percentile_ns(percent));
-        json!({ "p50": at(50.0), "p90": at(90.0), "p99": at(99.0), "max": microseconds(latencies.max_ns()) })
+    let latency_json = |latencies: &Latencies| {
+        let percentile_us = |percent| microseconds(latencies.percentile_ns(percent));
+        json!({ "p50": percentile_us(50.0), "p90": percentile_us(90.0), "p99": percentile_us(99.0), "max": microseconds(latencies.max_ns()) })
     };
     let side = |side: &Side| {
         json!({
@@ -177,16 +177,16 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
             "requests_per_second": rate(side.latencies.count(), outcome.elapsed),
             "bytes": side.bytes,
             "bytes_per_second": rate(side.bytes, outcome.elapsed),
-            "latency_us": latency(&side.latencies),
+            "latency_us": latency_json(&side.latencies),
         })
     };
-    let all = outcome.all();
-    let histogram = all.latencies.histogram().into_iter();
+    let combined = outcome.all();
+    let histogram = combined.latencies.histogram().into_iter();
     let histogram: Vec<_> = histogram
-        .map(|(from, count)| json!({ "from_us": microseconds(from), "count": count }))
+        .map(|(from_ns, count)| json!({ "from_us": microseconds(from_ns), "count": count }))
         .collect();
-    let mut report = side(&all);
-    let more = json!({
+    let mut report = side(&combined);
+    let extra_fields = json!({
         "connections": options.connections,
         "keys": options.keys,
         "size": options.size,
@@ -198,8 +198,10 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
         "put": side(&outcome.put),
         "histogram": histogram,
     });
-    if let (Some(report), serde_json::Value::Object(more)) = (report.as_object_mut(), more) {
-        report.extend(more);
+    if let (Some(report), serde_json::Value::Object(extra_fields)) =
+        (report.as_object_mut(), extra_fields)
+    {
+        report.extend(extra_fields);
     }
     report
 }
@@ -212,12 +214,12 @@ fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
         human_bytes(options.size as u64),
         outcome.elapsed.as_secs_f64()
     ))?;
-    let all = outcome.all();
-    let sides = [("GET", &outcome.get), ("PUT", &outcome.put), ("all", &all)];
-    let rows: Vec<Vec<String>> = sides
+    let combined = outcome.all();
+    let by_method = [("GET", &outcome.get), ("PUT", &outcome.put), ("all", &combined)];
+    let rows: Vec<Vec<String>> = by_method
         .into_iter()
-        .filter(|(_, side)| side.latencies.count() > 0)
-        .map(|(name, side)| row(name, side, outcome.elapsed))
+        .filter(|(_, stats)| stats.latencies.count() > 0)
+        .map(|(name, stats)| row(name, stats, outcome.elapsed))
         .collect();
     print_table(
         &["", "requests", "requests/s", "throughput", "p50 us", "p90 us", "p99 us", "max us"],
@@ -228,30 +230,30 @@ fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
         let rows: Vec<Vec<String>> = outcome
             .errors
             .iter()
-            .map(|(what, count)| vec![what.clone(), count.to_string()])
+            .map(|(kind, count)| vec![kind.clone(), count.to_string()])
             .collect();
         print_table(&["failed", "requests"], &rows)?;
         if let Some(example) = &outcome.example {
             print_line(&format!("one of them: {}", escape_controls(example)))?;
         }
     }
-    bars(&all.latencies)
+    bars(&combined.latencies)
 }
 
-fn row(name: &str, side: &Side, elapsed: Duration) -> Vec<String> {
-    let latencies = &side.latencies;
-    let time = |ns| format!("{:.0}", microseconds(ns));
+fn row(name: &str, stats: &Side, elapsed: Duration) -> Vec<String> {
+    let latencies = &stats.latencies;
+    let format_us = |ns| format!("{:.0}", microseconds(ns));
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "to be read")]
-    let throughput = rate(side.bytes, elapsed) as u64;
+    let throughput = rate(stats.bytes, elapsed) as u64;
     vec![
         name.to_owned(),
         latencies.count().to_string(),
         format!("{:.0}", rate(latencies.count(), elapsed)),
         format!("{}/s", human_bytes(throughput)),
-        time(latencies.percentile_ns(50.0)),
-        time(latencies.percentile_ns(90.0)),
-        time(latencies.percentile_ns(99.0)),
-        time(latencies.max_ns()),
+        format_us(latencies.percentile_ns(50.0)),
+        format_us(latencies.percentile_ns(90.0)),
+        format_us(latencies.percentile_ns(99.0)),
+        format_us(latencies.max_ns()),
     ]
 }
 
@@ -262,11 +264,11 @@ fn bars(latencies: &Latencies) -> io::Result<()> {
     }
     print_line("\nlatencies")?;
     let max_count = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
-    for (from, count) in histogram {
+    for (from_ns, count) in histogram {
         const WIDTH: u64 = 40;
-        let wide = u128::from(count) * u128::from(WIDTH) / u128::from(max_count);
-        let bar = "█".repeat(usize::try_from(wide).unwrap_or(0));
-        print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from)))?;
+        let width = u128::from(count) * u128::from(WIDTH) / u128::from(max_count);
+        let bar = "█".repeat(usize::try_from(width).unwrap_or(0));
+        print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from_ns)))?;
     }
     Ok(())
 }

@@ -10,32 +10,32 @@ use crate::config::units::human_bytes;
 pub(super) struct BundleListing {
     /// The parser of the bundle. `None` if it has finished or failed.
     reader: Option<BundleReader>,
-    held: Vec<u8>,
+    buffer: Vec<u8>,
     pub(super) artifacts: Vec<Value>,
     /// `(count, total bytes)` of the files that this bundle omits because an earlier bundle contains them.
-    pub(super) reused: (usize, u64),
+    pub(super) reused_totals: (usize, u64),
 }
 
 impl BundleListing {
     pub(super) fn new() -> Self {
         Self {
             reader: Some(BundleReader::new(ImportMode::Artifacts)),
-            held: Vec::new(),
+            buffer: Vec::new(),
             artifacts: Vec::new(),
-            reused: (0, 0),
+            reused_totals: (0, 0),
         }
     }
 
     pub(super) fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(reader) = &mut self.reader {
-            let Some(piece) = bytes.split_off(..reader.wanted() - self.held.len()) else {
-                return self.held.extend(bytes);
+            let Some(chunk) = bytes.split_off(..reader.wanted() - self.buffer.len()) else {
+                return self.buffer.extend(bytes);
             };
-            self.held.extend(piece);
-            if reader.feed(std::mem::take(&mut self.held)).is_err() {
+            self.buffer.extend(chunk);
+            if reader.feed(std::mem::take(&mut self.buffer)).is_err() {
                 self.reader = None;
             } else if let Some(contents) = reader.take_contents() {
-                self.reused =
+                self.reused_totals =
                     (contents.reused.len(), contents.reused.iter().map(|file| file.blob.len).sum());
                 self.artifacts = contents
                     .artifacts
@@ -57,14 +57,14 @@ pub(super) fn line_of(artifact: &Value) -> String {
     notes.extend(artifact["mirror"].as_str().map(|path| format!("from {path}")));
     notes.extend(artifact["index"].as_str().map(|index| format!("in {index}")));
     notes.push(human_bytes(artifact["bytes"].as_u64().unwrap_or_default()));
-    for (field, word) in
+    for (field, label) in
         [("attachments", "signatures and referrers"), ("omitted_files", "files not chosen")]
     {
         notes.extend(
             artifact[field]
                 .as_u64()
                 .filter(|count| *count > 0)
-                .map(|count| format!("{word}: {count}")),
+                .map(|count| format!("{label}: {count}")),
         );
     }
     notes.extend((artifact["complete"] == false).then(|| "incomplete".to_owned()));

@@ -25,8 +25,10 @@ impl CheckArgs {
     pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut file = ConfigFile::read(Some(&self.file))?;
         check_start(&mut file);
-        if let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) {
-            for (key, warning) in idle::warnings(&Settings::new(node, more)) {
+        if let (Ok(node_settings), Ok(extra_settings)) =
+            (file.options.settings(), file.more_options.settings())
+        {
+            for (key, warning) in idle::warnings(&Settings::new(node_settings, extra_settings)) {
                 file.add_finding(key, warning, true);
             }
         }
@@ -40,10 +42,10 @@ impl CheckArgs {
                 print_line(&format!("{path}:{}", escape_controls(&finding.to_string())))?;
             }
             if errors.is_empty() && !global.quiet {
-                let routes = match file.more.route.len() + count_mirrors(&file) {
+                let routes = match file.more_options.route.len() + count_mirrors(&file) {
                     0 => "no routes".to_owned(),
                     1 => "1 route".to_owned(),
-                    several => format!("{several} routes"),
+                    count => format!("{count} routes"),
                 };
                 print_line(&format!("{path} can be used: {routes}"))?;
             }
@@ -54,6 +56,6 @@ impl CheckArgs {
 
 /// Counts the routes that the `mirror` setting creates.
 fn count_mirrors(file: &ConfigFile) -> usize {
-    let routes = file.more.settings().unwrap_or_default().routes;
-    routes.iter().skip(file.more.route.len()).filter(|route| route.mirror.is_some()).count()
+    let routes = file.more_options.settings().unwrap_or_default().routes;
+    routes.iter().skip(file.more_options.route.len()).filter(|route| route.mirror.is_some()).count()
 }

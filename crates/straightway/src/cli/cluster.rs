@@ -67,7 +67,7 @@ enum Action {
 impl ClusterArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
-        let ask = async |method: Method, path: &'static str, body: Option<Value>| {
+        let send_request = async |method: Method, path: &'static str, body: Option<Value>| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             let body = body.map(|body| {
@@ -78,28 +78,32 @@ impl ClusterArgs {
             let reply = client.expect_success(method, path, path, headers, body).await?;
             Ok::<Value, Failure>(serde_json::from_str(&reply.text(MAX_RESPONSE_BYTES).await)?)
         };
-        let may_explain =
+        let shows_notice =
             matches!(self.action, Action::Remove { .. }) && !global.quiet && !global.json;
         let (path, id) = match self.action {
             Action::Status => {
-                return print_status(global, &ask(Method::GET, "/api/cluster", None).await?);
+                return print_status(
+                    global,
+                    &send_request(Method::GET, "/api/cluster", None).await?,
+                );
             }
             Action::Ticket { lifetime, learner } => {
                 let lifetime_s = parse_lifetime(&lifetime)?.as_secs();
                 let role = if learner { "learner" } else { "voter" };
-                let wanted = json!({ "lifetime_s": lifetime_s, "role": role });
-                let answer = ask(Method::POST, "/api/cluster/ticket", Some(wanted)).await?;
-                return print_ticket(global, &answer);
+                let ticket_request = json!({ "lifetime_s": lifetime_s, "role": role });
+                let response =
+                    send_request(Method::POST, "/api/cluster/ticket", Some(ticket_request)).await?;
+                return print_ticket(global, &response);
             }
             Action::Add { id } => ("/api/cluster/add", id),
             Action::Remove { id } => ("/api/cluster/remove", id),
             Action::Transfer { id } => ("/api/cluster/transfer", id),
         };
-        let mut change = Box::pin(ask(Method::POST, path, Some(json!({ "id": id }))));
-        if let Ok(answer) = tokio::time::timeout(NOTICE_AFTER, &mut change).await {
-            return print_status(global, &answer?);
+        let mut change = Box::pin(send_request(Method::POST, path, Some(json!({ "id": id }))));
+        if let Ok(response) = tokio::time::timeout(NOTICE_AFTER, &mut change).await {
+            return print_status(global, &response?);
         }
-        if may_explain {
+        if shows_notice {
             eprintln!(
                 "waiting for the voters to copy any kept files of member {id} and to agree on its removal; do not stop it meanwhile"
             );
@@ -114,11 +118,11 @@ fn parse_lifetime(text: &str) -> Result<Duration, Failure> {
     })
 }
 
-fn print_ticket(global: &GlobalOptions, answer: &Value) -> Result<(), Failure> {
+fn print_ticket(global: &GlobalOptions, response: &Value) -> Result<(), Failure> {
     if global.json {
-        print_json(&json!({ "ticket": answer["ticket"], "expires_ms": answer["expires_ms"] }))?;
+        print_json(&json!({ "ticket": response["ticket"], "expires_ms": response["expires_ms"] }))?;
     } else {
-        print_line(answer["ticket"].as_str().unwrap_or_default())?;
+        print_line(response["ticket"].as_str().unwrap_or_default())?;
     }
     Ok(())
 }
@@ -148,19 +152,20 @@ fn print_status(global: &GlobalOptions, status: &Value) -> Result<(), Failure> {
             "no lease: each hit needs a majority"
         },
     ))?;
-    let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
-    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
+    let number_cell =
+        |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let text_cell = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let rows: Vec<_> = members
         .iter()
         .map(|member| {
             vec![
-                number(&member["id"]),
-                text(&member["name"]),
-                text(&member["role"]),
+                number_cell(&member["id"]),
+                text_cell(&member["name"]),
+                text_cell(&member["role"]),
                 if member["healthy"] == true { "yes" } else { "no" }.to_owned(),
-                number(&member["rtt_us"]),
-                number(&member["lag"]),
-                text(&member["http"]),
+                number_cell(&member["rtt_us"]),
+                number_cell(&member["lag"]),
+                text_cell(&member["http"]),
             ]
         })
         .collect();

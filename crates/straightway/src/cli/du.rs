@@ -49,10 +49,10 @@ impl DuArgs {
         let [host, prefix] =
             [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let path = format!("/api/du?prefix={prefix}&host={host}&limit={}", self.limit);
-        let answer: Value = fetch_json(&client, &path).await?;
-        let UsageAnswer { usage, missing_members } = serde_json::from_value(answer.clone())?;
+        let response: Value = fetch_json(&client, &path).await?;
+        let UsageAnswer { usage, missing_members } = serde_json::from_value(response.clone())?;
         if global.json {
-            print_json(&answer)?;
+            print_json(&response)?;
         }
         if usage.total == UsageAmount::default() {
             let filter = parse_name_unless_key(&client, &self.prefix, true).await?;
@@ -74,12 +74,12 @@ impl DuArgs {
 /// Builds the table that `du` prints: one row per listed path, one for all smaller paths, a subtotal per route if there are several routes,
 /// and the total.
 fn table_rows(usage: &UsageReport) -> Vec<Vec<String>> {
-    let line = |amount: UsageAmount, route: &str, what: &str| {
+    let line = |amount: UsageAmount, route: &str, label: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;
         let size = human_bytes(amount.bytes);
         let objects = amount.objects;
         let figures = [format!("{size:>9}"), format!("{share:3.0} %"), format!("{objects:7}")];
-        figures.into_iter().chain([route, what].map(str::to_owned)).collect()
+        figures.into_iter().chain([route, label].map(str::to_owned)).collect()
     };
     let mut lines: Vec<Vec<String>> = Vec::new();
     for row in &usage.rows {
@@ -92,8 +92,12 @@ fn table_rows(usage: &UsageReport) -> Vec<Vec<String>> {
     lines.extend(usage.rest.map(|rest| line(rest, "", "(all smaller ones)")));
     if usage.routes.len() > 1 {
         lines.push(Vec::new());
-        for sum in &usage.routes {
-            lines.push(line(sum.amount, owner_label(sum.route.as_deref(), sum.kind), "(sum)"));
+        for subtotal in &usage.routes {
+            lines.push(line(
+                subtotal.amount,
+                owner_label(subtotal.route.as_deref(), subtotal.kind),
+                "(sum)",
+            ));
         }
     }
     lines.push(line(usage.total, "", "(total)"));

@@ -54,39 +54,39 @@ impl ExplainArgs {
         names::refuse_redacted(&self.name)?;
         let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));
-        let sent = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
-        let reply = match sent.await {
+        let request = client.expect_success(Method::GET, ENDPOINT, &path, HeaderMap::new(), None);
+        let response = match request.await {
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. })
                 if !has_kind(&self.name) =>
             {
                 return Err(Failure::Error("the node cannot explain requests; upgrade it".into()));
             }
-            reply => reply?,
+            response => response?,
         };
-        let answer: serde_json::Value = serde_json::from_str(&reply.text(1 << 20).await)?;
+        let body: serde_json::Value = serde_json::from_str(&response.text(1 << 20).await)?;
         if global.json {
-            print_json(&answer)?;
+            print_json(&body)?;
         } else if !global.quiet {
-            for line in format_lines(serde_json::from_value(answer)?) {
+            for line in format_lines(serde_json::from_value(body)?) {
                 print_line(&escape_controls(&line))?;
             }
         }
         Ok(())
     }
 
-    /// The query for `/api/explain`. `node` is the URL of the data listener, which supplies the host and scheme if the user typed only a
+    /// The query for `/api/explain`. `node_url` is the URL of the data listener, which supplies the host and scheme if the user typed only a
     /// path.
-    fn query(&self, node: &str) -> String {
-        let scheme = if node.starts_with("https:") { "https" } else { "http" };
+    fn query(&self, node_url: &str) -> String {
+        let scheme = if node_url.starts_with("https:") { "https" } else { "http" };
         // The node uses the first `x-forwarded-proto` header, so add this default after the user's headers.
         let scheme = (!is_url(&self.name)).then(|| format!("x-forwarded-proto: {scheme}"));
-        let host = authority_of(node).unwrap_or_default();
+        let host = authority_of(node_url).unwrap_or_default();
         let headers = self.headers.iter().chain(&scheme).map(|line| ("header", line));
         let pairs = [("url", &self.name), ("host", &host)].into_iter().chain(headers);
-        let encoded = pairs.map(|(name, value)| {
+        let encoded_pairs = pairs.map(|(name, value)| {
             format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
         });
-        encoded.collect::<Vec<_>>().join("&")
+        encoded_pairs.collect::<Vec<_>>().join("&")
     }
 }
 
@@ -120,32 +120,32 @@ fn format_lines(explanation: Explanation) -> Vec<String> {
     lines
 }
 
-fn stored_rows(stored: StoredFacts) -> Vec<(&'static str, String)> {
-    let time = |seconds| human_duration(Duration::from_secs(seconds));
-    let what = [
-        Some(format!("status {}", stored.status)),
-        stored.len.map(human_bytes),
-        stored.slices.map(|slices| format!("{} of {} slices", slices.stored, slices.total)),
-        stored.etag.map(|etag| format!("ETag {etag}")),
-        stored.last_modified.map(|date| format!("modified {date}")),
+fn stored_rows(facts: StoredFacts) -> Vec<(&'static str, String)> {
+    let format_seconds = |seconds| human_duration(Duration::from_secs(seconds));
+    let details = [
+        Some(format!("status {}", facts.status)),
+        facts.len.map(human_bytes),
+        facts.slices.map(|slices| format!("{} of {} slices", slices.stored, slices.total)),
+        facts.etag.map(|etag| format!("ETag {etag}")),
+        facts.last_modified.map(|date| format!("modified {date}")),
     ];
-    let lifetime = match (stored.lifetime_s, stored.lifetime_source.as_str()) {
+    let lifetime = match (facts.lifetime_s, facts.lifetime_source.as_str()) {
         (None, _) => "unlimited".to_owned(),
         (_, "mirror") => "unlimited, because the mirror knows that it never changes".to_owned(),
         (_, "none") => "none, and no Last-Modified to guess one from".to_owned(),
         (Some(seconds), "Last-Modified") => {
-            format!("{}, guessed from Last-Modified", time(seconds))
+            format!("{}, guessed from Last-Modified", format_seconds(seconds))
         }
-        (Some(seconds), "PUT") => format!("{}, from its PUT or --ttl", time(seconds)),
+        (Some(seconds), "PUT") => format!("{}, from its PUT or --ttl", format_seconds(seconds)),
         (Some(seconds), key @ ("ttl" | "not_found_ttl" | "immutable" | "response_headers")) => {
-            format!("{}, from the route's {key}", time(seconds))
+            format!("{}, from the route's {key}", format_seconds(seconds))
         }
-        (Some(seconds), source) => format!("{}, from {source}", time(seconds)),
+        (Some(seconds), source) => format!("{}, from {source}", format_seconds(seconds)),
     };
-    let state = if stored.is_fresh { "fresh" } else { "stale" };
+    let state = if facts.is_fresh { "fresh" } else { "stale" };
     vec![
-        ("stored", what.into_iter().flatten().collect::<Vec<_>>().join(", ")),
-        ("age", format!("{}, {state}", time(stored.age_s))),
+        ("stored", details.into_iter().flatten().collect::<Vec<_>>().join(", ")),
+        ("age", format!("{}, {state}", format_seconds(facts.age_s))),
         ("lifetime", lifetime),
     ]
 }

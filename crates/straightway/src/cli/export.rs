@@ -71,40 +71,40 @@ impl ExportArgs {
         let path = &self.output;
         let is_stdout = self.output.as_os_str() == "-";
         if is_stdout && io::stdout().is_terminal() {
-            let why = "a bundle is not written to a terminal; give -o a file, or use a pipe";
-            return Err(Failure::Error(why.into()));
+            let message = "a bundle is not written to a terminal; give -o a file, or use a pipe";
+            return Err(Failure::Error(message.into()));
         }
         let bar = TransferBar::new(&path.display().to_string(), global.quiet || global.json);
         let mut listing = BundleListing::new();
-        let written = self.write(global, &bar, &mut listing).await;
+        let write_result = self.write(global, &bar, &mut listing).await;
         bar.finish();
-        let reply = written?;
-        let [artifacts, left_out, bytes] =
+        let response = write_result?;
+        let [artifact_count, left_out_count, bytes] =
             [EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, CONTENT_LENGTH.as_str()]
-                .map(|name| header_number(&reply, name));
-        let count =
+                .map(|name| header_number(&response, name));
+        let format_count =
             |number| count_with_noun(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
-        let names = header_values(&reply, LEFT_OUT_NAME_HEADER);
-        let warnings = header_values(&reply, WARNING_HEADER);
-        for text in &warnings {
-            eprintln!("warning: {}", escape_controls(text));
+        let left_out_names = header_values(&response, LEFT_OUT_NAME_HEADER);
+        let warnings = header_values(&response, WARNING_HEADER);
+        for warning in &warnings {
+            eprintln!("warning: {}", escape_controls(warning));
         }
         for artifact in listing.artifacts.iter().filter(|artifact| artifact["complete"] == false) {
             eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
         }
-        if left_out > 0 {
+        if left_out_count > 0 {
             eprintln!(
                 "warning: left out {} of which too little is stored: {}",
-                count(left_out),
-                escape_controls(&names.join(", "))
+                format_count(left_out_count),
+                escape_controls(&left_out_names.join(", "))
             );
         }
-        if header_number(&reply, MISSING_MEMBERS_HEADER) > 0 {
+        if header_number(&response, MISSING_MEMBERS_HEADER) > 0 {
             eprintln!(
                 "warning: not all members have answered, so the bundle may lack what only they have"
             );
         }
-        let (reused_files, reused_bytes) = listing.reused;
+        let (reused_files, reused_bytes) = listing.reused_totals;
         if reused_files == 0 && !self.since.is_empty() {
             eprintln!(
                 "warning: the bundles of --since have none of these files, so this one has them all"
@@ -112,7 +112,7 @@ impl ExportArgs {
         }
         if global.json && !is_stdout {
             print_json(
-                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names, "warnings": warnings, "reused_files": reused_files, "reused_bytes": reused_bytes }),
+                &json!({ "file": path, "artifacts": artifact_count, "left_out": left_out_count, "bytes": bytes, "taken": listing.artifacts, "left_out_names": left_out_names, "warnings": warnings, "reused_files": reused_files, "reused_bytes": reused_bytes }),
             )?;
         } else if !global.quiet && !is_stdout {
             listing.artifacts.iter().try_for_each(|artifact| print_line(&line_of(artifact)))?;
@@ -121,7 +121,12 @@ impl ExportArgs {
                 let size = human_bytes(reused_bytes);
                 print_line(&format!("left out {files} of earlier bundles, {size}"))?;
             }
-            let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
+            let line = format!(
+                "{}: {}, {}",
+                path.display(),
+                format_count(artifact_count),
+                human_bytes(bytes)
+            );
             print_line(&escape_controls(&line))?;
         }
         Ok(())
@@ -133,13 +138,13 @@ impl ExportArgs {
         let output = self.output.canonicalize().ok();
         for path in self.since.clone() {
             if output.is_some() && path.canonicalize().ok() == output {
-                let why = format!(
+                let reason = format!(
                     "-o would replace {}, whose files the update leaves out; give -o another file",
                     path.display()
                 );
-                return Err(Failure::Error(why.into()));
+                return Err(Failure::Error(reason.into()));
             }
-            let read = move || contents_of(&path).map_err(|why| SinceError(path, why));
+            let read = move || contents_of(&path).map_err(|reason| SinceError(path, reason));
             let contents = tokio::task::spawn_blocking(read).await??;
             files.extend(contents.files());
         }
@@ -153,31 +158,31 @@ impl ExportArgs {
         bar: &TransferBar,
         listing: &mut BundleListing,
     ) -> Result<Reply, Failure> {
-        let (listed, lock) = self.files.read(|name| Ok(name.to_owned()))?;
-        for text in &lock.warnings {
-            bar.suspend(|| eprintln!("warning: {}", escape_controls(text)));
+        let (listed_names, lock) = self.files.read(|name| Ok(name.to_owned()))?;
+        for warning in &lock.warnings {
+            bar.suspend(|| eprintln!("warning: {}", escape_controls(warning)));
         }
-        let locked = lock.packages;
-        if locked.is_empty() && !self.files.platform.is_empty() {
-            let why = "--platform chooses among the packages of a lock, and there are none; an image travels with all its stored platforms";
-            return Err(Failure::Error(why.into()));
+        let locked_packages = lock.packages;
+        if locked_packages.is_empty() && !self.files.platform.is_empty() {
+            let message = "--platform chooses among the packages of a lock, and there are none; an image travels with all its stored platforms";
+            return Err(Failure::Error(message.into()));
         }
         if self.kept
             && self.files.is_given()
-            && locked.is_empty()
-            && listed.is_empty()
+            && locked_packages.is_empty()
+            && listed_names.is_empty()
             && self.names.is_empty()
         {
-            let why = "--file names nothing to export; leave it out to take all that is kept";
-            return Err(Failure::Error(why.into()));
+            let message = "--file names nothing to export; leave it out to take all that is kept";
+            return Err(Failure::Error(message.into()));
         }
         let since = self.earlier_files().await?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&ExportRequest {
             since,
-            names: [self.names.clone(), listed].concat(),
+            names: [self.names.clone(), listed_names].concat(),
             kept: self.kept,
-            locked,
+            locked: locked_packages,
             partial: self.partial,
             with_needed: self.with_needed,
             host: authority_of(&global.url),
@@ -186,79 +191,79 @@ impl ExportArgs {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let target = "/api/export";
-        let answer = client.expect_success(Method::POST, target, target, headers, Some(body)).await;
-        if answer.as_ref().is_err_and(|error| error.to_string().contains("unknown field `kept`")) {
-            let why =
+        let result = client.expect_success(Method::POST, target, target, headers, Some(body)).await;
+        if result.as_ref().is_err_and(|error| error.to_string().contains("unknown field `kept`")) {
+            let message =
                 "the node is too old for --kept; upgrade it, or name the artifacts without --kept";
-            return Err(Failure::Error(why.into()));
+            return Err(Failure::Error(message.into()));
         }
-        let mut reply = answer?;
-        bar.total(header_number(&reply, CONTENT_LENGTH.as_str()));
+        let mut response = result?;
+        bar.total(header_number(&response, CONTENT_LENGTH.as_str()));
         let path = &self.output;
         if path.as_os_str() == "-" {
-            copy(&mut reply, tokio::io::stdout(), path, bar, listing).await?;
+            copy(&mut response, tokio::io::stdout(), path, bar, listing).await?;
         } else if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             // Write directly to a pipe or a device, such as a tape, because it cannot be replaced by renaming a temporary file.
             let file = File::create(path).await.map_err(write_error(path))?;
-            copy(&mut reply, file, path, bar, listing).await?;
+            copy(&mut response, file, path, bar, listing).await?;
         } else {
-            write_atomically(&mut reply, path, bar, listing).await?;
+            write_atomically(&mut response, path, bar, listing).await?;
         }
-        Ok(reply)
+        Ok(response)
     }
 }
 
 /// Writes the bundle to `PATH.part`, and renames that once it is whole and flushed, so a failure leaves an earlier bundle intact.
 async fn write_atomically(
-    reply: &mut Reply,
+    response: &mut Reply,
     path: &Path,
     bar: &TransferBar,
     listing: &mut BundleListing,
 ) -> Result<(), Failure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let mut partial = path.clone().into_os_string();
-    partial.push(".part");
-    let mut file = File::create(&partial).await.map_err(write_error(path))?;
-    let writing = async {
-        copy(reply, &mut file, path, bar, listing).await?;
+    let mut part_path = path.clone().into_os_string();
+    part_path.push(".part");
+    let mut file = File::create(&part_path).await.map_err(write_error(path))?;
+    let write_and_rename = async {
+        copy(response, &mut file, path, bar, listing).await?;
         file.sync_all().await.map_err(write_error(path))?;
-        Ok(tokio::fs::rename(&partial, path).await.map_err(write_error(path))?)
+        Ok(tokio::fs::rename(&part_path, path).await.map_err(write_error(path))?)
     };
-    let written: Result<(), Failure> = writing.await;
-    if written.is_err() {
-        drop(tokio::fs::remove_file(&partial).await);
+    let result: Result<(), Failure> = write_and_rename.await;
+    if result.is_err() {
+        drop(tokio::fs::remove_file(&part_path).await);
     }
-    written
+    result
 }
 
 async fn copy(
-    reply: &mut Reply,
-    to: impl AsyncWrite + Unpin,
+    response: &mut Reply,
+    writer: impl AsyncWrite + Unpin,
     path: &Path,
     bar: &TransferBar,
     listing: &mut BundleListing,
 ) -> Result<(), Failure> {
-    let mut to = BufWriter::with_capacity(WRITE_BYTES, to);
-    while let Some(bytes) = reply.chunk().await {
+    let mut writer = BufWriter::with_capacity(WRITE_BYTES, writer);
+    while let Some(bytes) = response.chunk().await {
         let bytes = bytes.map_err(|error| {
-            let why = format!("the export broke off ({error}); the node's log has the reason");
-            Failure::Error(why.into())
+            let message = format!("the export broke off ({error}); the node's log has the reason");
+            Failure::Error(message.into())
         })?;
-        to.write_all(&bytes).await.map_err(write_error(path))?;
+        writer.write_all(&bytes).await.map_err(write_error(path))?;
         listing.feed(&bytes);
         bar.advance(bytes.len() as u64);
     }
-    Ok(to.flush().await.map_err(write_error(path))?)
+    Ok(writer.flush().await.map_err(write_error(path))?)
 }
 
 /// Returns the percent-decoded values of all response headers called `name`.
-fn header_values(reply: &Reply, name: &str) -> Vec<String> {
-    let lines = reply.headers.get_all(name).iter();
-    lines.map(|line| percent_decode(line.as_bytes()).decode_utf8_lossy().into_owned()).collect()
+fn header_values(response: &Reply, name: &str) -> Vec<String> {
+    let values = response.headers.get_all(name).iter();
+    values.map(|value| percent_decode(value.as_bytes()).decode_utf8_lossy().into_owned()).collect()
 }
 
-fn header_number(reply: &Reply, name: &str) -> u64 {
-    reply.header(name).and_then(|text| text.parse().ok()).unwrap_or_default()
+fn header_number(response: &Reply, name: &str) -> u64 {
+    response.header(name).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 fn write_error(path: &Path) -> impl Fn(io::Error) -> ClientError {

@@ -36,14 +36,14 @@ pub(super) fn folder_prefix(text: &str) -> String {
 
 impl LocalFiles {
     /// Adds a file or folder from the command line. Its key is `prefix` followed by the last component of `path`. A folder is recorded as
-    /// an error unless `takes_folders` (`-r`) is set.
-    pub(super) fn add(&mut self, path: &Path, prefix: &str, takes_folders: bool) {
+    /// an error unless `is_recursive` (`-r`) is set.
+    pub(super) fn add(&mut self, path: &Path, prefix: &str, is_recursive: bool) {
         // Follow a symbolic link that is given on the command line, even if it points to a folder.
-        let kind = match fs::metadata(path) {
+        let file_type = match fs::metadata(path) {
             Ok(metadata) => metadata.file_type(),
             Err(error) => return self.record_failure(path, unreadable_message(&error)),
         };
-        if kind.is_dir() && !takes_folders {
+        if file_type.is_dir() && !is_recursive {
             return self.record_failure(path, "is a folder; give -r to store its files".to_owned());
         }
         // `.` and `/` have no file name, so the files inside them get keys directly under the prefix.
@@ -53,18 +53,18 @@ impl LocalFiles {
             Some(Err(())) => return self.record_failure(path, NOT_UTF8_MESSAGE.to_owned()),
         };
         let key = format!("{prefix}{name}");
-        if kind.is_dir() {
+        if file_type.is_dir() {
             self.add_folder(path, &folder_prefix(&key));
         } else {
-            self.add_file(path, key, kind);
+            self.add_file(path, key, file_type);
         }
     }
 
     /// Recursively adds the files in `folder`, with `prefix` before their keys. A folder's files are added in name order, before its
     /// subfolders.
     pub(super) fn add_folder(&mut self, folder: &Path, prefix: &str) {
-        let mut folders = vec![(folder.to_path_buf(), prefix.to_owned())];
-        while let Some((folder, prefix)) = folders.pop() {
+        let mut pending_folders = vec![(folder.to_path_buf(), prefix.to_owned())];
+        while let Some((folder, prefix)) = pending_folders.pop() {
             let entries: io::Result<Vec<_>> = fs::read_dir(&folder).and_then(Iterator::collect);
             let mut entries = match entries {
                 Ok(entries) => entries,
@@ -77,7 +77,7 @@ impl LocalFiles {
                 self.record_skipped(&folder, "is empty; a node stores files only");
             }
             entries.sort_by_key(fs::DirEntry::file_name);
-            let mut below = Vec::new();
+            let mut subfolders = Vec::new();
             for entry in entries {
                 let path = entry.path();
                 let Some(key) = entry.file_name().to_str().map(|name| format!("{prefix}{name}"))
@@ -85,36 +85,37 @@ impl LocalFiles {
                     self.record_failure(&path, NOT_UTF8_MESSAGE.to_owned());
                     continue;
                 };
-                match entry.file_type().and_then(|kind| resolve_file_type(&path, kind)) {
-                    Ok(Target::Folder) => below.push((path, key + "/")),
+                match entry.file_type().and_then(|file_type| resolve_file_type(&path, file_type)) {
+                    Ok(Target::Folder) => subfolders.push((path, key + "/")),
                     // Do not follow a link to a folder, because it may point to an ancestor and cause an endless loop.
                     Ok(Target::LinkedFolder) => {
                         self.record_skipped(&path, "is a link to a folder and was not followed");
                     }
-                    Ok(Target::Other(kind)) => self.add_file(&path, key, kind),
+                    Ok(Target::Other(file_type)) => self.add_file(&path, key, file_type),
                     Err(error) => self.record_failure(&path, unreadable_message(&error)),
                 }
             }
-            folders.extend(below.into_iter().rev());
+            pending_folders.extend(subfolders.into_iter().rev());
         }
     }
 
     /// Keeps only the first file for each key. Later files with that key are recorded as errors, because they would overwrite the object.
     pub(super) fn refuse_duplicates(&mut self) {
-        let mut first: HashMap<String, PathBuf> = HashMap::new();
+        let mut path_by_key: HashMap<String, PathBuf> = HashMap::new();
         for file in std::mem::take(&mut self.found) {
-            if let Some(other) = first.get(&file.key) {
-                let why = format!("has the key {:?}, as {} does", file.key, other.display());
-                self.record_failure(&file.path, why);
+            if let Some(first_path) = path_by_key.get(&file.key) {
+                let reason =
+                    format!("has the key {:?}, as {} does", file.key, first_path.display());
+                self.record_failure(&file.path, reason);
             } else {
-                first.insert(file.key.clone(), file.path.clone());
+                path_by_key.insert(file.key.clone(), file.path.clone());
                 self.found.push(file);
             }
         }
     }
 
-    fn add_file(&mut self, path: &Path, key: String, kind: FileType) {
-        if !kind.is_file() {
+    fn add_file(&mut self, path: &Path, key: String, file_type: FileType) {
+        if !file_type.is_file() {
             return self
                 .record_skipped(path, "is a device, pipe or socket; store it with put FILE KEY");
         }
@@ -126,14 +127,14 @@ impl LocalFiles {
         }
     }
 
-    fn record_failure(&mut self, path: &Path, why: String) {
-        self.skipped.push(SkippedPath { path: path.to_path_buf(), why, is_failure: true });
+    fn record_failure(&mut self, path: &Path, reason: String) {
+        self.skipped.push(SkippedPath { path: path.to_path_buf(), why: reason, is_failure: true });
     }
 
-    fn record_skipped(&mut self, path: &Path, why: &str) {
+    fn record_skipped(&mut self, path: &Path, reason: &str) {
         self.skipped.push(SkippedPath {
             path: path.to_path_buf(),
-            why: why.to_owned(),
+            why: reason.to_owned(),
             is_failure: false,
         });
     }
@@ -153,12 +154,12 @@ enum Target {
 }
 
 /// The type of the file at `path`. A symbolic link is followed, so that its target is stored under the link's name.
-fn resolve_file_type(path: &Path, kind: FileType) -> io::Result<Target> {
-    if !kind.is_symlink() {
-        return Ok(if kind.is_dir() { Target::Folder } else { Target::Other(kind) });
+fn resolve_file_type(path: &Path, file_type: FileType) -> io::Result<Target> {
+    if !file_type.is_symlink() {
+        return Ok(if file_type.is_dir() { Target::Folder } else { Target::Other(file_type) });
     }
-    let kind = fs::metadata(path)?.file_type();
-    Ok(if kind.is_dir() { Target::LinkedFolder } else { Target::Other(kind) })
+    let file_type = fs::metadata(path)?.file_type();
+    Ok(if file_type.is_dir() { Target::LinkedFolder } else { Target::Other(file_type) })
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ impl FsckArgs {
         // A disk that cannot be read must not keep the others from being checked.
         let mut outcome = Ok(());
         for file in &self.files {
-            let checked = Self::check(file, global);
-            outcome = outcome.and(checked);
+            let file_result = Self::check(file, global);
+            outcome = outcome.and(file_result);
         }
         outcome
     }
@@ -47,8 +47,8 @@ impl FsckArgs {
     }
 
     fn print_report(file: &Path, report: &FsckReport, quiet: bool) -> std::io::Result<()> {
-        for what in &report.metadata_damage {
-            print_line(&format!("metadata: {what}"))?;
+        for description in &report.metadata_damage {
+            print_line(&format!("metadata: {description}"))?;
         }
         for damage in &report.damaged {
             let key = escape_controls(damage.key.as_deref().unwrap_or("(key unreadable)"));

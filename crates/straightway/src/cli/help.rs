@@ -68,37 +68,37 @@ const FLAG_GROUPS: &[(&str, &str)] = &[
 
 /// Adds an example and the grouped command list to the top-level help. Manual pages and shell completions are not affected.
 pub(super) fn with_overview(program: Command) -> Command {
-    let header = *program.get_styles().get_header();
-    let literal = *program.get_styles().get_literal();
-    let group = |&(heading, names): &(&str, &str)| {
+    let header_style = *program.get_styles().get_header();
+    let literal_style = *program.get_styles().get_literal();
+    let render_group = |&(heading, names): &(&str, &str)| {
         let commands = names.split(' ').filter_map(|name| program.find_subcommand(name));
-        let mut lines = vec![format!(" {header}{heading}:{header:#}")];
+        let mut lines = vec![format!(" {header_style}{heading}:{header_style:#}")];
         lines.extend(commands.map(|command| {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            format!("  {literal}{:<13}{literal:#}{about}", command.get_name())
+            format!("  {literal_style}{:<13}{literal_style:#}{about}", command.get_name())
         }));
         lines.join("\n")
     };
     // Match clap's own layout, which scripts parse: commands are indented by two spaces, and the list ends at the first line without a
     // leading space. The blank line between groups therefore contains a space.
-    let groups = COMMAND_GROUPS.iter().map(group).collect::<Vec<_>>().join("\n \n");
+    let groups = COMMAND_GROUPS.iter().map(render_group).collect::<Vec<_>>().join("\n \n");
     program.after_help(EXAMPLE).help_template(format!(
-        "{{about}}{{after-help}}\n\n{{usage-heading}} {{usage}}\n\n{header}Commands:{header:#}\n{groups}\n\n\
-         {header}Options:{header:#}\n{{options}}\n\n'straightway help COMMAND' shows the options of a command."
+        "{{about}}{{after-help}}\n\n{{usage-heading}} {{usage}}\n\n{header_style}Commands:{header_style:#}\n{groups}\n\n\
+         {header_style}Options:{header_style:#}\n{{options}}\n\n'straightway help COMMAND' shows the options of a command."
     ))
 }
 
 /// Sorts the flags of `serve` into their groups.
 pub(super) fn group_flags(mut serve: Command) -> Command {
     for &(heading, names) in FLAG_GROUPS {
-        for (place, name) in names.split(' ').enumerate() {
+        for (index, name) in names.split(' ').enumerate() {
             let flag = serve.get_arguments().find(|flag| flag.get_long() == Some(name));
             let Some(id) = flag.map(|flag| flag.get_id().to_string()) else { continue };
             let is_common = COMMON_FLAGS.split(' ').any(|common| common == name);
             // `mut_arg` moves the flag to the end of clap's list. clap orders headings by their first flag, so the headings end up in the
             // order of `FLAG_GROUPS`.
             serve = serve.mut_arg(id, |flag| {
-                let flag = flag.help_heading(heading).display_order(place);
+                let flag = flag.help_heading(heading).display_order(index);
                 if is_common { flag } else { only_in_long_help(flag) }
             });
         }

@@ -43,9 +43,9 @@ impl HistoryArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let name = self.name.unwrap_or_default();
-        let encoded = utf8_percent_encode(&name, NON_ALPHANUMERIC);
+        let encoded_name = utf8_percent_encode(&name, NON_ALPHANUMERIC);
         let list =
-            fetch(&admin, &format!("{ENDPOINT}?name={encoded}&limit={}", self.limit)).await?;
+            fetch(&admin, &format!("{ENDPOINT}?name={encoded_name}&limit={}", self.limit)).await?;
         if global.json {
             return Ok(print_json(&list)?);
         }
@@ -65,26 +65,29 @@ impl HistoryArgs {
 /// Fetches the change history, including which client made each change. Only the client details require a token, so an unauthorized request
 /// is retried without them.
 async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
-    let with_clients = format!("{path}&clients=true");
-    match admin.expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None).await {
+    let path_with_clients = format!("{path}&clients=true");
+    match admin
+        .expect_success(Method::GET, ENDPOINT, &path_with_clients, HeaderMap::new(), None)
+        .await
+    {
         Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
             fetch_json(admin, path).await
         }
-        reply => Ok(serde_json::from_str(&reply?.text(64 << 20).await)?),
+        response => Ok(serde_json::from_str(&response?.text(64 << 20).await)?),
     }
 }
 
 /// The table rows for one change. Each repeats who made the change and when, so that it makes sense in the output of `grep`.
 fn rows(change: &ListedChange) -> Vec<Vec<String>> {
-    let shown = change.artifacts.iter().take(MAX_ARTIFACTS);
+    let shown_artifacts = change.artifacts.iter().take(MAX_ARTIFACTS);
     let mut subjects: Vec<_> =
-        shown.map(|item| describe_item(item, change.target.as_deref())).collect();
-    let further = change.artifacts.len() - subjects.len();
+        shown_artifacts.map(|item| describe_item(item, change.target.as_deref())).collect();
+    let hidden_count = change.artifacts.len() - subjects.len();
     if subjects.is_empty() {
         subjects.extend(change.target.clone());
     }
-    if further > 0 {
-        subjects.push(format!("and {further} more; give a longer name, or --json"));
+    if hidden_count > 0 {
+        subjects.push(format!("and {hidden_count} more; give a longer name, or --json"));
     }
     if change.more_artifacts > 0 {
         subjects.push(format!("and {} whose names are not recorded", change.more_artifacts));
@@ -116,7 +119,7 @@ fn describe_item(item: &HistoryItem, target: Option<&str>) -> String {
 
 /// Shortens a trailing commit hash or digest to [`SHORT_HASH_DIGITS`] digits. Other text is returned unchanged.
 fn shorten_hash(text: &str) -> &str {
-    let start = text.rfind(['@', ':']).map_or(0, |at| at + 1);
+    let start = text.rfind(['@', ':']).map_or(0, |index| index + 1);
     let version = &text[start..];
     let is_digest =
         version.len() >= COMMIT_DIGITS && version.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -128,16 +131,16 @@ fn notes(list: &ChangeList, name: &str) -> Vec<String> {
     let total = list.total;
     let mut notes = Vec::new();
     if total == 0 {
-        let of_name = if name.is_empty() { String::new() } else { format!(" of {name}") };
-        notes.push(format!("no change{of_name} is recorded; stat NAME shows the pulls"));
+        let name_suffix = if name.is_empty() { String::new() } else { format!(" of {name}") };
+        notes.push(format!("no change{name_suffix} is recorded; stat NAME shows the pulls"));
     }
     if let Some(purge) = &list.wider_purge {
         let target = purge.target.as_deref().unwrap_or_default();
-        let who = purge.token.as_ref().or(purge.client.as_ref());
-        let by = who.map(|who| format!(" by {who}")).unwrap_or_default();
+        let author = purge.token.as_ref().or(purge.client.as_ref());
+        let author_suffix = author.map(|author| format!(" by {author}")).unwrap_or_default();
         let time = utc_time(purge.time_ms);
         notes.push(format!(
-            "the purge of {target}{by} at {time} UTC may have taken files of {name}"
+            "the purge of {target}{author_suffix} at {time} UTC may have taken files of {name}"
         ));
     }
     if !list.shows_clients {

@@ -32,44 +32,45 @@ impl ListFiles {
     }
 
     /// Reads all files given with `--file`, each either a plain list or a package lock file. Returns the list entries, parsed by the
-    /// `argument` function, and the merged packages and warnings of the lock files.
+    /// `parse_entry` function, and the merged packages and warnings of the lock files.
     pub(super) fn read<T>(
         &self,
-        argument: impl Fn(&str) -> Result<T, String>,
+        parse_entry: impl Fn(&str) -> Result<T, String>,
     ) -> Result<(Vec<T>, Lock), ConfigError> {
-        let refused = |message| ConfigError::Value { key: "--file", message };
-        let mut listed = Vec::new();
-        let mut all = Lock::default();
+        let config_error = |message| ConfigError::Value { key: "--file", message };
+        let mut list_entries = Vec::new();
+        let mut merged_lock = Lock::default();
         for file in &self.file {
-            let text = read_text(file).map_err(refused)?.replace("\r\n", "\n");
-            let shown = file.display();
+            let text = read_text(file).map_err(config_error)?.replace("\r\n", "\n");
+            let display_path = file.display();
             if let Some(format) = LockFormat::of(&text) {
-                let lock =
-                    format.read(file, &text, &self.machines()?, &read_text).map_err(refused)?;
-                all.warnings.extend(lock.warnings);
+                let lock = format
+                    .read(file, &text, &self.machines()?, &read_text)
+                    .map_err(config_error)?;
+                merged_lock.warnings.extend(lock.warnings);
                 if lock.packages.is_empty() {
-                    all.warnings
-                        .push(format!("{shown} has no package from an index for these platforms"));
+                    merged_lock.warnings.push(format!(
+                        "{display_path} has no package from an index for these platforms"
+                    ));
                 }
-                all.packages.extend(lock.packages);
+                merged_lock.packages.extend(lock.packages);
             } else if entries(&text).next().is_none() {
-                return Err(refused(format!(
-                    "{shown} lists nothing; write one path or name on each line"
+                return Err(config_error(format!(
+                    "{display_path} lists nothing; write one path or name on each line"
                 )));
             } else {
-                for (number, line) in entries(&text) {
-                    listed.push(
-                        argument(line)
-                            .map_err(|why| refused(format!("{shown}: line {number}: {why}")))?,
-                    );
+                for (line_number, line) in entries(&text) {
+                    list_entries.push(parse_entry(line).map_err(|reason| {
+                        config_error(format!("{display_path}: line {line_number}: {reason}"))
+                    })?);
                 }
             }
         }
-        if !self.python.is_empty() && all == Lock::default() {
+        if !self.python.is_empty() && merged_lock == Lock::default() {
             let message = "it chooses among the files of a lock, and --file names none; use --include for pypi: names".into();
             return Err(ConfigError::Value { key: "--python", message });
         }
-        Ok((listed, all))
+        Ok((list_entries, merged_lock))
     }
 
     fn machines(&self) -> Result<Vec<Machine>, ConfigError> {
@@ -80,16 +81,19 @@ impl ListFiles {
 
 /// The text of a file; `-` is standard input.
 pub(super) fn read_text(file: &Path) -> Result<String, String> {
-    let refused = |why| format!("{}: {why}", file.display());
-    let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
+    let error_message = |reason| format!("{}: {reason}", file.display());
+    let bytes = read_bytes(file).map_err(|error| error_message(error.to_string()))?;
     if bytes.len() > MAX_FILE_BYTES {
-        return Err(refused(format!("it is longer than {} MiB; split it", MAX_FILE_BYTES >> 20)));
+        return Err(error_message(format!(
+            "it is longer than {} MiB; split it",
+            MAX_FILE_BYTES >> 20
+        )));
     }
     if bytes.starts_with(b"#!/usr/bin/env bun\nbun-lockfile") {
-        return Err(refused("it is Bun's bun.lockb, and this format is not read; convert it with `bun install --yarn`".into()));
+        return Err(error_message("it is Bun's bun.lockb, and this format is not read; convert it with `bun install --yarn`".into()));
     }
     let text = encoding::text(&bytes);
-    Ok(text.map_err(|fault| refused(format!("line {}: {fault}", fault.line)))?.into_owned())
+    Ok(text.map_err(|fault| error_message(format!("line {}: {fault}", fault.line)))?.into_owned())
 }
 
 fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {

@@ -61,20 +61,20 @@ fn build_client(
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
         Some(Ok(node)) if node.listens_at(url) => node,
-        Some(Err(why)) => {
-            return Ok(Client::new(url, token, ca_file)?.with_note(Some(why.as_str())));
+        Some(Err(reason)) => {
+            return Ok(Client::new(url, token, ca_file)?.with_note(Some(reason.as_str())));
         }
         _ => return Ok(Client::new(url, token, ca_file)?),
     };
     let mut note = format!("the address is that of {}", node.label);
     if let Some(file) = node.token_file.as_ref().filter(|_| token.is_none()) {
         // An unreadable token file is not an error yet, because many commands need no token. Mention it in the note for later errors.
-        let read = node.load_token(file);
-        note = match &read {
+        let token_result = node.load_token(file);
+        note = match &token_result {
             Ok(_) => format!("{note}, and the token that of {}", file.display()),
-            Err(why) => format!("{note}, but {why}"),
+            Err(reason) => format!("{note}, but {reason}"),
         };
-        token = read.ok();
+        token = token_result.ok();
     }
     if let Some(file) = node.certificate.as_ref().filter(|_| url.starts_with("https:")) {
         let file = file.display();
@@ -99,32 +99,32 @@ fn build_client(
 /// from the environment.
 fn load_read_token(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = token_file else { return Ok(None) };
-    let is_of_environment =
+    let is_from_env =
         std::env::var_os(TOKEN_VARIABLE).is_some_and(|file| clean_path(file.into()) == *path);
     match read_token(path) {
-        Err(_) if is_of_environment => Ok(None),
+        Err(_) if is_from_env => Ok(None),
         token => token.map(Some),
     }
 }
 
 /// Returns the admin URL that the user gave, or else derives it from the data listener's URL by adding 1 to the port.
 ///
-/// If the derived address is on loopback and refuses connections, but the `default` address accepts them, returns the URL of `default`.
+/// If the derived address is on loopback and refuses connections, but the `default_address` address accepts them, returns the URL of `default_address`.
 /// This finds a node that was started with `--listen` but without `--admin`.
-async fn admin_url(global: &GlobalOptions, default: &str) -> String {
+async fn admin_url(global: &GlobalOptions, default_address: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();
     }
-    let default_url = format!("http://{default}");
-    let Some(next) = admin_url_of(&global.url) else { return default_url };
-    let address = next.trim_start_matches("http://");
-    let is_here =
+    let default_url = format!("http://{default_address}");
+    let Some(derived_url) = admin_url_of(&global.url) else { return default_url };
+    let address = derived_url.trim_start_matches("http://");
+    let is_loopback =
         ["127.0.0.1:", "localhost:", "[::1]:"].iter().any(|host| address.starts_with(host));
-    let is_elsewhere = is_here
-        && address != default
+    let use_default = is_loopback
+        && address != default_address
         && TcpStream::connect(address).await.is_err()
-        && TcpStream::connect(default).await.is_ok();
-    if is_elsewhere { default_url } else { next }
+        && TcpStream::connect(default_address).await.is_ok();
+    if use_default { default_url } else { derived_url }
 }
 
 #[cfg(test)]

@@ -18,16 +18,16 @@ const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 /// A node on this machine, as its settings describe it.
 #[derive(Debug, Clone)]
 pub(super) struct LocalNode {
-    pub(super) file: PathBuf,
+    pub(super) config_path: PathBuf,
     /// The configuration file's path as shown in error messages. It includes a remark if the file has a syntax error, because an address or
     /// token may then have been missed.
     pub(super) label: String,
     /// Whether the user specified the configuration file explicitly, in which case the file is trusted.
-    is_named: bool,
+    is_explicit: bool,
     /// The URL scheme and address of each data listener, in order of preference. Commands connect to the first.
-    data: Vec<(&'static str, SocketAddr)>,
-    admin: SocketAddr,
-    /// Whether the settings specify the `admin` address explicitly.
+    data_listeners: Vec<(&'static str, SocketAddr)>,
+    admin_listener: SocketAddr,
+    /// Whether the settings specify the `admin_listener` address explicitly.
     pub(super) has_admin: bool,
     /// Whether the node's first cache file exists, which shows that it has run on this machine.
     pub(super) has_cache: bool,
@@ -40,152 +40,166 @@ impl LocalNode {
     /// Reads the node's settings from the file in `STRAIGHTWAY_CONFIG`, or else from `straightway.toml`. Returns `None` if the variable is
     /// unset and that file does not exist, and an error message if the file cannot be used.
     pub(super) fn find() -> Option<Result<Self, String>> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-        let named = variable(CONFIG_VARIABLE);
-        let file = parse_path(named.as_deref().unwrap_or(DEFAULT_FILE));
-        if named.is_none() {
-            let owner = file.symlink_metadata().ok()?.uid();
-            if owner != 0 && owner != rustix::process::geteuid().as_raw() {
+        let env_var = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+        let explicit_path = env_var(CONFIG_VARIABLE);
+        let config_path = parse_path(explicit_path.as_deref().unwrap_or(DEFAULT_FILE));
+        if explicit_path.is_none() {
+            let owner_uid = config_path.symlink_metadata().ok()?.uid();
+            if owner_uid != 0 && owner_uid != rustix::process::geteuid().as_raw() {
                 return Some(Err(format!(
                     "{DEFAULT_FILE} belongs to another user; to use it, name it in {CONFIG_VARIABLE}"
                 )));
             }
         }
-        let node = Self::read(&file, named.is_some(), variable, is_local_address);
-        Some(node.map_err(|why| format!("{} is not used: {why}", file.display())))
+        let node = Self::read(&config_path, explicit_path.is_some(), env_var, is_local_address);
+        Some(node.map_err(|reason| format!("{} is not used: {reason}", config_path.display())))
     }
 
     pub(super) fn read(
         file: &Path,
-        is_named: bool,
-        variable: impl Fn(&str) -> Option<String>,
+        is_explicit: bool,
+        env_var: impl Fn(&str) -> Option<String>,
         is_local: impl Fn(SocketAddr) -> bool,
     ) -> Result<Self, String> {
         let outline = ConfigOutline::read(file)?;
-        let text = |key: &str| {
-            variable(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
+        let setting = |key: &str| {
+            env_var(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
         };
-        let listeners = |key: &str| text(key).as_deref().map(outline::parse_listeners).transpose();
-        let file_of = |key: &str| text(key).as_deref().map(parse_path);
+        let listeners =
+            |key: &str| setting(key).as_deref().map(outline::parse_listeners).transpose();
+        let file_of = |key: &str| setting(key).as_deref().map(parse_path);
         // Look for relative paths beside the configuration file first. The node resolves them against its working directory, which is
         // usually that folder.
         let locate = |name: PathBuf| {
-            let beside = file.with_file_name("").join(&name);
-            if beside.exists() { beside } else { name }
+            let sibling_path = file.with_file_name("").join(&name);
+            if sibling_path.exists() { sibling_path } else { name }
         };
         let defaults = NodeSettings::default();
         let certificate = file_of("tls_cert").map(locate);
         let scheme = if certificate.is_some() { "https" } else { "http" };
-        let first = listeners("listen")?.unwrap_or(defaults.listen);
-        let plain = listeners("listen_plain")?.unwrap_or_default();
-        let mut data: Vec<_> = first.into_iter().map(|address| (scheme, address)).collect();
-        data.extend(plain.into_iter().map(|address| ("http", address)));
-        data.retain(|(_, address)| address.port() != 0);
-        data.sort_by_key(listener_sort_key);
-        let named_admin = listeners("admin")?.and_then(|all| all.first().copied());
-        let admin = named_admin.unwrap_or(defaults.admin);
-        let mut addresses = data.iter().map(|(_, address)| *address).chain([admin]);
-        if let Some(foreign) = addresses.find(|address| !is_local(connect_address(*address))) {
+        let main_addresses = listeners("listen")?.unwrap_or(defaults.listen);
+        let plain_addresses = listeners("listen_plain")?.unwrap_or_default();
+        let mut data_listeners: Vec<_> =
+            main_addresses.into_iter().map(|address| (scheme, address)).collect();
+        data_listeners.extend(plain_addresses.into_iter().map(|address| ("http", address)));
+        data_listeners.retain(|(_, address)| address.port() != 0);
+        data_listeners.sort_by_key(listener_sort_key);
+        let explicit_admin = listeners("admin")?.and_then(|configured| configured.first().copied());
+        let admin_listener = explicit_admin.unwrap_or(defaults.admin);
+        let mut addresses =
+            data_listeners.iter().map(|(_, address)| *address).chain([admin_listener]);
+        if let Some(remote_address) = addresses.find(|address| !is_local(connect_address(*address)))
+        {
             return Err(format!(
-                "{foreign} is no address of this machine; name the node with --url"
+                "{remote_address} is no address of this machine; name the node with --url"
             ));
         }
-        let of_table = |access: &str| outline.token_files(access).into_iter().next();
+        let token_file_for = |access: &str| outline.token_files(access).into_iter().next();
         let token_file = file_of("token_file")
-            .or_else(|| of_table("admin"))
-            .or_else(|| of_table("write"))
+            .or_else(|| token_file_for("admin"))
+            .or_else(|| token_file_for("write"))
             .or_else(|| file_of("read_token_file"))
-            .or_else(|| of_table("read"));
+            .or_else(|| token_file_for("read"));
         let cache =
-            text("cache").as_deref().and_then(outline::first_disk).unwrap_or(defaults.cache);
+            setting("cache").as_deref().and_then(outline::first_disk).unwrap_or(defaults.cache);
         let remark = if outline.is_malformed() {
             ", which has a syntax error that straightway check shows"
         } else {
             ""
         };
         Ok(Self {
-            file: file.to_owned(),
+            config_path: file.to_owned(),
             label: format!("{}{remark}", file.display()),
-            is_named,
-            data,
-            admin,
+            is_explicit,
+            data_listeners,
+            admin_listener,
             has_cache: locate(cache).exists(),
-            has_admin: named_admin.is_some(),
+            has_admin: explicit_admin.is_some(),
             certificate: certificate.filter(|file| check_regular(file).is_ok()),
             token_file: token_file.map(locate),
         })
     }
 
     /// Replaces the configured addresses with the addresses that the running node actually listens on.
-    pub(super) fn adopt_addresses(&mut self, running: &NodeAddresses, admin: SocketAddr) {
-        self.admin = admin;
-        let mut data: Vec<_> = running.http.iter().map(|address| ("http", *address)).collect();
-        data.extend(running.https.iter().map(|address| ("https", *address)));
-        data.retain(|(_, address)| is_local_address(connect_address(*address)));
-        data.sort_by_key(listener_sort_key);
-        if !data.is_empty() {
-            self.data = data;
+    pub(super) fn adopt_addresses(
+        &mut self,
+        actual_addresses: &NodeAddresses,
+        admin_listener: SocketAddr,
+    ) {
+        self.admin_listener = admin_listener;
+        let mut data_listeners: Vec<_> =
+            actual_addresses.http.iter().map(|address| ("http", *address)).collect();
+        data_listeners.extend(actual_addresses.https.iter().map(|address| ("https", *address)));
+        data_listeners.retain(|(_, address)| is_local_address(connect_address(*address)));
+        data_listeners.sort_by_key(listener_sort_key);
+        if !data_listeners.is_empty() {
+            self.data_listeners = data_listeners;
         }
     }
 
-    /// Whether a running node listens on the configuration file's preferred data address. `running` holds the addresses that the node has
+    /// Whether a running node listens on the configuration file's preferred data address. `actual_addresses` holds the addresses that the node has
     /// reported.
-    pub(super) fn matches_addresses(&self, running: &NodeAddresses) -> bool {
-        let Some(&(scheme, wanted)) = self.data.first() else { return false };
-        let listeners = if scheme == "https" { &running.https } else { &running.http };
+    pub(super) fn matches_addresses(&self, actual_addresses: &NodeAddresses) -> bool {
+        let Some(&(scheme, expected_address)) = self.data_listeners.first() else { return false };
+        let listeners =
+            if scheme == "https" { &actual_addresses.https } else { &actual_addresses.http };
         listeners.iter().any(|listener| {
-            *listener == connect_address(wanted)
-                || (listener.ip().is_unspecified() && listener.port() == wanted.port())
+            *listener == connect_address(expected_address)
+                || (listener.ip().is_unspecified() && listener.port() == expected_address.port())
         })
     }
 
     /// Returns the address for connecting to the preferred data listener. `None` if all configured ports are 0.
     pub(super) fn data_address(&self) -> Option<SocketAddr> {
-        self.data.first().map(|(_, address)| connect_address(*address))
+        self.data_listeners.first().map(|(_, address)| connect_address(*address))
     }
 
     pub(super) fn admin_address(&self) -> SocketAddr {
-        connect_address(self.admin)
+        connect_address(self.admin_listener)
     }
 
     /// The URL of the preferred data listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn url(&self) -> Option<String> {
-        self.data
+        self.data_listeners
             .first()
             .map(|(scheme, address)| format!("{scheme}://{}", connect_address(*address)))
     }
 
     /// The URL of the admin listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn admin_url(&self) -> Option<String> {
-        (self.admin.port() != 0).then(|| format!("http://{}", connect_address(self.admin)))
+        (self.admin_listener.port() != 0)
+            .then(|| format!("http://{}", connect_address(self.admin_listener)))
     }
 
     /// Whether `url` certainly points to one of this node's listeners. False if the host would need a DNS lookup.
     pub(super) fn listens_at(&self, url: &str) -> bool {
         let Some(address) = address_of(url).map(connect_address) else { return false };
-        self.data.iter().map(|(_, listener)| listener).chain([&self.admin]).any(|listener| {
-            let takes_all = listener.ip().is_unspecified()
-                && listener.port() == address.port()
-                && (listener.is_ipv6() || address.is_ipv4());
-            *listener == address || (takes_all && is_local_address(address))
-        })
+        self.data_listeners.iter().map(|(_, listener)| listener).chain([&self.admin_listener]).any(
+            |listener| {
+                let matches_wildcard = listener.ip().is_unspecified()
+                    && listener.port() == address.port()
+                    && (listener.is_ipv6() || address.is_ipv4());
+                *listener == address || (matches_wildcard && is_local_address(address))
+            },
+        )
     }
 
     /// Reads the token in `file`. Unless the user chose the configuration file explicitly, the token file must be inside the
     /// configuration's folder or end in `.token`. This prevents an untrusted configuration from having an arbitrary file sent as a token.
     pub(super) fn load_token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
-        let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
-        let folder = self.file.with_file_name(".").canonicalize();
-        let is_token = folder.is_ok_and(|folder| real.starts_with(folder))
-            || real.extension().is_some_and(|extension| extension == "token");
-        if !self.is_named && !is_token {
+        let canonical_path =
+            file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
+        let folder = self.config_path.with_file_name(".").canonicalize();
+        let is_allowed_path = folder.is_ok_and(|folder| canonical_path.starts_with(folder))
+            || canonical_path.extension().is_some_and(|extension| extension == "token");
+        if !self.is_explicit && !is_allowed_path {
             let name = file.display();
             return Err(format!(
                 "{name} is outside this folder; name the settings in {CONFIG_VARIABLE}"
             ));
         }
-        read_token(&real).map_err(|error| error.to_string())
+        read_token(&canonical_path).map_err(|error| error.to_string())
     }
 }
 
@@ -207,10 +221,10 @@ pub(super) fn connect_address(listener: SocketAddr) -> SocketAddr {
 /// Whether `address` belongs to this machine, according to the routing table. Sends no packet. Trying to bind the address would be
 /// unreliable, because `ip_nonlocal_bind` allows binding any address.
 fn is_local_address(address: SocketAddr) -> bool {
-    let any: IpAddr =
+    let wildcard_ip: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let source = || -> std::io::Result<SocketAddr> {
-        let socket = UdpSocket::bind((any, 0))?;
+        let socket = UdpSocket::bind((wildcard_ip, 0))?;
         socket.connect(address)?;
         socket.local_addr()
     };
@@ -285,7 +299,7 @@ mod tests {
         let mut node = node(dir.path(), "[[token]]\nfile = 'admin.token'").unwrap();
         assert_eq!(node.token_file.as_ref(), Some(&link));
         assert!(node.load_token(&link).is_err());
-        node.is_named = true;
+        node.is_explicit = true;
         assert_eq!(node.load_token(&link).unwrap().expose(), "s3cret");
     }
 }

@@ -38,9 +38,9 @@ impl ManArgs {
             clap_mangen::Man::new(command).render(&mut page)?;
             return Ok(std::io::stdout().write_all(&page)?);
         };
-        let written =
+        let result =
             std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
-        written.map_err(|source| {
+        result.map_err(|source| {
             ClientError::File { act: "writing manual pages to", path: dir.clone(), source }.into()
         })
     }

@@ -14,12 +14,12 @@ use crate::client::{ClientError, Progress};
 /// Forwards one file's upload progress to the progress bar that all files share.
 pub(super) struct FileProgress {
     bar: Arc<TransferBar>,
-    done: AtomicU64,
+    done_bytes: AtomicU64,
 }
 
 impl FileProgress {
     pub(super) fn new(bar: &Arc<TransferBar>) -> Arc<Self> {
-        Arc::new(Self { bar: bar.clone(), done: AtomicU64::new(0) })
+        Arc::new(Self { bar: bar.clone(), done_bytes: AtomicU64::new(0) })
     }
 }
 
@@ -28,32 +28,32 @@ impl Progress for FileProgress {
     fn total(&self, _bytes: u64) {}
 
     fn done(&self, bytes: u64) {
-        self.bar.advance(bytes.saturating_sub(self.done.swap(bytes, Ordering::Relaxed)));
+        self.bar.advance(bytes.saturating_sub(self.done_bytes.swap(bytes, Ordering::Relaxed)));
     }
 }
 
-/// Runs `act` on each file, at most `jobs` at a time. Reports a file that fails and goes on, unless the others would fail too (no
+/// Runs `action` on each file, at most `jobs` at a time. Reports a file that fails and goes on, unless the others would fail too (no
 /// connection, wrong token). Returns whether all succeeded.
 pub(super) async fn for_each_file<F: Future<Output = Result<(), Failure>>>(
     files: Vec<LocalFile>,
     jobs: usize,
     bar: &TransferBar,
     json: bool,
-    act: impl Fn(LocalFile) -> F,
+    action: impl Fn(LocalFile) -> F,
 ) -> Result<bool, Failure> {
-    let mut outcomes = futures_util::stream::iter(files).map(act).buffer_unordered(jobs);
-    let mut all = true;
+    let mut outcomes = futures_util::stream::iter(files).map(action).buffer_unordered(jobs);
+    let mut all_succeeded = true;
     while let Some(outcome) = outcomes.next().await {
         match outcome {
             Ok(()) => {}
             Err(Failure::Error(error)) if is_per_file_error(&*error) => {
-                all = false;
+                all_succeeded = false;
                 bar.suspend(|| print_error(&*error, json));
             }
             Err(failure) => return Err(failure),
         }
     }
-    Ok(all)
+    Ok(all_succeeded)
 }
 
 /// Whether `error` affects only one file, so that the remaining files may still succeed.
@@ -67,13 +67,13 @@ fn is_per_file_error(error: &(dyn std::error::Error + 'static)) -> bool {
 
 /// Prints an error or a warning for each skipped path. Returns true if there were no errors.
 pub(super) fn print_skipped(skipped: &[SkippedPath], quiet: bool) -> bool {
-    for SkippedPath { path, why, is_failure } in skipped {
-        let word = if *is_failure { "error" } else { "warning" };
+    for SkippedPath { path, why: reason, is_failure } in skipped {
+        let level = if *is_failure { "error" } else { "warning" };
         if *is_failure || !quiet {
             eprintln!(
-                "{word}: {} {}",
+                "{level}: {} {}",
                 escape_controls(&path.display().to_string()),
-                escape_controls(why)
+                escape_controls(reason)
             );
         }
     }

@@ -28,14 +28,14 @@ pub(super) fn format_lines(
     tokens: &Tokens,
     url: &PublicUrl,
 ) -> Vec<String> {
-    let listed = reachable_mirrors(routes)
+    let mirrors = reachable_mirrors(routes)
         .filter_map(|(route, _)| ListedMirror::from_route(route, tokens, url));
-    listed.flat_map(|mirror| mirror.lines()).collect()
+    mirrors.flat_map(|mirror| mirror.lines()).collect()
 }
 
-/// Warns about mirrors whose typical files exceed `max_object`. `is_set` is true if that limit was configured explicitly, and false if it
+/// Warns about mirrors whose typical files exceed `max_object`. `is_explicit` is true if that limit was configured explicitly, and false if it
 /// was derived from the cache size.
-pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_set: bool) {
+pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_explicit: bool) {
     for (route, preset) in
         reachable_mirrors(routes).filter(|(_, preset)| preset.about().has_large_files)
     {
@@ -45,7 +45,7 @@ pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_
         }
         let advice = if limit < max_object {
             "a larger max_object in its route".to_owned()
-        } else if is_set {
+        } else if is_explicit {
             format!("--size {SUGGESTED_CACHE_SIZE} without --max-object")
         } else {
             format!("--size {SUGGESTED_CACHE_SIZE}")

@@ -25,13 +25,13 @@ impl MissingMembers {
         self.0.values().collect()
     }
 
-    /// Prints a warning for each member that did not respond, saying that the responses cached on that member were skipped. `done` is the
+    /// Prints a warning for each member that did not respond, saying that the responses cached on that member were skipped. `verb` is the
     /// verb for the message, such as `"listed"` or `"counted"`.
-    pub(super) fn warn(&self, done: &str) {
+    pub(super) fn warn(&self, verb: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
             let name = escape_controls(name);
             let reason = escape_controls(reason);
-            eprintln!("warning: the responses on member {id} ({name}) are not {done}: {reason}");
+            eprintln!("warning: the responses on member {id} ({name}) are not {verb}: {reason}");
         }
     }
 }

@@ -151,8 +151,8 @@ pub fn main() -> ExitCode {
     let matches = parse(&arguments).unwrap_or_else(|error| error.exit());
     let Cli { mut global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
-    if let Err(why) = node_choice::resolve_addresses(&mut global, &matches) {
-        return exit_code(Err(Failure::Error(why.into())), &global);
+    if let Err(reason) = node_choice::resolve_addresses(&mut global, &matches) {
+        return exit_code(Err(Failure::Error(reason.into())), &global);
     }
     let warnings = variables::warnings(&self::command());
     if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
@@ -205,10 +205,10 @@ fn exit_code(outcome: Result<(), Failure>, global: &GlobalOptions) -> ExitCode {
         Err(Failure::Printed) => ExitCode::FAILURE,
         Err(Failure::Error(error)) if is_broken_pipe(&*error) => ExitCode::SUCCESS,
         Err(Failure::Error(error)) => {
-            let usage = error.is::<ConfigError>()
+            let is_usage_error = error.is::<ConfigError>()
                 || matches!(error.downcast_ref(), Some(ClientError::Url { .. }));
             output::print_error(&*error, global.json);
-            ExitCode::from(if usage { 2 } else { 1 })
+            ExitCode::from(if is_usage_error { 2 } else { 1 })
         }
     }
 }
@@ -221,23 +221,25 @@ fn parse(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
 /// Builds the clap command. Subcommands that never contact a node still accept the connection options, but hide them in their help.
 fn command() -> clap::Command {
     let global = GlobalOptions::augment_args(clap::Command::new("straightway"));
-    let hidden = |shown: &'static [&str]| -> Vec<Arg> {
-        let arguments =
-            global.get_arguments().filter(|argument| !shown.contains(&argument.get_id().as_str()));
+    let hide_all_except = |visible_flags: &'static [&str]| -> Vec<Arg> {
+        let arguments = global
+            .get_arguments()
+            .filter(|argument| !visible_flags.contains(&argument.get_id().as_str()));
         arguments.map(|argument| argument.clone().hide(true)).collect()
     };
-    let output = ["json", "quiet"].as_slice();
-    let shown = [
+    let output_flags = ["json", "quiet"].as_slice();
+    let visible_flags = [
         ("serve", [].as_slice()),
-        ("check", output),
-        ("fsck", output),
-        ("probe", output),
+        ("check", output_flags),
+        ("fsck", output_flags),
+        ("probe", output_flags),
         ("completions", &[]),
         ("man", &[]),
     ];
-    let all = help::with_overview(Cli::command()).mut_subcommand("serve", help::group_flags);
-    shown.into_iter().fold(all, |command, (name, shown)| {
-        command.mut_subcommand(name, |subcommand| subcommand.args(hidden(shown)))
+    let root_command =
+        help::with_overview(Cli::command()).mut_subcommand("serve", help::group_flags);
+    visible_flags.into_iter().fold(root_command, |command, (name, visible_flags)| {
+        command.mut_subcommand(name, |subcommand| subcommand.args(hide_all_except(visible_flags)))
     })
 }
 

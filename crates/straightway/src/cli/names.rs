@@ -18,15 +18,15 @@ struct Resolved {
 }
 
 /// Rejects a URL copied from `ls` output in which parts were redacted or escaped, because it cannot match a stored key.
-pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
-    if is_url(typed)
+pub(super) fn refuse_redacted(input: &str) -> Result<(), Failure> {
+    if is_url(input)
         && ["=REDACTED", "//REDACTED@", "/t/REDACTED", "\\u{"]
             .iter()
-            .any(|mark| typed.contains(mark))
+            .any(|marker| input.contains(marker))
     {
-        let why =
+        let message =
             "a part of this URL is hidden as REDACTED, or escaped; take the key from ls --json";
-        return Err(Failure::Error(why.into()));
+        return Err(Failure::Error(message.into()));
     }
     Ok(())
 }
@@ -37,29 +37,29 @@ pub(super) struct ObjectRemover<'a> {
     client: &'a Client,
     /// The value of the [`COMMAND_HEADER`] header. It tells the node whether the path is user input to resolve, or the key of an uploaded
     /// object.
-    kind: &'static str,
+    command: &'static str,
     /// Whether the node has confirmed that it supports the [`COMMAND_HEADER`] header, and so will not forward our `DELETE` requests to an
     /// origin.
-    is_safe: bool,
+    supports_command: bool,
 }
 
 impl<'a> ObjectRemover<'a> {
-    pub(super) fn new(client: &'a Client, kind: &'static str) -> Self {
-        Self { client, kind, is_safe: false }
+    pub(super) fn new(client: &'a Client, command: &'static str) -> Self {
+        Self { client, command, supports_command: false }
     }
 
     /// Asks the node which kept (eviction-protected) artifacts [`Self::remove`] would affect. Uses `OPTIONS`, so it is also safe on older
     /// nodes, which report no artifacts.
     pub(super) async fn preview(&mut self, name: &str) -> Result<KeptNames, Failure> {
         let path = Client::key_path(name);
-        if !self.is_safe {
+        if !self.supports_command {
             self.probe(name, &path).await?;
         }
         let mut headers = HeaderMap::new();
         headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_PREVIEW));
         match self.client.expect_success(Method::OPTIONS, name, &path, headers, None).await {
-            Ok(reply) if self.is_safe && reply.status == StatusCode::OK => {
-                Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
+            Ok(response) if self.supports_command && response.status == StatusCode::OK => {
+                Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
             }
             // Ignore a permanent refusal of the preview, because the actual `DELETE` will report the reason.
             Err(ClientError::Refused { status, .. }) if !is_temporary(status) => {
@@ -78,14 +78,14 @@ impl<'a> ObjectRemover<'a> {
         mut headers: HeaderMap,
     ) -> Result<Option<KeptNames>, Failure> {
         let path = Client::key_path(name);
-        if !self.is_safe {
+        if !self.supports_command {
             self.probe(name, &path).await?;
         }
-        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.kind));
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.command));
         match self.client.expect_success(Method::DELETE, name, &path, headers, None).await {
-            Ok(reply) => {
-                let answer = reply.text(MAX_ANSWER_BYTES).await;
-                Ok(Some(serde_json::from_str(&answer).unwrap_or_default()))
+            Ok(response) => {
+                let body = response.text(MAX_ANSWER_BYTES).await;
+                Ok(Some(serde_json::from_str(&body).unwrap_or_default()))
             }
             Err(ClientError::Refused {
                 status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
@@ -99,19 +99,19 @@ impl<'a> ObjectRemover<'a> {
     /// origin.
     async fn probe(&mut self, name: &str, path: &str) -> Result<(), Failure> {
         let mut headers = HeaderMap::new();
-        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.kind));
-        let reply = self.client.send(Method::OPTIONS, path, headers, None).await?;
-        let status = reply.status;
-        let why = if reply.cache_status().is_some() {
+        headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.command));
+        let response = self.client.send(Method::OPTIONS, path, headers, None).await?;
+        let status = response.status;
+        let reason = if response.cache_status().is_some() {
             "an older node would delete this on the origin; use purge --key, or upgrade the node"
                 .to_owned()
         } else if is_temporary(status) {
             format!("the node answers {status}; try again")
         } else {
-            self.is_safe = reply.headers.contains_key(COMMAND_HEADER);
+            self.supports_command = response.headers.contains_key(COMMAND_HEADER);
             return Ok(());
         };
-        Err(Failure::Error(format!("{name:?} is not removed: {why}").into()))
+        Err(Failure::Error(format!("{name:?} is not removed: {reason}").into()))
     }
 }
 
@@ -120,28 +120,28 @@ fn is_temporary(status: StatusCode) -> bool {
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
 
-/// Returns the cache keys that the node's routes map the user input `typed` to, followed by `typed` itself.
+/// Returns the cache keys that the node's routes map the user input `input` to, followed by `input` itself.
 pub(super) async fn resolve_keys(
     global: &GlobalOptions,
     admin: &Client,
-    typed: &str,
+    input: &str,
 ) -> Result<Vec<String>, Failure> {
-    let mut keys = resolve(global, admin, "key", typed).await?.keys;
-    keys.retain(|key| key != typed);
-    keys.push(typed.to_owned());
+    let mut keys = resolve(global, admin, "key", input).await?.keys;
+    keys.retain(|key| key != input);
+    keys.push(input.to_owned());
     Ok(keys)
 }
 
-/// Returns the cache key prefixes for the user input `typed`: the input itself, and the prefixes that the node's routes map it to. The list
+/// Returns the cache key prefixes for the user input `input`: the input itself, and the prefixes that the node's routes map it to. The list
 /// is sorted, and omits any prefix that a shorter prefix covers.
 pub(super) async fn resolve_prefixes(
     global: &GlobalOptions,
     admin: &Client,
-    typed: &str,
+    input: &str,
 ) -> Result<Vec<String>, Failure> {
-    let mut prefixes = vec![typed.to_owned()];
-    if !typed.is_empty() {
-        prefixes.extend(resolve(global, admin, "prefix", typed).await?.keys);
+    let mut prefixes = vec![input.to_owned()];
+    if !input.is_empty() {
+        prefixes.extend(resolve(global, admin, "prefix", input).await?.keys);
     }
     prefixes.sort();
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
@@ -154,25 +154,26 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     path: &str,
 ) -> Result<T, Failure> {
     // Leave the query out of error messages, because a page cursor may contain the secret signature of a signed URL.
-    let name = path.split('?').next().unwrap_or(path);
-    let reply = client.expect_success(Method::GET, name, path, HeaderMap::new(), None).await?;
-    let text = reply.text(64 << 20).await;
+    let endpoint = path.split('?').next().unwrap_or(path);
+    let response =
+        client.expect_success(Method::GET, endpoint, path, HeaderMap::new(), None).await?;
+    let text = response.text(64 << 20).await;
     Ok(serde_json::from_str(&text)?)
 }
 
 async fn resolve(
     global: &GlobalOptions,
     admin: &Client,
-    kind: &str,
-    typed: &str,
+    parameter: &str,
+    input: &str,
 ) -> Result<Resolved, Failure> {
-    refuse_redacted(typed)?;
+    refuse_redacted(input)?;
     let host = authority_of(&global.url).unwrap_or_default();
-    let [host, typed] =
-        [host.as_str(), typed].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-    let path = format!("/api/resolve?host={host}&{kind}={typed}");
+    let [host, input] =
+        [host.as_str(), input].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    let path = format!("/api/resolve?host={host}&{parameter}={input}");
     match admin.expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None).await {
-        Ok(reply) => Ok(serde_json::from_str(&reply.text(1 << 20).await)?),
+        Ok(response) => Ok(serde_json::from_str(&response.text(1 << 20).await)?),
         // An older node has no `/api/resolve`, so there are no additional keys.
         Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(Resolved::default()),
         Err(error) => Err(error.into()),

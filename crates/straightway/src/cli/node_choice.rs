@@ -60,13 +60,16 @@ impl Machine for ThisMachine {
 
     fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
         let client = Client::new(&format!("http://{admin}"), None, None).ok()?;
-        let asking = Box::pin(async {
-            let reply =
+        let request = Box::pin(async {
+            let response =
                 client.send(Method::GET, "/api/listeners", HeaderMap::new(), None).await.ok()?;
-            serde_json::from_str::<NodeAddresses>(&reply.text(64 * 1024).await).ok()
+            serde_json::from_str::<NodeAddresses>(&response.text(64 * 1024).await).ok()
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, asking).await }).ok().flatten()
+        runtime
+            .block_on(async { tokio::time::timeout(PROBE_TIMEOUT, request).await })
+            .ok()
+            .flatten()
     }
 }
 
@@ -89,25 +92,28 @@ fn choose(
     machine: &impl Machine,
 ) -> Result<(), String> {
     let Some(Ok(mut node)) = global.local.clone() else { return Ok(()) };
-    let file = node.file.display().to_string();
-    let given: Vec<_> = global.admin_url.iter().chain(has_url.then_some(&global.url)).collect();
-    if !given.is_empty() && !given.iter().any(|url| node.listens_at(url)) {
-        global.local = Some(Err(format!("{file} is not used, because it has other addresses")));
+    let config_path = node.config_path.display().to_string();
+    let explicit_urls: Vec<_> =
+        global.admin_url.iter().chain(has_url.then_some(&global.url)).collect();
+    if !explicit_urls.is_empty() && !explicit_urls.iter().any(|url| node.listens_at(url)) {
+        global.local =
+            Some(Err(format!("{config_path} is not used, because it has other addresses")));
         return Ok(());
     }
-    let Some(data) = address_of(&global.url).map(connect_address) else { return Ok(()) };
+    let Some(data_address) = address_of(&global.url).map(connect_address) else { return Ok(()) };
     if has_url {
-        if global.admin_url.is_none() && knows_admin_of(&node, data, machine) {
+        if global.admin_url.is_none() && knows_admin_of(&node, data_address, machine) {
             global.admin_url = node.admin_url();
         }
         return Ok(());
     }
-    let given_admin = global.admin_url.as_deref().and_then(address_of).map(connect_address);
-    let admin = given_admin.unwrap_or_else(|| NodeSettings::default().admin);
-    let has_defaults = node.url().as_ref() == Some(&global.url) && node.admin_address() == admin;
+    let explicit_admin = global.admin_url.as_deref().and_then(address_of).map(connect_address);
+    let admin_address = explicit_admin.unwrap_or_else(|| NodeSettings::default().admin);
+    let has_defaults =
+        node.url().as_ref() == Some(&global.url) && node.admin_address() == admin_address;
     if has_defaults
-        || locate(&mut node, admin, machine)
-        || !(machine.accepts(admin) || machine.accepts(data))
+        || locate(&mut node, admin_address, machine)
+        || !(machine.accepts(admin_address) || machine.accepts(data_address))
     {
         global.admin_url = global.admin_url.take().or_else(|| node.admin_url());
         if let Some(url) = node.url() {
@@ -116,58 +122,58 @@ fn choose(
         global.local = Some(Ok(node));
         return Ok(());
     }
-    let why = format!("the node of {file} does not answer at the addresses in that file");
+    let reason = format!("the node of {config_path} does not answer at the addresses in that file");
     // An existing cache file shows that the configuration belongs to a real but stopped node, rather than being an example or a draft. The
     // user then probably meant to write to that node.
     let is_risky = harm == Harm::Removes || (harm == Harm::Replaces && node.has_cache);
-    let is_named = given_admin.is_some() && machine.accepts(admin);
-    if is_risky && !is_named {
+    let is_explicit = explicit_admin.is_some() && machine.accepts(admin_address);
+    if is_risky && !is_explicit {
         return Err(format!(
-            "{why}; start it, or add --url {data} if you mean the node at that address"
+            "{reason}; start it, or add --url {data_address} if you mean the node at that address"
         ));
     }
     if !global.quiet && !global.json {
-        eprintln!("warning: {}, so this command goes to {data}", escape_controls(&why));
+        eprintln!("warning: {}, so this command goes to {data_address}", escape_controls(&reason));
     }
-    global.local = Some(Err(why));
+    global.local = Some(Err(reason));
     Ok(())
 }
 
 /// Returns whether the node described by the configuration file is running. Looks for it at the admin address in the file, and then at
-/// `usual_admin`. If a running node reports that it was started with this file, its actual addresses are copied into `node`.
-fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
-    let id = config_id(&node.file);
-    let mut admins = vec![node.admin_address(), usual_admin];
-    admins.dedup();
-    for admin in admins {
-        let Some(running) = machine.ask(admin) else { continue };
-        if id.is_some() && running.config_id == id {
-            node.adopt_addresses(&running, admin);
+/// `default_admin`. If a running node reports that it was started with this file, its actual addresses are copied into `node`.
+fn locate(node: &mut LocalNode, default_admin: SocketAddr, machine: &impl Machine) -> bool {
+    let id = config_id(&node.config_path);
+    let mut admin_addresses = vec![node.admin_address(), default_admin];
+    admin_addresses.dedup();
+    for admin in admin_addresses {
+        let Some(actual_addresses) = machine.ask(admin) else { continue };
+        if id.is_some() && actual_addresses.config_id == id {
+            node.adopt_addresses(&actual_addresses, admin);
             return true;
         }
         // Every configuration without `admin` uses this default address, so an unrelated node may have answered. Require the data address
         // to match too.
-        if node.admin_address() == usual_admin && !node.matches_addresses(&running) {
+        if node.admin_address() == default_admin && !node.matches_addresses(&actual_addresses) {
             return false;
         }
     }
     // No node confirmed that it uses this file, which happens with a container, an older release or a copied file. Fall back to checking
     // that both addresses accept connections.
     machine.accepts(node.admin_address())
-        && node.data_address().is_some_and(|data| machine.accepts(data))
+        && node.data_address().is_some_and(|data_address| machine.accepts(data_address))
 }
 
-/// Whether the admin address in the configuration file should be used for the node that listens on `data`. Probes the admin address,
+/// Whether the admin address in the configuration file should be used for the node that listens on `data_address`. Probes the admin address,
 /// because the node may have been started with a different `--admin`.
-fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) -> bool {
+fn knows_admin_of(node: &LocalNode, data_address: SocketAddr, machine: &impl Machine) -> bool {
     // The file's implicit admin address is not needed for 127.0.0.1, because commands already try the data port plus one and then the
     // default admin address.
-    if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {
+    if !node.has_admin && data_address.ip() == std::net::Ipv4Addr::LOCALHOST {
         return false;
     }
     match machine.ask(node.admin_address()) {
-        Some(running) => node.matches_addresses(&running),
-        None => machine.accepts(node.admin_address()) || !machine.accepts(data),
+        Some(actual_addresses) => node.matches_addresses(&actual_addresses),
+        None => machine.accepts(node.admin_address()) || !machine.accepts(data_address),
     }
 }
 

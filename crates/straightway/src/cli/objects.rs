@@ -47,29 +47,29 @@ impl GetArgs {
         let client =
             listeners::data_read_client(global, self.token_file.as_ref())?.for_name(&self.key);
         let bar = TransferBar::new(&self.key, global.quiet);
-        let fetched = match &self.output {
+        let download = match &self.output {
             Some(path) => download_to_file(&client, &self.key, path, &bar).await,
             None => download_to_writer(&client, &self.key, tokio::io::stdout(), &bar).await,
         };
         bar.finish();
-        let (fetched, is_verified) = fetched?;
+        let (download, is_verified) = download?;
         let Some(path) = self.output else { return Ok(()) };
         if global.json {
             print_json(
-                &json!({ "key": self.key, "file": path, "bytes": fetched.bytes, "resumed": fetched.resumed, "sha256": fetched.sha256 }),
+                &json!({ "key": self.key, "file": path, "bytes": download.bytes, "resumed": download.resumed, "sha256": download.sha256 }),
             )?;
         } else if !global.quiet {
-            let resumed = if fetched.resumed > 0 {
-                format!(" ({} were there)", human_bytes(fetched.resumed))
+            let resumed_note = if download.resumed > 0 {
+                format!(" ({} were there)", human_bytes(download.resumed))
             } else {
                 String::new()
             };
-            let verified = if is_verified { " verified" } else { "" };
+            let verified_note = if is_verified { " verified" } else { "" };
             print_line(&format!(
-                "{}: {}{resumed}, sha256 {}{verified}",
+                "{}: {}{resumed_note}, sha256 {}{verified_note}",
                 path.display(),
-                human_bytes(fetched.bytes),
-                fetched.sha256
+                human_bytes(download.bytes),
+                download.sha256
             ))?;
         }
         Ok(())
@@ -103,9 +103,9 @@ impl LsArgs {
             return artifacts::list(global, &client, &filter.name).await;
         }
         let mut objects = Vec::new();
-        let mut missing = MissingMembers::default();
+        let mut missing_members = MissingMembers::default();
         for prefix in names::resolve_prefixes(global, &client, &self.prefix).await? {
-            objects.extend(list_tracking_missing(&client, &prefix, &mut missing).await?);
+            objects.extend(list_tracking_missing(&client, &prefix, &mut missing_members).await?);
         }
         if self.prefix.is_empty()
             && !global.json
@@ -116,7 +116,7 @@ impl LsArgs {
             artifacts::print_list(global, list)?;
             return Ok(print_below_artifacts(objects)?);
         }
-        missing.warn("listed");
+        missing_members.warn("listed");
         if objects.is_empty() {
             report_no_match(global, &self.prefix, None)?;
         }
@@ -162,11 +162,11 @@ pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Fa
     list_tracking_missing(client, prefix, &mut MissingMembers::default()).await
 }
 
-/// Lists the objects whose keys start with `prefix`, sorted by key. Adds the cluster members that did not respond to `missing`.
+/// Lists the objects whose keys start with `prefix`, sorted by key. Adds the cluster members that did not respond to `missing_members`.
 async fn list_tracking_missing(
     client: &Client,
     prefix: &str,
-    missing: &mut MissingMembers,
+    missing_members: &mut MissingMembers,
 ) -> Result<Vec<Value>, Failure> {
     let mut objects = Vec::new();
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
@@ -174,14 +174,14 @@ async fn list_tracking_missing(
     loop {
         let page: Page = fetch_json(client, &path).await?;
         objects.extend(page.objects);
-        missing.add(page.missing_members);
-        let from = match page.cursor {
+        missing_members.add(page.missing_members);
+        let cursor = match page.cursor {
             None => break,
             Some(Value::String(key)) => key,
-            Some(place) => place.to_string(),
+            Some(position) => position.to_string(),
         };
-        let from = utf8_percent_encode(&from, NON_ALPHANUMERIC);
-        path = format!("/api/objects?prefix={prefix}&limit=1000&cursor={from}");
+        let cursor = utf8_percent_encode(&cursor, NON_ALPHANUMERIC);
+        path = format!("/api/objects?prefix={prefix}&limit=1000&cursor={cursor}");
     }
     objects.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
     Ok(objects)
@@ -198,18 +198,21 @@ fn format_row(object: &Value, now_ms: u64) -> Vec<String> {
     let text = |name: &str| object[name].as_str().unwrap_or("-").to_owned();
     let number = |name: &str| object[name].as_u64();
     let stored = number("stored_ms").unwrap_or(now_ms);
-    let until = |from: u64, to: u64| human_duration(Duration::from_millis(to.saturating_sub(from)));
-    let left = number("expires_ms")
-        .map(|end| if end > now_ms { until(now_ms, end) } else { "stale".to_owned() });
+    let format_span = |from_ms: u64, to_ms: u64| {
+        human_duration(Duration::from_millis(to_ms.saturating_sub(from_ms)))
+    };
+    let remaining = number("expires_ms").map(|expires_ms| {
+        if expires_ms > now_ms { format_span(now_ms, expires_ms) } else { "stale".to_owned() }
+    });
     let len = number("len").unwrap_or(0);
     let size = human_bytes(len);
-    let part = number("stored_bytes").filter(|stored| *stored < len);
+    let partial_bytes = number("stored_bytes").filter(|stored| *stored < len);
     vec![
         display_key(object).into_owned(),
-        part.map_or(size.clone(), |stored| format!("{} of {size}", human_bytes(stored))),
+        partial_bytes.map_or(size.clone(), |stored| format!("{} of {size}", human_bytes(stored))),
         text("content_type"),
-        until(stored, now_ms),
-        left.unwrap_or_else(|| "-".to_owned()),
+        format_span(stored, now_ms),
+        remaining.unwrap_or_else(|| "-".to_owned()),
     ]
 }
 
@@ -234,41 +237,41 @@ impl RmArgs {
         let mut remover = ObjectRemover::new(&client, COMMAND_NAME);
         if !self.yes && question::can_ask(global) {
             let mut preview = async || {
-                let mut kept = KeptNames::default();
+                let mut kept_names = KeptNames::default();
                 // Do not ask for confirmation of artifact names, because a name already states which artifact is removed.
                 for key in self.keys.iter().filter(|key| !has_kind(key)) {
-                    kept.merge(remover.preview(key).await?);
+                    kept_names.merge(remover.preview(key).await?);
                 }
-                Ok::<_, Failure>(kept)
+                Ok::<_, Failure>(kept_names)
             };
-            let kept = preview().await?;
-            Box::pin(question::confirm_deletion(kept, preview)).await?;
+            let kept_names = preview().await?;
+            Box::pin(question::confirm_deletion(kept_names, preview)).await?;
         }
-        let mut missing = false;
+        let mut has_failed = false;
         for key in &self.keys {
             if has_kind(key)
                 && let admin = listeners::admin_client(global, self.token_file.as_ref()).await?
                 && let Some(filter) = parse_name_unless_key(&admin, key, false).await?
             {
-                missing |= !artifacts::remove_and_report(global, &admin, &filter.name).await?;
+                has_failed |= !artifacts::remove_and_report(global, &admin, &filter.name).await?;
                 continue;
             }
-            let Some(kept) = remover.remove(key, HeaderMap::new()).await? else {
-                missing = true;
+            let Some(kept_names) = remover.remove(key, HeaderMap::new()).await? else {
+                has_failed = true;
                 eprintln!("error: {}: no such object", escape_controls(key));
                 argument_tips::print(global, argument_tips::for_name(key));
                 continue;
             };
             if global.json {
-                let mut answer = json!(kept);
-                answer["key"] = key.as_str().into();
-                answer["removed"] = true.into();
-                print_json(&answer)?;
+                let mut output = json!(kept_names);
+                output["key"] = key.as_str().into();
+                output["removed"] = true.into();
+                print_json(&output)?;
             } else if !global.quiet {
-                question::report_deleted(&kept);
+                question::report_deleted(&kept_names);
                 print_line(&format!("{}: removed", escape_controls(key)))?;
             }
         }
-        if missing { Err(Failure::Printed) } else { Ok(()) }
+        if has_failed { Err(Failure::Printed) } else { Ok(()) }
     }
 }

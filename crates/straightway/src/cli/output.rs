@@ -65,33 +65,33 @@ pub(super) fn print_table(headings: &[&str], rows: &[Vec<String>]) -> io::Result
     };
     let widths: Vec<usize> = (0..headings.len()).map(width).collect();
     let mut out = stdout();
-    let mut line = |cells: &[String]| {
+    let mut print_row = |cells: &[String]| {
         let padded = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
         writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())
     };
-    line(&headings.iter().map(ToString::to_string).collect::<Vec<_>>())?;
-    rows.iter().try_for_each(|row| line(row))
+    print_row(&headings.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    rows.iter().try_for_each(|row| print_row(row))
 }
 
 /// A progress bar with rate and remaining time, on a terminal only.
 pub(super) struct TransferBar(ProgressBar);
 
 impl TransferBar {
-    pub(super) fn new(what: &str, quiet: bool) -> Self {
+    pub(super) fn new(label: &str, quiet: bool) -> Self {
         if quiet || !io::stderr().is_terminal() {
             return Self(ProgressBar::hidden());
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
         bar.set_style(Self::style("{msg} {bytes} {binary_bytes_per_sec} {elapsed}"));
-        bar.set_message(escape_controls(what));
+        bar.set_message(escape_controls(label));
         bar.enable_steady_tick(Duration::from_millis(200));
         Self(bar)
     }
 
-    /// Creates one progress bar for `files` files with a total size of `bytes`.
-    pub(super) fn for_files(files: usize, bytes: u64, quiet: bool) -> Self {
-        let bar = Self::new(&count_with_noun(files, "file"), quiet);
-        bar.total(bytes);
+    /// Creates one progress bar for `file_count` files with a total size of `total_bytes`.
+    pub(super) fn for_files(file_count: usize, total_bytes: u64, quiet: bool) -> Self {
+        let bar = Self::new(&count_with_noun(file_count, "file"), quiet);
+        bar.total(total_bytes);
         bar
     }
 

@@ -14,33 +14,33 @@ use crate::http::command::{
 pub(super) struct OwnKeys<'a> {
     client: &'a Client,
     /// Whether the node is known to reject keys that match a route, which makes the client-side check unnecessary.
-    node_refuses: AtomicBool,
+    node_checks_keys: AtomicBool,
 }
 
 impl<'a> OwnKeys<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, node_refuses: AtomicBool::new(false) }
+        Self { client, node_checks_keys: AtomicBool::new(false) }
     }
 
     /// Fails if `key` matches a route to an origin. Skips the check if the node is known to reject such keys itself.
     pub(super) async fn check(&self, key: &str) -> Result<(), Failure> {
-        if self.node_refuses.load(Ordering::Relaxed) {
+        if self.node_checks_keys.load(Ordering::Relaxed) {
             return Ok(());
         }
         let path = Client::key_path(key);
         let mut headers = HeaderMap::new();
         headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_UPLOADED));
-        let mut reply = self.client.send(Method::OPTIONS, &path, headers, None).await?;
-        if reply.headers.contains_key(COMMAND_HEADER)
-            && !reply.headers.contains_key(PUT_DESTINATION_HEADER)
+        let mut response = self.client.send(Method::OPTIONS, &path, headers, None).await?;
+        if response.headers.contains_key(COMMAND_HEADER)
+            && !response.headers.contains_key(PUT_DESTINATION_HEADER)
         {
             // An older node does not report where a `PUT` would go. Send a plain `OPTIONS` instead, and see whether the node forwards it to
             // an origin.
-            reply = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
+            response = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
         }
-        let status = reply.status;
-        let put_goes = reply.header(PUT_DESTINATION_HEADER);
-        if reply.cache_status().is_some() || put_goes == Some(TO_ORIGIN) {
+        let status = response.status;
+        let put_destination = response.header(PUT_DESTINATION_HEADER);
+        if response.cache_status().is_some() || put_destination == Some(TO_ORIGIN) {
             return Err(routed_key_error(key));
         }
         if status == StatusCode::TOO_MANY_REQUESTS
@@ -54,7 +54,7 @@ impl<'a> OwnKeys<'a> {
             }
             .into());
         }
-        self.node_refuses.fetch_or(put_goes.is_some(), Ordering::Relaxed);
+        self.node_checks_keys.fetch_or(put_destination.is_some(), Ordering::Relaxed);
         Ok(())
     }
 }

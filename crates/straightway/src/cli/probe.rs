@@ -49,19 +49,20 @@ impl ProbeArgs {
             return Self::run_listener(address, global);
         }
         let target = self.target.as_deref().unwrap_or_default();
-        let unknown = |source| ProbeError::Resolve { target: target.to_owned(), source };
-        let addresses = target.to_socket_addrs().map_err(unknown)?;
+        let resolve_error = |source| ProbeError::Resolve { target: target.to_owned(), source };
+        let addresses = target.to_socket_addrs().map_err(resolve_error)?;
         let options = Options {
             sizes: self.sizes.clone(),
             count: self.count,
             rate: self.rate,
             ..Options::default()
         };
-        let line = live_line(global.quiet);
-        let nowhere = io::Error::new(io::ErrorKind::NotFound, "no such address");
-        let mut outcome = Err(unknown(nowhere));
+        let progress_line = live_line(global.quiet);
+        let no_address_error = io::Error::new(io::ErrorKind::NotFound, "no such address");
+        let mut outcome = Err(resolve_error(no_address_error));
         for address in addresses {
-            let report = probe(address, &options, |what| line.set_message(what.to_owned()));
+            let report =
+                probe(address, &options, |step| progress_line.set_message(step.to_owned()));
             outcome = report.map(|report| (address, report));
             // Try the next address if there was no answer. A host name may have several addresses, and the listener may use only one of
             // them.
@@ -69,7 +70,7 @@ impl ProbeArgs {
                 break;
             }
         }
-        line.finish_and_clear();
+        progress_line.finish_and_clear();
         let (address, report) = outcome?;
         if global.json {
             print_json(&as_json(&report))?;
@@ -80,9 +81,9 @@ impl ProbeArgs {
     }
 
     fn run_listener(address: SocketAddr, global: &GlobalOptions) -> Result<(), Failure> {
-        let ready = |address| {
+        let on_ready = |address| {
             // Probes are answered even if this line cannot be printed.
-            let _read = if global.json {
+            let _print_result = if global.json {
                 print_json(&json!({ "listening": address }))
             } else if global.quiet {
                 Ok(())
@@ -90,7 +91,7 @@ impl ProbeArgs {
                 print_line(&format!("answering probes at {address}; stop with Ctrl-C"))
             };
         };
-        Ok(listen(address, &AtomicBool::new(false), ready)?)
+        Ok(listen(address, &AtomicBool::new(false), on_ready)?)
     }
 }
 
@@ -109,9 +110,9 @@ fn microseconds(ns: u64) -> f64 {
 }
 
 fn as_json(report: &Report) -> serde_json::Value {
-    let rtt = |times: &RoundTrips| {
-        let at = |percent| microseconds(times.percentile_ns(percent));
-        json!({ "min": at(0.0), "p50": at(50.0), "p90": at(90.0), "p99": at(99.0), "max": at(100.0) })
+    let rtt = |round_trips: &RoundTrips| {
+        let percentile_us = |percent| microseconds(round_trips.percentile_ns(percent));
+        json!({ "min": percentile_us(0.0), "p50": percentile_us(50.0), "p90": percentile_us(90.0), "p99": percentile_us(99.0), "max": percentile_us(100.0) })
     };
     let sizes = report.sizes.iter().map(|size| {
         json!({
@@ -125,16 +126,17 @@ fn as_json(report: &Report) -> serde_json::Value {
             "bytes_per_second": size.bytes_per_second,
         })
     });
-    let best =
-        |of: fn(&crate::probe::SizeReport) -> f64| report.sizes.iter().map(of).fold(0.0, f64::max);
+    let max_of = |metric: fn(&crate::probe::SizeReport) -> f64| {
+        report.sizes.iter().map(metric).fold(0.0, f64::max)
+    };
     json!({
         "sent": report.total(Tally::sent_count),
         "received": report.total(Tally::received),
         "lost": report.total(Tally::lost),
         "reordered": report.total(Tally::reordered),
         "rtt_us": rtt(&report.round_trips()),
-        "pps": best(|size| size.pps),
-        "bytes_per_second": best(|size| size.bytes_per_second),
+        "pps": max_of(|size| size.pps),
+        "bytes_per_second": max_of(|size| size.bytes_per_second),
         "path_mtu": report.path_mtu,
         "sizes": sizes.collect::<Vec<_>>(),
     })
@@ -147,9 +149,11 @@ fn print_report(target: SocketAddr, report: &Report) -> io::Result<()> {
         .sizes
         .iter()
         .map(|size| {
-            let times = size.tally.round_trips();
-            let time = |percent| format!("{:.0}", microseconds(times.percentile_ns(percent)));
-            let lost = 100.0 * size.tally.lost() as f64 / size.tally.sent_count().max(1) as f64;
+            let round_trips = size.tally.round_trips();
+            let percentile_us =
+                |percent| format!("{:.0}", microseconds(round_trips.percentile_ns(percent)));
+            let loss_percent =
+                100.0 * size.tally.lost() as f64 / size.tally.sent_count().max(1) as f64;
             #[expect(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
@@ -158,11 +162,11 @@ fn print_report(target: SocketAddr, report: &Report) -> io::Result<()> {
             let rate = size.bytes_per_second as u64;
             vec![
                 size.size.to_string(),
-                format!("{lost:.1} %"),
+                format!("{loss_percent:.1} %"),
                 size.tally.reordered().to_string(),
-                time(50.0),
-                time(99.0),
-                time(100.0),
+                percentile_us(50.0),
+                percentile_us(99.0),
+                percentile_us(100.0),
                 format!("{:.0}", size.pps),
                 format!("{}/s", human_bytes(rate)),
             ]
@@ -175,10 +179,10 @@ fn print_report(target: SocketAddr, report: &Report) -> io::Result<()> {
     print_line("\nround trips of all sizes")?;
     let histogram = report.round_trips().histogram();
     let max_count = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
-    for (from, count) in histogram {
+    for (from_ns, count) in histogram {
         const WIDTH: u64 = 40;
         let bar = "█".repeat(usize::try_from(count * WIDTH / max_count).unwrap_or(0));
-        print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from)))?;
+        print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from_ns)))?;
     }
     Ok(())
 }

@@ -49,23 +49,23 @@ impl PruneArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let report = self.request(global).await?;
         MissingMembers::new(report.missing_members.clone()).warn("looked at");
-        let has = |reason| report.versions.iter().any(|version| version.reason == reason);
+        let has_reason = |reason| report.versions.iter().any(|version| version.reason == reason);
         if global.json {
             print_json(&report)?;
         } else if !global.quiet || !report.removed {
             self.print(&report)?;
-            if has(PruneReason::Lock) {
+            if has_reason(PruneReason::Lock) {
                 eprintln!(
                     "note: end the holds of an old lock with: straightway warm --keep 0 --file LOCK"
                 );
             }
         }
-        if has(PruneReason::UnknownPulls) {
+        if has_reason(PruneReason::UnknownPulls) {
             eprintln!(
                 "warning: pulls were not counted for all of that time, as after an upgrade or a long stop; give a shorter time, or only --keep-last"
             );
         }
-        if report.removed && has(PruneReason::MemberAway) {
+        if report.removed && has_reason(PruneReason::MemberAway) {
             return Err(Failure::Error(
                 "some versions stay because a member is away; repeat the command when it is back"
                     .into(),
@@ -87,16 +87,16 @@ impl PruneArgs {
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        let reply =
+        let response =
             client.expect_success(Method::POST, ENDPOINT, ENDPOINT, headers, Some(body)).await?;
-        Ok(serde_json::from_str(&reply.text(256 << 20).await)?)
+        Ok(serde_json::from_str(&response.text(256 << 20).await)?)
     }
 
     fn print(&self, report: &PruneReport) -> std::io::Result<()> {
-        let going = if report.removed { "removed" } else { "remove" };
+        let removal_label = if report.removed { "removed" } else { "remove" };
         let cells = |version: &PruneRow| {
             vec![
-                if version.remove { going } else { "stays" }.to_owned(),
+                if version.remove { removal_label } else { "stays" }.to_owned(),
                 version.name.clone(),
                 human_bytes(version.bytes),
                 if version.kept { "yes" } else { "no" }.to_owned(),
@@ -112,11 +112,11 @@ impl PruneArgs {
         let count = report.versions.iter().filter(|version| version.remove).count();
         let versions = count_with_noun(count, "version");
         let size = human_bytes(report.freed_bytes);
-        let how = if self.dry_run { "use --yes without --dry-run" } else { "add --yes" };
+        let hint = if self.dry_run { "use --yes without --dry-run" } else { "add --yes" };
         print_line(&match count {
             0 => "nothing to remove".to_owned(),
             _ if report.removed => format!("removed {versions} and freed {size}"),
-            _ => format!("would remove {versions} and free {size}; {how} to do it"),
+            _ => format!("would remove {versions} and free {size}; {hint} to do it"),
         })
     }
 
@@ -150,11 +150,11 @@ impl PruneArgs {
 
 /// Parses a duration, but rejects ambiguous values such as `30` and `6m`. The user may mean days and months, and reading them as seconds
 /// and minutes would prune nearly everything.
-fn parse_age(typed: &str) -> Result<Duration, String> {
-    let time = duration(typed)?;
-    let unit = clean(typed).trim_start_matches(|char: char| !char.is_alphabetic());
-    if matches!(unit, "" | "m") && !time.is_zero() {
-        return Err(format!("{typed:?} needs a clear unit; write days as 90d, or minutes as 5min"));
+fn parse_age(input: &str) -> Result<Duration, String> {
+    let age = duration(input)?;
+    let unit = clean(input).trim_start_matches(|char: char| !char.is_alphabetic());
+    if matches!(unit, "" | "m") && !age.is_zero() {
+        return Err(format!("{input:?} needs a clear unit; write days as 90d, or minutes as 5min"));
     }
-    Ok(time)
+    Ok(age)
 }

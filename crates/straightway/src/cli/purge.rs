@@ -62,10 +62,10 @@ impl PurgeArgs {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let What { name, key, prefix, tag, all: _ } = self.what;
         let key = key.or(name);
-        let typed = key.clone().or(prefix.clone()).unwrap_or_default();
-        let filter = parse_name_unless_key(&client, &typed, prefix.is_some()).await?;
+        let input = key.clone().or(prefix.clone()).unwrap_or_default();
+        let filter = parse_name_unless_key(&client, &input, prefix.is_some()).await?;
         let name = filter.as_ref().map(|filter| &filter.name);
-        let wanted: Vec<Value> = match (key, prefix, tag) {
+        let requests: Vec<Value> = match (key, prefix, tag) {
             _ if name.is_some() => Vec::new(),
             (Some(key), ..) => {
                 let keys = names::resolve_keys(global, &client, &key).await?;
@@ -79,93 +79,94 @@ impl PurgeArgs {
             _ => vec![json!({ "all": true })],
         };
         if !self.soft && !self.yes && question::can_ask(global) {
-            Box::pin(confirm_purge(&client, name, &wanted)).await?;
+            Box::pin(confirm_purge(&client, name, &requests)).await?;
         }
-        let mut purged = 0;
-        let mut kept = KeptNames::default();
+        let mut purged_count = 0;
+        let mut kept_names = KeptNames::default();
         if let Some(name) = name
             && let Some(removal) = artifacts::remove(&client, name, self.soft).await?
         {
-            purged = removal.purged as u64;
-            kept = removal.kept;
+            purged_count = removal.purged as u64;
+            kept_names = removal.kept;
         }
         let mut is_complete = true;
-        let mut missing = MissingMembers::default();
+        let mut missing_members = MissingMembers::default();
         let mut has_own_objects = true;
-        for mut request in wanted {
+        for mut request in requests {
             // Send `soft` only when it is true, because older nodes reject the field regardless of its value.
             if self.soft {
                 request["soft"] = true.into();
             }
-            let mut answer = send(&client, &request).await?;
-            has_own_objects &= answer["has_own_objects"] != false;
-            purged += answer["purged"].as_u64().unwrap_or(0);
-            is_complete &= answer["complete"].as_bool().unwrap_or(true);
-            missing.add(answer.get_mut("missing_members").map(Value::take).unwrap_or_default());
-            kept.merge(serde_json::from_value(answer)?);
+            let mut report = send(&client, &request).await?;
+            has_own_objects &= report["has_own_objects"] != false;
+            purged_count += report["purged"].as_u64().unwrap_or(0);
+            is_complete &= report["complete"].as_bool().unwrap_or(true);
+            missing_members
+                .add(report.get_mut("missing_members").map(Value::take).unwrap_or_default());
+            kept_names.merge(serde_json::from_value(report)?);
         }
         if global.json {
-            let mut answer = json!(kept);
-            answer["purged"] = purged.into();
+            let mut report = json!(kept_names);
+            report["purged"] = purged_count.into();
             if !is_complete {
-                answer["complete"] = false.into();
+                report["complete"] = false.into();
             }
-            if !missing.members().is_empty() {
-                answer["missing_members"] = json!(missing.members());
+            if !missing_members.members().is_empty() {
+                report["missing_members"] = json!(missing_members.members());
             }
             if self.soft {
-                answer["soft"] = true.into();
-                answer["note"] = SOFT_PURGE_NOTE.into();
+                report["soft"] = true.into();
+                report["note"] = SOFT_PURGE_NOTE.into();
             }
-            print_json(&answer)?;
+            print_json(&report)?;
         } else if !global.quiet {
-            question::report_deleted(&kept);
-            missing.warn("counted, although the purge holds there too");
-            let more = if is_complete { "" } else { " or more" };
-            let plural = if purged == 1 && is_complete { "" } else { "s" };
+            question::report_deleted(&kept_names);
+            missing_members.warn("counted, although the purge holds there too");
+            let or_more = if is_complete { "" } else { " or more" };
+            let plural = if purged_count == 1 && is_complete { "" } else { "s" };
             print_line(&if self.soft && has_own_objects {
-                format!("{purged}{more} response{plural} marked stale; {SOFT_PURGE_NOTE}")
+                format!("{purged_count}{or_more} response{plural} marked stale; {SOFT_PURGE_NOTE}")
             } else if self.soft {
-                format!("{purged}{more} response{plural} marked stale")
+                format!("{purged_count}{or_more} response{plural} marked stale")
             } else {
-                format!("{purged}{more} object{plural} purged")
+                format!("{purged_count}{or_more} object{plural} purged")
             })?;
         }
-        if purged == 0 && is_complete {
-            report_no_match(global, &typed, name)?;
+        if purged_count == 0 && is_complete {
+            report_no_match(global, &input, name)?;
         }
         Ok(())
     }
 }
 
 /// Does a dry run of a purge, and returns the kept (eviction-protected) artifacts that it would delete. Uses `name` if given, and otherwise
-/// the purge requests in `wanted`.
+/// the purge requests in `requests`.
 async fn preview(
     client: &Client,
     name: Option<&ArtifactName>,
-    wanted: &[Value],
+    requests: &[Value],
 ) -> Result<KeptNames, Failure> {
     if let Some(name) = name {
         return artifacts::preview_removal(client, name).await;
     }
-    let mut kept = KeptNames::default();
-    for mut request in wanted.iter().cloned() {
+    let mut kept_names = KeptNames::default();
+    for mut request in requests.iter().cloned() {
         // Put `dry_run` in the body, where older nodes reject it as an unknown field. They would ignore it in the query string and really
         // purge.
         request["dry_run"] = true.into();
-        kept.merge(serde_json::from_value(send(client, &request).await?)?);
+        kept_names.merge(serde_json::from_value(send(client, &request).await?)?);
     }
-    Ok(kept)
+    Ok(kept_names)
 }
 
 /// Asks the user to confirm the purge, unless a dry run shows that it deletes no kept (eviction-protected) artifact.
 async fn confirm_purge(
     client: &Client,
     name: Option<&ArtifactName>,
-    wanted: &[Value],
+    requests: &[Value],
 ) -> Result<(), Failure> {
-    let kept = preview(client, name, wanted).await;
-    if let Err(Failure::Error(error)) = &kept
+    let kept_names = preview(client, name, requests).await;
+    if let Err(Failure::Error(error)) = &kept_names
         && let Some(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) =
             error.downcast_ref::<ClientError>()
     {
@@ -173,15 +174,15 @@ async fn confirm_purge(
             "This older node cannot tell whether that removes kept artifacts. Continue?",
         );
     }
-    question::confirm_deletion(kept?, async || preview(client, name, wanted).await).await
+    question::confirm_deletion(kept_names?, async || preview(client, name, requests).await).await
 }
 
 /// Sends one purge to the admin listener, and returns the response.
-async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
+async fn send(client: &Client, request: &Value) -> Result<Value, Failure> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let body = Full::new(Bytes::from(wanted.to_string())).map_err(|never| match never {});
-    let reply = client
+    let body = Full::new(Bytes::from(request.to_string())).map_err(|never| match never {});
+    let response = client
         .expect_success(
             Method::POST,
             "/api/purge",
@@ -190,5 +191,5 @@ async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
             Some(body.boxed_unsync()),
         )
         .await?;
-    Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
+    Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
 }

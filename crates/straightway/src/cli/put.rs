@@ -89,24 +89,24 @@ impl PutArgs {
                 self.store(&client, file, key, global).await
             }
             [file, key] => {
-                let Some(text) = key.to_str() else {
+                let Some(key_text) = key.to_str() else {
                     return Err(value_error("KEY", "is not UTF-8; write it in that encoding"));
                 };
                 // Warn if the key is also a file name. This happens when the shell expands `put *` in a folder with two files.
                 if !global.quiet && key != file && key.is_file() {
                     eprintln!(
-                        "warning: {text:?} is taken as the key of {}, although there is a file of this name; to store both, give --to PREFIX/",
+                        "warning: {key_text:?} is taken as the key of {}, although there is a file of this name; to store both, give --to PREFIX/",
                         file.display()
                     );
                 }
-                self.store(&client, file, text.to_owned(), global).await
+                self.store(&client, file, key_text.to_owned(), global).await
             }
             files => {
-                let what = format!(
+                let message = format!(
                     "{} were given, but put takes one file and its key; to store all of them, give --to PREFIX/",
                     files.len()
                 );
-                Err(value_error("FILE", &what))
+                Err(value_error("FILE", &message))
             }
         }
     }
@@ -119,19 +119,19 @@ impl PutArgs {
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if file.is_dir() {
-            let what = format!("{} is a folder; give -r to store its files", file.display());
-            return Err(value_error("FILE", &what));
+            let message = format!("{} is a folder; give -r to store its files", file.display());
+            return Err(value_error("FILE", &message));
         }
         OwnKeys::new(client).check(&key).await?;
         let options = self.described.options(&key, self.content_type.as_ref());
         let bar = Arc::new(TransferBar::new(&key, global.quiet));
-        let stored = if file.as_os_str() == "-" {
+        let result = if file.as_os_str() == "-" {
             put_stdin(client, &key, &options, bar.clone()).await
         } else {
             put_file(client, file, &key, &options, bar.clone()).await
         };
         bar.finish();
-        print_stored(&key, &stored?, global)
+        print_stored(&key, &result?, global)
     }
 
     async fn store_all(&self, client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
@@ -147,21 +147,21 @@ impl PutArgs {
             files.add(file, &prefix, self.recursive);
         }
         files.refuse_duplicates();
-        let LocalFiles { found, skipped } = files;
+        let LocalFiles { found: to_upload, skipped } = files;
         let is_complete = print_skipped(&skipped, global.quiet);
-        let bytes = found.iter().map(|file| file.len).sum();
-        let bar = Arc::new(TransferBar::for_files(found.len(), bytes, global.quiet));
+        let total_bytes = to_upload.iter().map(|file| file.len).sum();
+        let bar = Arc::new(TransferBar::for_files(to_upload.len(), total_bytes, global.quiet));
         let own_keys = OwnKeys::new(client);
-        let stored = for_each_file(found, self.jobs.into(), &bar, global.json, async |file| {
+        let outcome = for_each_file(to_upload, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
             let options = self.described.options(&file.key, self.content_type.as_ref());
-            let share = FileProgress::new(&bar);
-            let stored = put_file(client, &file.path, &file.key, &options, share).await?;
-            bar.suspend(|| print_stored(&file.key, &stored, global))
+            let progress = FileProgress::new(&bar);
+            let outcome = put_file(client, &file.path, &file.key, &options, progress).await?;
+            bar.suspend(|| print_stored(&file.key, &outcome, global))
         })
         .await;
         bar.finish();
-        if stored? && is_complete { Ok(()) } else { Err(Failure::Printed) }
+        if outcome? && is_complete { Ok(()) } else { Err(Failure::Printed) }
     }
 }
 
@@ -180,14 +180,14 @@ fn value_error(key: &'static str, message: &str) -> Failure {
 /// Prints that an object is stored.
 pub(super) fn print_stored(
     key: &str,
-    stored: &Fetched,
+    upload: &Fetched,
     global: &GlobalOptions,
 ) -> Result<(), Failure> {
     if global.json {
-        print_json(&json!({ "key": key, "bytes": stored.bytes, "sha256": stored.sha256 }))?;
+        print_json(&json!({ "key": key, "bytes": upload.bytes, "sha256": upload.sha256 }))?;
     } else if !global.quiet {
-        let bytes = human_bytes(stored.bytes);
-        print_line(&format!("{}: {bytes} stored, sha256 {}", escape_controls(key), stored.sha256))?;
+        let bytes = human_bytes(upload.bytes);
+        print_line(&format!("{}: {bytes} stored, sha256 {}", escape_controls(key), upload.sha256))?;
     }
     Ok(())
 }

@@ -40,40 +40,45 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     Err(Failure::Printed)
 }
 
-/// Asks the user to confirm deleting the eviction-protected artifacts in `kept`, and fails if the user declines. The list can grow while
+/// Asks the user to confirm deleting the eviction-protected artifacts in `kept_names`, and fails if the user declines. The list can grow while
 /// the prompt waits, so this refetches it with `preview` after each confirmation and asks again if it has new entries.
 pub(super) async fn confirm_deletion(
-    mut kept: KeptNames,
+    mut kept_names: KeptNames,
     mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
 ) -> Result<(), Failure> {
-    let mut agreed = KeptNames::default();
-    while kept.total > agreed.total || !kept.names.is_subset(&agreed.names) {
-        if !agreed.is_empty() {
+    let mut confirmed_names = KeptNames::default();
+    while kept_names.total > confirmed_names.total
+        || !kept_names.names.is_subset(&confirmed_names.names)
+    {
+        if !confirmed_names.is_empty() {
             eprintln!("The kept artifacts have changed in the meantime.");
         }
-        print_kept("This would remove", &kept);
+        print_kept("This would remove", &kept_names);
         confirm("Continue?")?;
-        agreed = kept;
-        kept = preview().await?;
+        confirmed_names = kept_names;
+        kept_names = preview().await?;
     }
     Ok(())
 }
 
 /// Prints a warning that lists the kept (eviction-protected) artifacts that the command deleted, if any.
-pub(super) fn report_deleted(kept: &KeptNames) {
-    if !kept.is_empty() {
-        print_kept("warning: this has removed", kept);
+pub(super) fn report_deleted(kept_names: &KeptNames) {
+    if !kept_names.is_empty() {
+        print_kept("warning: this has removed", kept_names);
     }
 }
 
-fn print_kept(beginning: &str, kept: &KeptNames) {
-    eprintln!("{beginning} {}, wholly or in part:", count_with_noun(kept.total, "kept artifact"));
-    for name in &kept.names {
+fn print_kept(prefix: &str, kept_names: &KeptNames) {
+    eprintln!(
+        "{prefix} {}, wholly or in part:",
+        count_with_noun(kept_names.total, "kept artifact")
+    );
+    for name in &kept_names.names {
         // Redact only names with a query string. Those are URL paths, the only names that can contain a secret signature.
         let name = if name.contains('?') { redacted_key(name) } else { name.clone() };
         eprintln!("  {}", escape_controls(&name));
     }
-    if kept.unnamed() > 0 {
-        eprintln!("  and {} more", kept.unnamed());
+    if kept_names.unnamed() > 0 {
+        eprintln!("  and {} more", kept_names.unnamed());
     }
 }

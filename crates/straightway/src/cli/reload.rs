@@ -25,8 +25,9 @@ pub(super) struct ReloadArgs {
 impl ReloadArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
-        let sent = client.expect_success(Method::POST, ENDPOINT, ENDPOINT, HeaderMap::new(), None);
-        let reply = match sent.await {
+        let request =
+            client.expect_success(Method::POST, ENDPOINT, ENDPOINT, HeaderMap::new(), None);
+        let response = match request.await {
             Err(ClientError::Refused { status: StatusCode::CONFLICT, detail, .. })
                 if !global.json =>
             {
@@ -35,13 +36,13 @@ impl ReloadArgs {
                 eprintln!("error: {}", lines.join("\n"));
                 return Err(Failure::Printed);
             }
-            reply => reply?,
+            response => response?,
         };
-        let reloaded: ReloadReport = serde_json::from_str(&reply.text(4 << 20).await)?;
+        let report: ReloadReport = serde_json::from_str(&response.text(4 << 20).await)?;
         if global.json {
-            print_json(&reloaded)?;
+            print_json(&report)?;
         } else if !global.quiet {
-            let ReloadReport { changed, needs_restart, tokens, files, warnings } = reloaded;
+            let ReloadReport { changed, needs_restart, tokens, files, warnings } = report;
             for warning in &warnings {
                 eprintln!("{}", escape_controls(warning));
             }

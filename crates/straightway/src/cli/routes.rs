@@ -7,11 +7,11 @@ use crate::mirror_list::{format_origins, reachable_routes};
 /// Formats one output line for each route that is not a mirror.
 pub(super) fn format_lines(routes: &[RouteSettings]) -> impl Iterator<Item = String> {
     reachable_routes(routes).into_iter().filter(|route| route.mirror.is_none()).map(|route| {
-        let to = if route.origins.is_empty() {
+        let destination = if route.origins.is_empty() {
             "the node's own objects".into()
         } else {
             format_origins(route, true)
         };
-        format!("route {} to {to}", Route::new(route.clone()).name())
+        format!("route {} to {destination}", Route::new(route.clone()).name())
     })
 }

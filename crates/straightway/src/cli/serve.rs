@@ -61,65 +61,70 @@ impl ServeArgs {
         warnings: &[String],
     ) -> Result<(), Failure> {
         // Take the inherited sockets first, while the process still has only one thread.
-        let inherited = InheritedSockets::take()?;
-        let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let inherited_sockets = InheritedSockets::take()?;
+        let is_on_command_line =
+            |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         // Trust `--ca-file` for origins only if it was given on the command line. `STRAIGHTWAY_CA_FILE` tells client commands which nodes
         // to trust, so exporting it must not make the node trust more origins.
-        if let Some(file) = global.ca_file.as_ref().filter(|_| is_typed("ca_file")) {
+        if let Some(file) = global.ca_file.as_ref().filter(|_| is_on_command_line("ca_file")) {
             self.more.origin_ca_file = Some(file.to_string_lossy().into_owned());
         }
-        let sources = ConfigSources { file: self.config, options: self.options.0, more: self.more };
-        let loaded = sources.read()?;
+        let sources =
+            ConfigSources { file: self.config, options: self.options.0, more_options: self.more };
+        let loaded_config = sources.read()?;
         if self.print_config {
-            let text = listing::render(&loaded.options, &loaded.more_options).map_err(|error| {
-                ConfigError::Value { key: "config", message: error.to_string() }
-            })?;
+            let text =
+                listing::render(&loaded_config.options, &loaded_config.more_options).map_err(
+                    |error| ConfigError::Value { key: "config", message: error.to_string() },
+                )?;
             print_line(text.trim_end())?;
             return Ok(());
         }
-        let tracing = log_to_stderr(loaded.settings.events.json_log);
-        for warning in warnings.iter().chain(&loaded.warnings()) {
+        let tracing = log_to_stderr(loaded_config.settings.events.json_log);
+        for warning in warnings.iter().chain(&loaded_config.warnings()) {
             tracing::warn!("{warning}");
         }
         for (id, advice) in CLIENT_FLAG_HINTS {
-            if is_typed(id) {
+            if is_on_command_line(id) {
                 tracing::warn!("--{} has no effect on serve; {advice}", id.replace('_', "-"));
             }
         }
-        warn_of_unused_settings(&loaded.settings);
-        let routes = loaded.settings.live.routing.routes.clone();
-        if !sources.more.mirror.is_empty() {
-            warn_of_mirrors(&routes, loaded.more_options.route.len());
+        warn_of_unused_settings(&loaded_config.settings);
+        let routes = loaded_config.settings.live.routing.routes.clone();
+        if !sources.more_options.mirror.is_empty() {
+            warn_of_mirrors(&routes, loaded_config.more_options.route.len());
         }
-        if !sources.more.origin.is_empty() {
+        if !sources.more_options.origin.is_empty() {
             warn_of_origin(&routes);
         }
         // Warn here only if `--host-header` or `--origin` is involved. If the configuration file alone causes the problem, its warnings
         // already report it.
-        if let Some(why) = loaded.more_options.host_header_warning()
-            && (sources.more.host_header.is_some() || !sources.more.origin.is_empty())
+        if let Some(reason) = loaded_config.more_options.host_header_warning()
+            && (sources.more_options.host_header.is_some()
+                || !sources.more_options.origin.is_empty())
         {
-            tracing::warn!("--host-header {why}");
+            tracing::warn!("--host-header {reason}");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut announced = Ok(());
-        let tokens = Tokens::new(&loaded.settings.live.access);
-        let cache_file = loaded.settings.storage.path.clone();
+        let mut summary_result = Ok(());
+        let tokens = Tokens::new(&loaded_config.settings.live.access);
+        let cache_file = loaded_config.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
-        let has_max_object = loaded.settings.storage.max_object.is_some();
-        let running = node::run_from(loaded, sources, inherited, |ready| {
-            let size = (size_before, file_len(&cache_file));
-            let limit =
+        let has_max_object = loaded_config.settings.storage.max_object.is_some();
+        let node_future = node::run_from(loaded_config, sources, inherited_sockets, |ready| {
+            let file_sizes = (size_before, file_len(&cache_file));
+            let max_response =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
-            mirrors::warn_of_small_cache(&routes, limit, has_max_object);
-            announced = print_startup_summary(ready, size, limit, &routes, &tokens);
+            mirrors::warn_of_small_cache(&routes, max_response, has_max_object);
+            summary_result =
+                print_startup_summary(ready, file_sizes, max_response, &routes, &tokens);
         });
-        let ended = runtime.block_on(running.boxed_local());
+        let run_result = runtime.block_on(node_future.boxed_local());
         tracing.end();
         // The node has stopped. Limit the wait, so that a thread still blocked on reading a settings file cannot keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
-        ended?;
-        Ok(announced?)
+        run_result?;
+        Ok(summary_result?)
     }
 }
 
@@ -135,25 +140,26 @@ fn warn_of_unused_settings(settings: &Settings) {
     }
 }
 
-/// Warns about `--mirror` routes that conflict with an earlier route. The first `tables` entries of `routes` come from the configuration
+/// Warns about `--mirror` routes that conflict with an earlier route. The first `file_route_count` entries of `routes` come from the configuration
 /// file, and the `--mirror` routes follow.
-fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
-    let all: Vec<&RouteSettings> = routes.iter().collect();
-    for (index, route) in routes.iter().enumerate().skip(tables) {
+fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
+    let route_refs: Vec<&RouteSettings> = routes.iter().collect();
+    for (index, route) in routes.iter().enumerate().skip(file_route_count) {
         if let Some(mirror) = &route.mirror
-            && let Some(why) = file::route_conflict_warning(&all[..=index], |first| {
-                name_of(&routes[first], first < tables)
-            })
+            && let Some(warning) =
+                file::route_conflict_warning(&route_refs[..=index], |earlier_index| {
+                    name_of(&routes[earlier_index], earlier_index < file_route_count)
+                })
         {
-            tracing::warn!("--mirror {}: {why}", mirror.preset.about().name);
+            tracing::warn!("--mirror {}: {warning}", mirror.preset.about().name);
         }
     }
 }
 
-/// Describes `route` for a warning about conflicting routes. `is_table` is true if the route is known to come from a `[[route]]` table in
+/// Describes `route` for a warning about conflicting routes. `is_from_file` is true if the route is known to come from a `[[route]]` table in
 /// the configuration file.
-fn name_of(route: &RouteSettings, is_table: bool) -> String {
-    match route.mirror.as_ref().filter(|_| !is_table) {
+fn name_of(route: &RouteSettings, is_from_file: bool) -> String {
+    match route.mirror.as_ref().filter(|_| !is_from_file) {
         Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
         None => "a [[route]] of the configuration file".to_owned(),
     }
@@ -161,15 +167,17 @@ fn name_of(route: &RouteSettings, is_table: bool) -> String {
 
 /// Logs warnings about the route that `--origin` adds after all others: a conflict with an earlier route, or a missing folder.
 fn warn_of_origin(routes: &[RouteSettings]) {
-    let all: Vec<&RouteSettings> = routes.iter().collect();
-    let doubt = file::route_conflict_warning(&all, |first| name_of(&routes[first], false));
-    let missing = all
+    let route_refs: Vec<&RouteSettings> = routes.iter().collect();
+    let conflict_warning = file::route_conflict_warning(&route_refs, |earlier_index| {
+        name_of(&routes[earlier_index], false)
+    });
+    let folder_warnings = route_refs
         .last()
         .map_or(&[][..], |last| &last.origins)
         .iter()
         .filter_map(file::missing_folder_warning);
-    for why in doubt.into_iter().chain(missing) {
-        tracing::warn!("--origin: {why}");
+    for warning in conflict_warning.into_iter().chain(folder_warnings) {
+        tracing::warn!("--origin: {warning}");
     }
 }
 
@@ -214,24 +222,24 @@ fn log_to_stderr(json: bool) -> Tracing {
         .unwrap_or_else(|| EnvFilter::new(with_quiet_iroh("info")));
     // Silently drop log lines that cannot be written. The terminal may be closed, and printing an error about that would terminate the
     // node.
-    let mut lines =
+    let mut log_layer =
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
     if !std::io::stderr().is_terminal() {
         // Disable colours, because escape codes do not belong in a file or a journal. They are on by default unless `NO_COLOR` is set.
-        lines.set_ansi(false);
+        log_layer.set_ansi(false);
     }
-    let lines = if json {
-        lines.json().with_writer(|| EscapedJson).boxed()
+    let log_layer = if json {
+        log_layer.json().with_writer(|| EscapedJson).boxed()
     } else {
-        lines.fmt_fields(EscapedFields).boxed()
+        log_layer.fmt_fields(EscapedFields).boxed()
     };
-    let registry = tracing_subscriber::registry().with(lines.with_filter(filter));
+    let registry = tracing_subscriber::registry().with(log_layer.with_filter(filter));
     #[cfg(feature = "otel")]
     {
         let (layer, spans) = crate::cli::spans::start();
         // Add the layer only if it exists. Passing `None` as a layer would make the registry create even the spans that the log filter
         // rejects.
-        let _first = match layer {
+        let _init_result = match layer {
             Some(layer) => registry.with(layer).try_init(),
             None => registry.try_init(),
         };
@@ -240,7 +248,7 @@ fn log_to_stderr(json: bool) -> Tracing {
     #[cfg(not(feature = "otel"))]
     {
         // The result can be ignored: the global subscriber is set once per process, and only here.
-        let _first = registry.try_init();
+        let _init_result = registry.try_init();
         Tracing {}
     }
 }
@@ -250,11 +258,11 @@ fn file_len(path: &Path) -> u64 {
     std::fs::metadata(path).map_or(0, |file| file.len())
 }
 
-/// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `size` is the cache file's
+/// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `file_sizes` is the cache file's
 /// length before and after startup. `max_response` is the size limit for caching a response of known length.
 fn print_startup_summary(
     ready: &Ready,
-    size: (u64, u64),
+    file_sizes: (u64, u64),
     max_response: u64,
     routes: &[RouteSettings],
     tokens: &Tokens,
@@ -281,22 +289,22 @@ fn print_startup_summary(
         }
     }
     let cache = &ready.cache;
-    let file = match size {
-        _ if ready.disks > 1 => count_with_noun(ready.disks, "disk"),
+    let storage_text = match file_sizes {
+        _ if ready.disk_count > 1 => count_with_noun(ready.disk_count, "disk"),
         (_, 0) => "block device".to_owned(),
-        (before, now) if before > 0 && before < now => {
-            format!("{} file, grown from {}", human_bytes(now), human_bytes(before))
+        (old_len, new_len) if old_len > 0 && old_len < new_len => {
+            format!("{} file, grown from {}", human_bytes(new_len), human_bytes(old_len))
         }
-        (_, now) => format!("{} file", human_bytes(now)),
+        (_, new_len) => format!("{} file", human_bytes(new_len)),
     };
-    let responses = if max_response > cache.max_object {
+    let response_note = if max_response > cache.max_object {
         format!(", responses of known length up to {}", human_bytes(max_response))
     } else {
         String::new()
     };
     writeln!(
         out,
-        "cache {file}, {} for data in {} regions of {}, objects up to {}{responses}",
+        "cache {storage_text}, {} for data in {} regions of {}, objects up to {}{response_note}",
         human_bytes(cache.capacity),
         cache.regions,
         human_bytes(cache.region_size),

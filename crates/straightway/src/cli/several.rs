@@ -31,11 +31,11 @@ impl FromArgMatches for TypedOptions {
     fn from_arg_matches_mut(matches: &mut ArgMatches) -> Result<Self, Error> {
         // Read the repeated flags first, because parsing `ServeOptions` removes them from `matches`.
         let [listen, cluster_advertise, origins, cache] = REPEATABLE_KEYS.map(|id| {
-            let texts: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
-            Some(texts.join(separator(id)))
+            let values: Vec<String> = matches.get_many::<String>(id)?.cloned().collect();
+            Some(values.join(separator(id)))
         });
-        let others = ServeOptions::from_arg_matches_mut(matches)?;
-        Ok(Self(ServeOptions { listen, cache, origins, cluster_advertise, ..others }))
+        let options = ServeOptions::from_arg_matches_mut(matches)?;
+        Ok(Self(ServeOptions { listen, cache, origins, cluster_advertise, ..options }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

@@ -42,7 +42,7 @@ where
     let provider =
         SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build();
     let tracer = provider.tracer("straightway");
-    let ours = Targets::new().with_target("straightway", LevelFilter::DEBUG);
-    let layer = tracing_opentelemetry::layer().with_tracer(tracer).with_filter(ours);
+    let filter = Targets::new().with_target("straightway", LevelFilter::DEBUG);
+    let layer = tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter);
     (Some(layer), Some(SpanExport(provider)))
 }

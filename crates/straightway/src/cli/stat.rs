@@ -57,33 +57,33 @@ impl StatArgs {
         let target = Client::key_path(&key);
         let mut headers = HeaderMap::new();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached, max-stale"));
-        let mut reply = client.expect_success(Method::HEAD, &key, &target, headers, None).await;
+        let mut response = client.expect_success(Method::HEAD, &key, &target, headers, None).await;
         if let Err(ClientError::Refused { status: StatusCode::GATEWAY_TIMEOUT, detail, .. }) =
-            &mut reply
+            &mut response
         {
             "nothing is stored that can be served without the origin".clone_into(detail);
         }
-        let reply = reply?;
-        let field = |name: &str| reply.header(name).map(str::to_owned);
-        let described = json!({
+        let response = response?;
+        let header = |name: &str| response.header(name).map(str::to_owned);
+        let description = json!({
             "key": key,
-            "len": field("content-length").and_then(|len| len.parse::<u64>().ok()),
-            "content_type": field("content-type"),
-            "etag": field("etag"),
-            "last_modified": field("last-modified"),
-            "age": field("age").and_then(|age| age.parse::<u64>().ok()),
-            "cache_control": field("cache-control"),
+            "len": header("content-length").and_then(|len| len.parse::<u64>().ok()),
+            "content_type": header("content-type"),
+            "etag": header("etag"),
+            "last_modified": header("last-modified"),
+            "age": header("age").and_then(|age| age.parse::<u64>().ok()),
+            "cache_control": header("cache-control"),
         });
-        print_fields(&described, global.json)
+        print_fields(&description, global.json)
     }
 }
 
-/// Returns an error with the node's problems if its health is `failing`. A `degraded` node passes, because it still serves clients and a
+/// Returns an error with the node's problems if its health is `failing_reasons`. A `degraded` node passes, because it still serves clients and a
 /// restart would not help.
 fn check_health(statistics: &Value) -> Result<(), Failure> {
     let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();
-    let failing = reasons.filter(|reason| reason["status"] == "failing");
-    let texts: Vec<_> = failing.filter_map(|reason| reason["text"].as_str()).collect();
+    let failing_reasons = reasons.filter(|reason| reason["status"] == "failing");
+    let texts: Vec<_> = failing_reasons.filter_map(|reason| reason["text"].as_str()).collect();
     if texts.is_empty() {
         return Ok(());
     }
@@ -122,18 +122,18 @@ fn flatten(prefix: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
     }
 }
 
-/// Formats the most important statistics from the `/api/stats` response `all`, to fit on one screen. Omits the sections for features that
+/// Formats the most important statistics from the `/api/stats` response `stats`, to fit on one screen. Omits the sections for features that
 /// the node does not use.
-fn summary(all: &Value) -> Vec<String> {
-    let number = |path: &str| number_at(all, path);
-    let share = |part: u64, whole: u64| match whole {
+fn summary(stats: &Value) -> Vec<String> {
+    let number = |path: &str| number_at(stats, path);
+    let share = |part: u64, total: u64| match total {
         0 => String::new(),
-        whole => format!(" ({:.1} %)", 100.0 * part as f64 / whole as f64),
+        total => format!(" ({:.1} %)", 100.0 * part as f64 / total as f64),
     };
-    let mut parts = health_lines(all);
-    let mut part = |name: &'static str, text: String| parts.push((name, text));
-    let url = all["info"]["url"].as_str().unwrap_or("?");
-    let uptime = all["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
+    let mut rows = health_lines(stats);
+    let mut part = |name: &'static str, text: String| rows.push((name, text));
+    let url = stats["info"]["url"].as_str().unwrap_or("?");
+    let uptime = stats["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
     part("node", format!("{url}, up for {}", human_duration(uptime.unwrap_or_default())));
     let used = number("/cache/bytes");
     let capacity = number("/cache/capacity");
@@ -147,7 +147,7 @@ fn summary(all: &Value) -> Vec<String> {
             count_with_noun(number("/cache/objects"), "object")
         ),
     );
-    for disk in all["disks"].as_array().into_iter().flatten() {
+    for disk in stats["disks"].as_array().into_iter().flatten() {
         let [used, capacity] =
             ["bytes", "capacity"].map(|name| human_bytes(disk[name].as_u64().unwrap_or(0)));
         let state = if disk["in_use"] == true {
@@ -167,9 +167,10 @@ fn summary(all: &Value) -> Vec<String> {
         ),
     );
     if number("/cache/kept_bytes") > 0 {
-        let [claimed, lost, limit] =
+        let [claimed_bytes, lost, limit] =
             ["/cache/kept_bytes", "/cache/kept_lost_bytes", "/cache/keep_limit_bytes"].map(number);
-        let [kept, lost, limit] = [claimed.saturating_sub(lost), lost, limit].map(human_bytes);
+        let [kept, lost, limit] =
+            [claimed_bytes.saturating_sub(lost), lost, limit].map(human_bytes);
         let lost = if number("/cache/kept_lost_files") > 0 {
             format!("; {lost} lost")
         } else {
@@ -189,22 +190,22 @@ fn summary(all: &Value) -> Vec<String> {
         ),
     );
     if number("/memory/setting") > 0 {
-        let hit = number("/memory/hit_bytes");
-        let missed = number("/memory/miss_bytes");
+        let hit_bytes = number("/memory/hit_bytes");
+        let miss_bytes = number("/memory/miss_bytes");
         let [used, limit, served] =
-            [number("/memory/resident"), number("/memory/limit"), hit].map(human_bytes);
-        let share = share(hit, hit + missed);
+            [number("/memory/resident"), number("/memory/limit"), hit_bytes].map(human_bytes);
+        let share = share(hit_bytes, hit_bytes + miss_bytes);
         part("memory", format!("{used} of {limit}, {served} served from it{share}"));
     }
-    let open = count_with_noun(number("/http/connections_open"), "connection");
+    let connections = count_with_noun(number("/http/connections_open"), "connection");
     let requests = count_with_noun(number("/http/requests"), "request");
     let sent = human_bytes(number("/http/sent_bytes"));
     let received = human_bytes(number("/http/received_bytes"));
-    part("clients", format!("{open}, {requests}, {sent} sent, {received} received"));
-    parts.extend(route_lines(all));
+    part("clients", format!("{connections}, {requests}, {sent} sent, {received} received"));
+    rows.extend(route_lines(stats));
     let subscribers = number("/feed/subscribers");
     let events = number("/feed/events");
-    parts.push((
+    rows.push((
         "feed",
         format!(
             "{}, {}",
@@ -212,41 +213,42 @@ fn summary(all: &Value) -> Vec<String> {
             count_with_noun(events, "event")
         ),
     ));
-    parts.extend(cluster_line(all));
-    parts.extend(fault_summary(all).map(|faults| ("faults", faults)));
-    let lines = parts.iter().map(|(name, text)| format!("{name:9} {}", escape_controls(text)));
+    rows.extend(cluster_line(stats));
+    rows.extend(fault_summary(stats).map(|faults| ("faults", faults)));
+    let lines = rows.iter().map(|(name, text)| format!("{name:9} {}", escape_controls(text)));
     lines.chain(["All statistics: straightway stat --all".to_owned()]).collect()
 }
 
-fn number_at(all: &Value, path: &str) -> u64 {
-    all.pointer(path).and_then(Value::as_u64).unwrap_or(0)
+fn number_at(stats: &Value, path: &str) -> u64 {
+    stats.pointer(path).and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// Formats the node's health as `(label, text)` lines: the status, then each problem and its advice. Returns no lines for older nodes,
 /// which do not report health.
-fn health_lines(all: &Value) -> Vec<(&'static str, String)> {
-    let Some(status) = all["health"]["status"].as_str() else { return Vec::new() };
-    let mut parts = vec![("health", status.to_owned())];
-    for reason in all["health"]["reasons"].as_array().into_iter().flatten() {
+fn health_lines(stats: &Value) -> Vec<(&'static str, String)> {
+    let Some(status) = stats["health"]["status"].as_str() else { return Vec::new() };
+    let mut rows = vec![("health", status.to_owned())];
+    for reason in stats["health"]["reasons"].as_array().into_iter().flatten() {
         let text = reason["text"].as_str().unwrap_or_default();
-        let (what, advice) = text.split_once("; ").unwrap_or((text, ""));
-        parts.push(("", format!("- {what}")));
-        parts.extend((!advice.is_empty()).then(|| ("", format!("  {advice}"))));
+        let (problem, advice) = text.split_once("; ").unwrap_or((text, ""));
+        rows.push(("", format!("- {problem}")));
+        rows.extend((!advice.is_empty()).then(|| ("", format!("  {advice}"))));
     }
-    parts
+    rows
 }
 
-fn route_lines(all: &Value) -> Vec<(&'static str, String)> {
-    let configured = number_at(all, "/routes/configured");
-    if configured == 0 {
+fn route_lines(node_stats: &Value) -> Vec<(&'static str, String)> {
+    let route_count = number_at(node_stats, "/routes/configured");
+    if route_count == 0 {
         return Vec::new();
     }
-    let results = all["routes"]["requests"].as_object().into_iter().flatten();
+    let results = node_stats["routes"]["requests"].as_object().into_iter().flatten();
     let results = results.filter(|(_, count)| **count != 0);
-    let results: Vec<String> = results.map(|(how, count)| format!("{count} {how}")).collect();
+    let results: Vec<String> = results.map(|(result, count)| format!("{count} {result}")).collect();
     let results = if results.is_empty() { "no requests".into() } else { results.join(", ") };
-    let mut parts = vec![("routes", format!("{configured}: {results}"))];
-    let mut origins: Vec<_> = all["routes"]["origins"].as_object().into_iter().flatten().collect();
+    let mut rows = vec![("routes", format!("{route_count}: {results}"))];
+    let mut origins: Vec<_> =
+        node_stats["routes"]["origins"].as_object().into_iter().flatten().collect();
     origins.sort_by_key(|(_, stats)| stats["failing"] != true);
     for (origin, stats) in origins.into_iter().take(5) {
         let errors = stats["errors"].as_object().into_iter().flatten();
@@ -254,20 +256,21 @@ fn route_lines(all: &Value) -> Vec<(&'static str, String)> {
         let requests = count_with_noun(&stats["requests"], "request");
         let errors = count_with_noun(errors, "error");
         let counts = format!("{origin}: {requests}, {errors}");
-        let times_us = ["/latency_p50_us", "/latency_p99_us"].map(|path| number_at(stats, path));
-        if times_us[0] == 0 {
-            parts.push(("", format!("{counts}, no answer")));
+        let latencies_us =
+            ["/latency_p50_us", "/latency_p99_us"].map(|path| number_at(stats, path));
+        if latencies_us[0] == 0 {
+            rows.push(("", format!("{counts}, no answer")));
             continue;
         }
-        let [median, p99] = times_us.map(|us| us as f64 / 1000.0);
-        parts.push(("", counts));
-        parts.push(("", format!("  time to answer: median {median:.1} ms, p99 {p99:.1} ms")));
+        let [median, p99] = latencies_us.map(|us| us as f64 / 1000.0);
+        rows.push(("", counts));
+        rows.push(("", format!("  time to answer: median {median:.1} ms, p99 {p99:.1} ms")));
     }
-    parts
+    rows
 }
 
-fn cluster_line(all: &Value) -> Option<(&'static str, String)> {
-    let cluster = all.get("cluster")?;
+fn cluster_line(stats: &Value) -> Option<(&'static str, String)> {
+    let cluster = stats.get("cluster")?;
     let leader = match (number_at(cluster, "/is_leader"), number_at(cluster, "/has_leader")) {
         (1, _) => "this one leads",
         (_, 1) => "another one leads",
@@ -275,20 +278,20 @@ fn cluster_line(all: &Value) -> Option<(&'static str, String)> {
     };
     let lease = if number_at(cluster, "/lease_held") == 1 { "lease held" } else { "no lease" };
     let members = number_at(cluster, "/members");
-    let short = number_at(cluster, "/objects_short");
-    let lack = if short == 1 { "lacks" } else { "lack" };
+    let under_replicated = number_at(cluster, "/objects_short");
+    let verb = if under_replicated == 1 { "lacks" } else { "lack" };
     Some((
         "cluster",
         format!(
-            "{}, {leader}, {lease}, {} {lack} copies",
+            "{}, {leader}, {lease}, {} {verb} copies",
             count_with_noun(members, "member"),
-            count_with_noun(short, "object")
+            count_with_noun(under_replicated, "object")
         ),
     ))
 }
 
 /// A summary of the faults since the node started. `None` if there were none.
-fn fault_summary(all: &Value) -> Option<String> {
+fn fault_summary(stats: &Value) -> Option<String> {
     let counts = [
         ("/cache/checksum_failures", "damaged object", ""),
         ("/cache/io_errors", "I/O error", ""),
@@ -296,13 +299,13 @@ fn fault_summary(all: &Value) -> Option<String> {
         ("/http/aborted_responses", "response", " cut off"),
         ("/http/tls_failures", "failed TLS handshake", ""),
     ];
-    let counts = counts.map(|(path, noun, rest)| (number_at(all, path), noun, rest));
+    let counts = counts.map(|(path, noun, suffix)| (number_at(stats, path), noun, suffix));
     let counts = counts.iter().filter(|(count, ..)| *count > 0);
-    let gone = (number_at(all, "/cache/file_in_place") == 0)
+    let file_fault = (number_at(stats, "/cache/file_in_place") == 0)
         .then(|| "the cache file is gone or cut (see /health/ready)".to_owned());
-    let faults: Vec<String> = gone
+    let faults: Vec<String> = file_fault
         .into_iter()
-        .chain(counts.map(|(count, noun, rest)| count_with_noun(count, noun) + rest))
+        .chain(counts.map(|(count, noun, suffix)| count_with_noun(count, noun) + suffix))
         .collect();
     (!faults.is_empty()).then(|| faults.join(", "))
 }

@@ -51,10 +51,10 @@ pub(super) struct SyncArgs {
 /// The totals for the summary of `sync`: uploaded files and bytes, unchanged files, and removed objects.
 #[derive(Debug, Default)]
 struct Tally {
-    stored: AtomicU64,
-    bytes: AtomicU64,
-    unchanged: AtomicU64,
-    removed: AtomicU64,
+    stored_files: AtomicU64,
+    stored_bytes: AtomicU64,
+    unchanged_files: AtomicU64,
+    removed_objects: AtomicU64,
 }
 
 impl SyncArgs {
@@ -68,31 +68,32 @@ impl SyncArgs {
         }
         let mut files = LocalFiles::default();
         files.add_folder(&self.folder, &prefix);
-        let LocalFiles { found, skipped } = files;
+        let LocalFiles { found: to_upload, skipped } = files;
         let mut is_complete = print_skipped(&skipped, global.quiet);
         // Refuse `--delete` for an empty folder. An unmounted folder looks empty, and syncing it would delete every object under the
         // prefix.
-        if self.delete && found.is_empty() {
+        if self.delete && to_upload.is_empty() {
             let message = format!(
                 "{} has no files, so all objects below {prefix:?} would go; if this is meant, use purge",
                 self.folder.display()
             );
             return Err(ConfigError::Value { key: "--delete", message }.into());
         }
-        let keys: HashSet<String> = found.iter().map(|file| file.key.clone()).collect();
-        let bytes = found.iter().map(|file| file.len).sum();
+        let local_keys: HashSet<String> = to_upload.iter().map(|file| file.key.clone()).collect();
+        let total_bytes = to_upload.iter().map(|file| file.len).sum();
         let tally = Tally::default();
-        let bar = Arc::new(TransferBar::for_files(found.len(), bytes, global.quiet));
+        let bar = Arc::new(TransferBar::for_files(to_upload.len(), total_bytes, global.quiet));
         let own_keys = OwnKeys::new(&client);
-        let sent = for_each_file(found, self.jobs.into(), &bar, global.json, async |file| {
-            own_keys.check(&file.key).await?;
-            self.send(&client, &file, &bar, &tally, global).await
-        })
-        .await;
+        let upload_result =
+            for_each_file(to_upload, self.jobs.into(), &bar, global.json, async |file| {
+                own_keys.check(&file.key).await?;
+                self.send(&client, &file, &bar, &tally, global).await
+            })
+            .await;
         bar.finish();
-        is_complete &= sent?;
+        is_complete &= upload_result?;
         if self.delete && is_complete {
-            self.remove_extraneous(&client, &prefix, &keys, &tally, global).await?;
+            self.remove_extraneous(&client, &prefix, &local_keys, &tally, global).await?;
         } else if self.delete {
             eprintln!("warning: nothing is removed, because not all files could be stored");
         }
@@ -110,7 +111,7 @@ impl SyncArgs {
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if !self.described.is_given() && is_stored(client, file).await? {
-            tally.unchanged.fetch_add(1, Ordering::Relaxed);
+            tally.unchanged_files.fetch_add(1, Ordering::Relaxed);
             bar.advance(file.len);
             return Ok(());
         }
@@ -121,8 +122,8 @@ impl SyncArgs {
                 .await?
                 .bytes;
         }
-        tally.stored.fetch_add(1, Ordering::Relaxed);
-        tally.bytes.fetch_add(bytes, Ordering::Relaxed);
+        tally.stored_files.fetch_add(1, Ordering::Relaxed);
+        tally.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         bar.suspend(|| self.print_action(&file.key, "stored", Some(bytes), global))
     }
 
@@ -130,14 +131,14 @@ impl SyncArgs {
         &self,
         client: &Client,
         prefix: &str,
-        keys: &HashSet<String>,
+        local_keys: &HashSet<String>,
         tally: &Tally,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let mut remover = ObjectRemover::new(client, COMMAND_UPLOADED);
         for object in list(&admin, prefix).await? {
-            let Some(key) = object["key"].as_str().filter(|key| !keys.contains(*key)) else {
+            let Some(key) = object["key"].as_str().filter(|key| !local_keys.contains(*key)) else {
                 continue;
             };
             if !self.dry_run {
@@ -149,7 +150,7 @@ impl SyncArgs {
                     continue;
                 }
             }
-            tally.removed.fetch_add(1, Ordering::Relaxed);
+            tally.removed_objects.fetch_add(1, Ordering::Relaxed);
             self.print_action(key, "removed", None, global)?;
         }
         Ok(())
@@ -158,18 +159,18 @@ impl SyncArgs {
     fn print_action(
         &self,
         key: &str,
-        done: &str,
+        action: &str,
         bytes: Option<u64>,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if global.json {
             print_json(
-                &json!({ "key": key, "bytes": bytes, "done": done, "dry_run": self.dry_run }),
+                &json!({ "key": key, "bytes": bytes, "done": action, "dry_run": self.dry_run }),
             )?;
         } else if !global.quiet {
-            let would = if self.dry_run { "would be " } else { "" };
+            let dry_run_prefix = if self.dry_run { "would be " } else { "" };
             let size = bytes.map_or_else(String::new, |bytes| human_bytes(bytes) + " ");
-            print_line(&format!("{}: {size}{would}{done}", escape_controls(key)))?;
+            print_line(&format!("{}: {size}{dry_run_prefix}{action}", escape_controls(key)))?;
         }
         Ok(())
     }
@@ -179,16 +180,16 @@ impl SyncArgs {
             return Ok(());
         }
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let removed = match count(&tally.removed) {
+        let removed = match count(&tally.removed_objects) {
             0 => String::new(),
             removed => format!(", {removed} removed"),
         };
         print_line(&format!(
             "{}{} stored ({}), {} unchanged{removed}",
             if self.dry_run { "nothing was changed; it would be: " } else { "" },
-            count(&tally.stored),
-            human_bytes(count(&tally.bytes)),
-            count(&tally.unchanged),
+            count(&tally.stored_files),
+            human_bytes(count(&tally.stored_bytes)),
+            count(&tally.unchanged_files),
         ))?;
         Ok(())
     }
@@ -197,18 +198,19 @@ impl SyncArgs {
 /// Whether the node already stores the content of `file` under its key. The file is hashed only if the lengths match.
 async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, Failure> {
     let path = Client::key_path(&file.key);
-    let reply = client.expect_success(Method::HEAD, &file.key, &path, HeaderMap::new(), None).await;
-    let reply = match reply {
+    let response =
+        client.expect_success(Method::HEAD, &file.key, &path, HeaderMap::new(), None).await;
+    let response = match response {
         Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(false),
         Err(ClientError::Refused { status: StatusCode::CONFLICT, .. }) => {
             return Err(routed_key_error(&file.key));
         }
-        reply => reply?,
+        response => response?,
     };
-    let len = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse::<u64>().ok());
+    let len = response.header(header::CONTENT_LENGTH).and_then(|len| len.parse::<u64>().ok());
     if len != Some(file.len) {
         return Ok(false);
     }
     let sha256 = digest_of_file(&file.path).await?;
-    Ok(reply.header(header::ETAG).is_some_and(|etag| etag.trim_matches('"') == &sha256[..32]))
+    Ok(response.header(header::ETAG).is_some_and(|etag| etag.trim_matches('"') == &sha256[..32]))
 }

@@ -64,8 +64,8 @@ impl TopArgs {
         if global.json {
             return Ok(print_json(&ranking)?);
         }
-        let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
-        if self.once || global.quiet || is_dumb || !io::stdout().is_terminal() {
+        let is_dumb_terminal = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
+        if self.once || global.quiet || is_dumb_terminal || !io::stdout().is_terminal() {
             if let Some(prefix) = self.prefix.filter(|_| ranking.urls.is_empty() && !global.quiet) {
                 eprintln!(
                     "no request of the last {} s matches {}",
@@ -102,9 +102,10 @@ fn format_table(rows: &[Row]) -> Vec<String> {
 
 /// Renders one screen of `top`, `height` lines high, with escape codes that overwrite the previous screen. The text restores each terminal
 /// mode that it changes, so Ctrl-C needs no cleanup.
-fn render_screen(ranking: &Ranking, by: &str, height: usize) -> String {
-    let none = if ranking.urls.is_empty() { ": none" } else { "" };
-    let title = format!("URLs by {by} in the last {} s{none} (Ctrl-C ends)", ranking.window_s);
+fn render_screen(ranking: &Ranking, metric: &str, height: usize) -> String {
+    let empty_note = if ranking.urls.is_empty() { ": none" } else { "" };
+    let title =
+        format!("URLs by {metric} in the last {} s{empty_note} (Ctrl-C ends)", ranking.window_s);
     let lines = [title, String::new()].into_iter().chain(format_table(&ranking.urls));
     // Move the cursor to the top and disable line wrapping. The last line of the screen is left free for the cursor.
     let mut frame = String::from("\x1b[H\x1b[?7l");

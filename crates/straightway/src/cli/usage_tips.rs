@@ -86,22 +86,22 @@ pub(super) fn improve_suggestions(
     command: &Command,
     arguments: &[OsString],
 ) -> Error {
-    let typed = match error.kind() {
+    let input = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
         _ => None,
     };
-    let Some(typed) = typed.map(ToString::to_string) else { return error };
-    let mut earlier =
-        arguments.iter().skip(1).take_while(|word| word.to_str() != Some(typed.as_str()));
-    let inner = earlier.find_map(|word| command.find_subcommand(word));
-    let tip = tip_for(inner.map_or("", Command::get_name), &typed);
+    let Some(input) = input.map(ToString::to_string) else { return error };
+    let mut preceding_args =
+        arguments.iter().skip(1).take_while(|word| word.to_str() != Some(input.as_str()));
+    let subcommand = preceding_args.find_map(|word| command.find_subcommand(word));
+    let tip = tip_for(subcommand.map_or("", Command::get_name), &input);
     for kind in
         [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested]
     {
-        let Some(suggested) = error.remove(kind) else { continue };
-        if let Some(harmless) = filter_suggestions(suggested).filter(|_| tip.is_none()) {
-            error.insert(kind, harmless);
+        let Some(suggestions) = error.remove(kind) else { continue };
+        if let Some(safe_suggestions) = filter_suggestions(suggestions).filter(|_| tip.is_none()) {
+            error.insert(kind, safe_suggestions);
         } else {
             // Remove the usage line too, because it would repeat the suggested flag.
             error.remove(ContextKind::Usage);
@@ -113,15 +113,15 @@ pub(super) fn improve_suggestions(
     error
 }
 
-fn tip_for(command: &str, typed: &str) -> Option<&'static str> {
-    let row = TIPS.iter().find(|(place, words, _)| {
-        [command, "*"].contains(place) && words.split(' ').any(|word| word == typed)
+fn tip_for(command: &str, input: &str) -> Option<&'static str> {
+    let row = TIPS.iter().find(|(subcommand, words, _)| {
+        [command, "*"].contains(subcommand) && words.split(' ').any(|word| word == input)
     });
     row.map(|(.., tip)| *tip)
 }
 
-fn filter_suggestions(suggested: ContextValue) -> Option<ContextValue> {
-    match suggested {
+fn filter_suggestions(suggestions: ContextValue) -> Option<ContextValue> {
+    match suggestions {
         // clap puts the likeliest suggestion last. Show the list only if that one is safe to suggest, because the others alone would
         // mislead.
         ContextValue::Strings(mut names) if names.last().is_some_and(|name| may_suggest(name)) => {

@@ -9,31 +9,36 @@ const VARIABLES_WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN
 
 /// Returns a warning for each environment variable that looks like a misspelled `STRAIGHTWAY_*` variable.
 pub(super) fn warnings(command: &Command) -> Vec<String> {
-    let mut known = VARIABLES_WITHOUT_FLAG.to_vec();
-    collect_variables(command, &mut known);
+    let mut known_names = VARIABLES_WITHOUT_FLAG.to_vec();
+    collect_variables(command, &mut known_names);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    names.filter_map(|name| typo_warning(&name, &known)).collect()
+    names.filter_map(|name| typo_warning(&name, &known_names)).collect()
 }
 
-fn collect_variables<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
-    known.extend(command.get_arguments().filter_map(|flag| flag.get_env()?.to_str()));
-    command.get_subcommands().for_each(|inner| collect_variables(inner, known));
+fn collect_variables<'a>(command: &'a Command, known_names: &mut Vec<&'a str>) {
+    known_names.extend(command.get_arguments().filter_map(|flag| flag.get_env()?.to_str()));
+    command.get_subcommands().for_each(|subcommand| collect_variables(subcommand, known_names));
 }
 
-/// Returns a warning if `name` looks like a misspelling of a `known` environment variable. Other unknown names are ignored, because other
+/// Returns a warning if `name` looks like a misspelling of a `known_names` environment variable. Other unknown names are ignored, because other
 /// programs may set them. For example, Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
-fn typo_warning(name: &str, known: &[&str]) -> Option<String> {
-    let typed = name.to_ascii_uppercase();
-    let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;
-    if !is_ours || known.contains(&name) || typed == "STRAIGHTWAY_PORT" {
+fn typo_warning(name: &str, known_names: &[&str]) -> Option<String> {
+    let upper_name = name.to_ascii_uppercase();
+    let has_similar_prefix = strsim::osa_distance(upper_name.get(..PREFIX.len())?, PREFIX) <= 3;
+    if !has_similar_prefix || known_names.contains(&name) || upper_name == "STRAIGHTWAY_PORT" {
         return None;
     }
-    let distances = known.iter().map(|variable| (strsim::osa_distance(&typed, variable), variable));
-    let (distance, meant) = distances.min()?;
-    let is_slip = distance <= meant.len().saturating_sub(PREFIX.len()).div_ceil(4);
-    is_slip.then(|| {
-        let unknown = format!("the variable {name} is not known and has no effect");
-        if may_suggest(meant) { format!("{unknown}; {meant} may be meant") } else { unknown }
+    let distances =
+        known_names.iter().map(|variable| (strsim::osa_distance(&upper_name, variable), variable));
+    let (distance, closest_name) = distances.min()?;
+    let is_typo = distance <= closest_name.len().saturating_sub(PREFIX.len()).div_ceil(4);
+    is_typo.then(|| {
+        let message = format!("the variable {name} is not known and has no effect");
+        if may_suggest(closest_name) {
+            format!("{message}; {closest_name} may be meant")
+        } else {
+            message
+        }
     })
 }
 

@@ -41,7 +41,7 @@ impl VerifyArgs {
         bar.finish();
         let report = report?;
         MissingMembers::new(report.missing_members.clone()).warn("checked");
-        let printed = match () {
+        let print_result = match () {
             () if global.json => print_json(&report),
             () if global.quiet => Ok(()),
             () if report.artifacts.is_empty() => print_line("nothing of that kind is stored"),
@@ -53,7 +53,7 @@ impl VerifyArgs {
             }
         }
         // Let a failed verification take precedence over a print error. A closed pipe exits with success, which would hide the damage.
-        if report.sound { Ok(printed?) } else { Err(Failure::Printed) }
+        if report.sound { Ok(print_result?) } else { Err(Failure::Printed) }
     }
 
     async fn request(
@@ -66,10 +66,10 @@ impl VerifyArgs {
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        let mut reply =
+        let mut response =
             client.expect_success(Method::POST, ENDPOINT, ENDPOINT, headers, Some(body)).await?;
         let mut line = Vec::new();
-        while let Some(chunk) = reply.chunk().await {
+        while let Some(chunk) = response.chunk().await {
             for piece in chunk?.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(piece);
                 if line.len() > MAX_LINE_BYTES {
@@ -86,7 +86,7 @@ impl VerifyArgs {
                         bar.done(done_bytes);
                     }
                     VerifyLine::Report(report) => return Ok(report),
-                    VerifyLine::Error(why) => return Err(Failure::Error(why.into())),
+                    VerifyLine::Error(message) => return Err(Failure::Error(message.into())),
                 }
             }
         }
@@ -96,8 +96,8 @@ impl VerifyArgs {
     }
 }
 
-pub(super) fn parse_name_or_prefix(typed: &str) -> Result<String, NameError> {
-    ArtifactName::beginning(clean(typed)).map(|_| clean(typed).to_owned())
+pub(super) fn parse_name_or_prefix(input: &str) -> Result<String, NameError> {
+    ArtifactName::beginning(clean(input)).map(|_| clean(input).to_owned())
 }
 
 fn print_artifact(artifact: &VerifiedArtifact) -> std::io::Result<()> {

@@ -76,20 +76,20 @@ impl WatchArgs {
             )
             .map_err(|message| ConfigError::Value { key: "watch", message })?;
         }
-        let node = listeners::admin_client(global, self.token_file.as_ref()).await?;
-        if let Some(unknown) = self.kinds.iter().find(|kind| Kind::from_name(kind).is_none()) {
-            let known: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
-            let message = format!("{unknown:?} is none; choose of {}", known.join(", "));
+        let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
+        if let Some(unknown_kind) = self.kinds.iter().find(|kind| Kind::from_name(kind).is_none()) {
+            let known_kinds: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
+            let message = format!("{unknown_kind:?} is none; choose of {}", known_kinds.join(", "));
             return Err(ConfigError::Value { key: "kind", message }.into());
         }
-        let all = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Stats);
+        let default_kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Stats);
         let kinds = if self.kinds.is_empty() && !self.requests {
-            all.map(|kind| kind.name().to_owned()).collect()
+            default_kinds.map(|kind| kind.name().to_owned()).collect()
         } else {
             self.kinds
         };
-        let filter = EventFilter::resolve(global, &node, prefix, self.requests).await?;
-        let wanted = Subscribe {
+        let filter = EventFilter::resolve(global, &client, prefix, self.requests).await?;
+        let subscription = Subscribe {
             kinds,
             prefix: filter.common_prefix().to_owned(),
             tags: self.tags,
@@ -98,14 +98,14 @@ impl WatchArgs {
             on_lag: if self.lossless { OnLag::Disconnect } else { OnLag::Drop },
         };
         let encoding = if self.encoding == "json" { Encoding::Json } else { Encoding::Rkyv };
-        let mut feed = FeedClient::new(node, wanted)?.with_encoding(encoding);
+        let mut feed = FeedClient::new(client, subscription)?.with_encoding(encoding);
         if self.requests {
             feed = feed.for_requests(self.statuses, self.results);
         }
-        let no_color = std::env::var_os("NO_COLOR").is_some_and(|set| !set.is_empty());
-        let color = std::io::stdout().is_terminal() && !no_color;
-        let mut left = self.count.unwrap_or(u64::MAX);
-        while left > 0 {
+        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let use_color = std::io::stdout().is_terminal() && !no_color;
+        let mut remaining = self.count.unwrap_or(u64::MAX);
+        while remaining > 0 {
             let event = feed.next().await?.to_json()?;
             if !filter.accepts(&event) {
                 continue;
@@ -113,14 +113,14 @@ impl WatchArgs {
             let line = if global.json {
                 crate::shown::escape_json_controls(&event.to_string())
             } else if self.requests {
-                format!("{} {}", format_time(&event), describe(&event, color))
+                format!("{} {}", format_time(&event), describe(&event, use_color))
             } else {
-                format_event(&event, color)
+                format_event(&event, use_color)
             };
             let mut out = super::output::stdout();
             writeln!(out, "{line}")?;
             out.flush()?;
-            left -= 1;
+            remaining -= 1;
         }
         Ok(())
     }
@@ -134,10 +134,10 @@ fn format_time(event: &Value) -> String {
 }
 
 /// An event in one line: time, kind, key and details.
-fn format_event(event: &Value, color: bool) -> String {
+fn format_event(event: &Value, use_color: bool) -> String {
     let kind = event["kind"].as_str().unwrap_or("?");
-    let clock = format_time(event);
-    let paint = match (color, kind) {
+    let time = format_time(event);
+    let color_codes = match (use_color, kind) {
         (false, _) => ("", ""),
         (_, "stored") => ("\x1b[32m", "\x1b[0m"),
         (_, "purged" | "removed") => ("\x1b[31m", "\x1b[0m"),
@@ -169,11 +169,11 @@ fn format_event(event: &Value, color: bool) -> String {
         ),
         "stats" => {
             let number = |name: &str| event[name].as_u64().unwrap_or(0);
-            let looked_up = number("hits") + number("misses");
-            let ratio =
-                if looked_up > 0 { 100.0 * number("hits") as f64 / looked_up as f64 } else { 0.0 };
+            let lookups = number("hits") + number("misses");
+            let hit_percent =
+                if lookups > 0 { 100.0 * number("hits") as f64 / lookups as f64 } else { 0.0 };
             format!(
-                "{}, {ratio:.1} % hits, {} served, {} copied, {}",
+                "{}, {hit_percent:.1} % hits, {} served, {} copied, {}",
                 crate::shown::count_with_noun(number("requests"), "request"),
                 human_bytes(number("bytes_served")),
                 human_bytes(number("bytes_copied")),
@@ -182,7 +182,7 @@ fn format_event(event: &Value, color: bool) -> String {
         }
         _ => text("key"),
     };
-    format!("{clock} {}{kind:8}{} {details}", paint.0, paint.1).trim_end().to_owned()
+    format!("{time} {}{kind:8}{} {details}", color_codes.0, color_codes.1).trim_end().to_owned()
 }
 
 #[cfg(test)]

@@ -20,19 +20,19 @@ impl EventFilter {
     pub(super) async fn resolve(
         global: &GlobalOptions,
         admin: &Client,
-        typed: String,
+        input: String,
         is_for_requests: bool,
     ) -> Result<Self, Failure> {
-        if let Some(filter) = parse_name_unless_key(admin, &typed, true).await? {
+        if let Some(filter) = parse_name_unless_key(admin, &input, true).await? {
             return Ok(Self::Name(filter));
         }
         // If resolving fails, use the prefix as typed. The node may not be running yet, and the feed client will wait for it.
-        let resolved = if is_for_requests {
+        let prefixes = if is_for_requests {
             None
         } else {
-            names::resolve_prefixes(global, admin, &typed).await.ok()
+            names::resolve_prefixes(global, admin, &input).await.ok()
         };
-        Ok(Self::Prefixes(resolved.unwrap_or_else(|| vec![typed])))
+        Ok(Self::Prefixes(prefixes.unwrap_or_else(|| vec![input])))
     }
 
     /// Returns the prefix for server-side filtering of the feed. Empty (all events) unless the filter has exactly one prefix.
@@ -49,7 +49,7 @@ impl EventFilter {
         let is_about_key =
             matches!(event["kind"].as_str(), Some("stored" | "removed" | "expired" | "evicted"))
                 || matches!(scope, Some("key" | "prefix"));
-        let covers = |prefix: &String| scope == Some("prefix") && prefix.starts_with(key);
+        let is_purged_prefix = |prefix: &String| scope == Some("prefix") && prefix.starts_with(key);
         match self {
             Self::Prefixes(prefixes) if prefixes.len() == 1 => true,
             Self::Name(filter) if let Some(target) = event["target"].as_str() => {
@@ -57,9 +57,11 @@ impl EventFilter {
             }
             _ if !is_about_key => true,
             Self::Prefixes(prefixes) => {
-                prefixes.iter().any(|prefix| key.starts_with(prefix) || covers(prefix))
+                prefixes.iter().any(|prefix| key.starts_with(prefix) || is_purged_prefix(prefix))
             }
-            Self::Name(filter) => filter.matches_key(key) || filter.mirrors.keys.iter().any(covers),
+            Self::Name(filter) => {
+                filter.matches_key(key) || filter.mirrors.keys.iter().any(is_purged_prefix)
+            }
         }
     }
 }

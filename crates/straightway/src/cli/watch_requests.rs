@@ -10,7 +10,7 @@ const REASON_WIDTH: usize = 16;
 
 /// Formats a request event (status, cache result, reason, size, duration, method, target and client) or a notice of missed events. Omits
 /// the timestamp.
-pub(super) fn describe(event: &Value, color: bool) -> String {
+pub(super) fn describe(event: &Value, use_color: bool) -> String {
     let number = |name: &str| event[name].as_u64().unwrap_or(0);
     if event["kind"] == "gap" {
         return if event["reason"] == "restarted" {
@@ -22,18 +22,20 @@ pub(super) fn describe(event: &Value, color: bool) -> String {
     }
     let text = |name: &str| escape_controls(event[name].as_str().unwrap_or("-"));
     let status = number("status");
-    let (paint, plain) = match status {
-        500.. if color => ("\x1b[31m", "\x1b[0m"),
-        400.. if color => ("\x1b[33m", "\x1b[0m"),
+    let (color_start, color_reset) = match status {
+        500.. if use_color => ("\x1b[31m", "\x1b[0m"),
+        400.. if use_color => ("\x1b[33m", "\x1b[0m"),
         _ => ("", ""),
     };
-    let named = |word, name: &str| {
-        event[name].as_str().map(|value| format!(" {word} {}", escape_controls(value)))
+    let labelled_field = |label, name: &str| {
+        event[name].as_str().map(|value| format!(" {label} {}", escape_controls(value)))
     };
-    let client: String =
-        [named("from", "client"), named("as", "token")].into_iter().flatten().collect();
+    let client: String = [labelled_field("from", "client"), labelled_field("as", "token")]
+        .into_iter()
+        .flatten()
+        .collect();
     format!(
-        "{paint}{status}{plain} {:11} {:REASON_WIDTH$} {:>8} {:>8} {:6} {}{client}{}",
+        "{color_start}{status}{color_reset} {:11} {:REASON_WIDTH$} {:>8} {:>8} {:6} {}{client}{}",
         text("result"),
         text("reason"),
         human_bytes(number("bytes")),

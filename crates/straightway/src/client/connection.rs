@@ -150,7 +150,7 @@ pub struct Reply {
     pub headers: HeaderMap,
     body: Incoming,
     authority: String,
-    showed_token: bool,
+    was_token_sent: bool,
     note: Option<Arc<str>>,
 }
 
@@ -159,17 +159,17 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Awaits `act` for up to `at_most`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not done
-/// `what`, such as `"answered"`.
+/// Awaits `future` for up to `timeout`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not done
+/// `description`, such as `"answered"`.
 pub(super) async fn with_timeout<T>(
     authority: &str,
-    what: &'static str,
-    at_most: Duration,
-    act: impl Future<Output = Result<T, ClientError>>,
+    description: &'static str,
+    timeout: Duration,
+    future: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    tokio::time::timeout(at_most, act).await.unwrap_or_else(|_| {
+    tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| {
         let authority = authority.to_owned();
-        Err(ClientError::Silent { authority, what, seconds: at_most.as_secs() })
+        Err(ClientError::Silent { authority, what: description, seconds: timeout.as_secs() })
     })
 }
 
@@ -197,8 +197,8 @@ impl Reply {
     pub async fn text(mut self, limit: usize) -> String {
         let mut bytes = Vec::new();
         while let Some(Ok(chunk)) = self.chunk().await {
-            let room = limit - bytes.len();
-            bytes.extend_from_slice(&chunk[..chunk.len().min(room)]);
+            let remaining = limit - bytes.len();
+            bytes.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
             if bytes.len() == limit {
                 break;
             }
@@ -214,24 +214,24 @@ impl Reply {
     /// Returns the node's entry in the `Cache-Status` header. Caches between the node and the client append further entries (RFC 9211 §2).
     pub(crate) fn cache_status(&self) -> Option<&str> {
         let lines = self.headers.get_all("cache-status").iter();
-        let members = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
-        members.map(str::trim).rfind(|member| member.starts_with("straightway;"))
+        let entries = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
+        entries.map(str::trim).rfind(|entry| entry.starts_with("straightway;"))
     }
 }
 
 /// A client for one node: its address, token and trusted certificates. Each request has its own connection.
 #[derive(Debug, Clone)]
 pub struct Client {
-    base: Uri,
+    base_url: Uri,
     token: Option<Secret>,
-    is_token_kept_back: bool,
+    withholds_token: bool,
     /// Whether requests ask the node to resolve the key first, because the user may have entered a path or URL instead of an object key.
-    is_key_typed: bool,
+    resolves_keys: bool,
     /// Whether requests are only for uploaded objects. If so, the node rejects a `PUT` or `HEAD` instead of proxying it.
-    are_keys_own: bool,
+    is_upload_only: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
     /// A note for error messages that says where the node's address and the token were configured.
-    note: Option<Arc<str>>,
+    error_note: Option<Arc<str>>,
 }
 
 /// The characters to percent-encode in a path: all except `/` and the unreserved characters of RFC 3986.
@@ -260,41 +260,42 @@ impl Client {
 
     /// Sets a note that is appended to connection, TLS and authentication errors.
     pub(crate) fn with_note(self, note: Option<&str>) -> Self {
-        Self { note: note.map(Arc::from), ..self }
+        Self { error_note: note.map(Arc::from), ..self }
     }
 
     fn with_tls_config(
         url: &str,
         token: Option<Secret>,
-        config: impl FnOnce() -> Result<rustls::ClientConfig, String>,
+        build_config: impl FnOnce() -> Result<rustls::ClientConfig, String>,
     ) -> Result<Self, ClientError> {
-        let refuse = |reason: String| ClientError::Url { url: url.to_owned(), reason };
-        let base = with_scheme(url).parse::<Uri>().map_err(|error| refuse(error.to_string()))?;
-        let Some(authority) = base.authority() else {
-            return Err(refuse("it has no host".to_owned()));
+        let url_error = |reason: String| ClientError::Url { url: url.to_owned(), reason };
+        let base_url =
+            with_scheme(url).parse::<Uri>().map_err(|error| url_error(error.to_string()))?;
+        let Some(authority) = base_url.authority() else {
+            return Err(url_error("it has no host".to_owned()));
         };
         // Reject a user name or path in the URL, because the client would not use either as the user intends.
         if authority.as_str().contains('@') {
-            return Err(refuse("it names a user; give the token with --token-file".to_owned()));
+            return Err(url_error("it names a user; give the token with --token-file".to_owned()));
         }
-        if base.path() != "/" || base.query().is_some() {
-            return Err(refuse("it has a path; leave that out".to_owned()));
+        if base_url.path() != "/" || base_url.query().is_some() {
+            return Err(url_error("it has a path; leave that out".to_owned()));
         }
-        let tls = match base.scheme_str().unwrap_or_default() {
+        let tls = match base_url.scheme_str().unwrap_or_default() {
             scheme if scheme.eq_ignore_ascii_case("http") => None,
             scheme if scheme.eq_ignore_ascii_case("https") => {
-                Some(Arc::new(config().map_err(&refuse)?))
+                Some(Arc::new(build_config().map_err(&url_error)?))
             }
-            _ => return Err(refuse("it must begin with http:// or https://".to_owned())),
+            _ => return Err(url_error("it must begin with http:// or https://".to_owned())),
         };
         Ok(Self {
-            base,
+            base_url,
             token,
-            is_token_kept_back: false,
-            is_key_typed: false,
-            are_keys_own: false,
+            withholds_token: false,
+            resolves_keys: false,
+            is_upload_only: false,
             tls,
-            note: None,
+            error_note: None,
         })
     }
 
@@ -302,21 +303,21 @@ impl Client {
     /// first sent unauthenticated and then retried with the token. Requests with a body always carry the token.
     #[must_use]
     pub fn keep_token_back(mut self) -> Self {
-        self.is_token_kept_back = true;
+        self.withholds_token = true;
         self
     }
 
     /// Prepares to request `name`, which may be an object key, or a route's path or URL. The node resolves an ambiguous name.
     pub(crate) fn for_name(mut self, name: &str) -> Self {
         // A name with no leading `/` and nothing to encode needs no resolving: it gives the same request as a key or as a path.
-        self.is_key_typed =
+        self.resolves_keys =
             name.starts_with('/') || Self::key_path(name).strip_prefix('/') != Some(name);
         self
     }
 
     /// Configures the client to store objects on the node itself. The node then rejects keys that a route would forward to an origin.
     pub(crate) fn for_uploads(self) -> Self {
-        Self { are_keys_own: true, ..self }
+        Self { is_upload_only: true, ..self }
     }
 
     /// Converts an object key to its percent-encoded URL path.
@@ -326,13 +327,13 @@ impl Client {
 
     /// The URL of a path at the node.
     pub(crate) fn url_of(&self, path: &str) -> Option<Uri> {
-        format!("{}://{}{path}", self.base.scheme()?, self.base.authority()?).parse().ok()
+        format!("{}://{}{path}", self.base_url.scheme()?, self.base_url.authority()?).parse().ok()
     }
 
     /// Returns the path and query of `url`, or `None` if `url` does not point to this node.
     pub(crate) fn path_of(&self, url: &Uri) -> Option<String> {
-        let is_at_node = url.host()?.eq_ignore_ascii_case(self.base.host()?)
-            && port_of(url) == port_of(&self.base);
+        let is_at_node = url.host()?.eq_ignore_ascii_case(self.base_url.host()?)
+            && port_of(url) == port_of(&self.base_url);
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         is_at_node.then(|| format!("{}{query}", url.path()))
     }
@@ -345,18 +346,18 @@ impl Client {
         mut headers: HeaderMap,
         body: Option<Body>,
     ) -> Result<Reply, ClientError> {
-        let mut asking = headers.clone();
-        asking.remove(header::HOST);
-        if self.is_key_typed {
-            asking.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
-        } else if self.are_keys_own && matches!(method, Method::PUT | Method::HEAD) {
-            asking.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_UPLOADED));
+        let mut first_headers = headers.clone();
+        first_headers.remove(header::HOST);
+        if self.resolves_keys {
+            first_headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
+        } else if self.is_upload_only && matches!(method, Method::PUT | Method::HEAD) {
+            first_headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_UPLOADED));
         }
-        let reply = self.send_with_token(method.clone(), path, asking, body).await?;
-        let is_of_node = self.is_key_typed && reply.cache_status().is_none();
-        let host = reply.headers.get(RETRY_HOST_HEADER).filter(|_| is_of_node).cloned();
-        let target = reply.header(RETRY_TARGET_HEADER).map(str::to_owned);
-        let Some((host, target)) = host.zip(target) else { return Ok(reply) };
+        let response = self.send_with_token(method.clone(), path, first_headers, body).await?;
+        let is_from_node = self.resolves_keys && response.cache_status().is_none();
+        let host = response.headers.get(RETRY_HOST_HEADER).filter(|_| is_from_node).cloned();
+        let target = response.header(RETRY_TARGET_HEADER).map(str::to_owned);
+        let Some((host, target)) = host.zip(target) else { return Ok(response) };
         headers.insert(header::HOST, host);
         self.send_with_token(method, &target, headers, None).await
     }
@@ -369,18 +370,19 @@ impl Client {
         body: Option<Body>,
     ) -> BoxFuture<'a, Result<Reply, ClientError>> {
         Box::pin(async move {
-            if self.is_token_kept_back && self.token.is_some() && body.is_none() {
-                let reply =
+            if self.withholds_token && self.token.is_some() && body.is_none() {
+                let response =
                     self.send_once(method.clone(), path, headers.clone(), None, false).await?;
                 // Retry with the token only after the node's own 401. After an origin's 401, an unrecognized token would reach that origin.
-                let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
-                let is_of_node = challenges
+                let mut challenges =
+                    response.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
+                let is_from_node = challenges
                     .any(|challenge| challenge.as_bytes().ends_with(b" realm=\"straightway\""));
-                if reply.status != StatusCode::UNAUTHORIZED
-                    || !is_of_node
-                    || reply.headers.contains_key("cache-status")
+                if response.status != StatusCode::UNAUTHORIZED
+                    || !is_from_node
+                    || response.headers.contains_key("cache-status")
                 {
-                    return Ok(reply);
+                    return Ok(response);
                 }
             }
             self.send_once(method, path, headers, body, self.token.is_some()).await
@@ -393,15 +395,16 @@ impl Client {
         path: &str,
         headers: HeaderMap,
         body: Option<Body>,
-        shows_token: bool,
+        sends_token: bool,
     ) -> Result<Reply, ClientError> {
         let (io, authority) = self.open().await?;
-        let broken = |source| ClientError::Broken { authority: authority.clone(), source };
+        let connection_error =
+            |source| ClientError::Broken { authority: authority.clone(), source };
         let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
             .writev(true)
             .handshake(TokioIo::new(io))
             .await
-            .map_err(broken)?;
+            .map_err(connection_error)?;
         boxed::spawn(async move {
             // Ignore a connection error here, because reading the response body reports it too.
             drop(connection.await);
@@ -417,24 +420,24 @@ impl Client {
         if let Ok(host) = HeaderValue::from_str(&authority) {
             request.headers_mut().entry(header::HOST).or_insert(host);
         }
-        if let Some(Ok(bearer)) = self.bearer().filter(|_| shows_token) {
+        if let Some(Ok(bearer)) = self.bearer().filter(|_| sends_token) {
             request.headers_mut().insert(header::AUTHORIZATION, bearer);
         }
-        let answer = async { sender.send_request(request).await.map_err(broken) };
+        let response = async { sender.send_request(request).await.map_err(connection_error) };
         // An upload has no time limit of its own. TCP detects a broken connection.
-        let answer = if has_body {
-            answer.await?
+        let response = if has_body {
+            response.await?
         } else {
-            with_timeout(&authority, "answered", READ_TIMEOUT, answer).await?
+            with_timeout(&authority, "answered", READ_TIMEOUT, response).await?
         };
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         Ok(Reply {
             status: head.status,
             headers: head.headers,
             body,
             authority,
-            showed_token: shows_token,
-            note: self.note.clone(),
+            was_token_sent: sends_token,
+            note: self.error_note.clone(),
         })
     }
 
@@ -458,7 +461,7 @@ impl Client {
 
     /// Opens a connection. Also returns the authority for the `Host` header.
     pub(super) async fn open(&self) -> Result<(Pin<Box<dyn ByteStream>>, String), ClientError> {
-        let authority = self.base.authority().map(ToString::to_string).unwrap_or_default();
+        let authority = self.base_url.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = self.connect(&authority);
         let io =
             with_timeout(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await?;
@@ -471,51 +474,51 @@ impl Client {
     }
 
     async fn connect(&self, authority: &str) -> Result<Pin<Box<dyn ByteStream>>, ClientError> {
-        let host = self.base.host().unwrap_or_default();
-        let port = port_of(&self.base);
-        let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let noted = |error: std::io::Error| match &self.note {
+        let host = self.base_url.host().unwrap_or_default();
+        let port = port_of(&self.base_url);
+        let bare_host = host.trim_start_matches('[').trim_end_matches(']');
+        let add_note = |error: std::io::Error| match &self.error_note {
             Some(note) => std::io::Error::new(error.kind(), format!("{error}; {note}")),
             None => error,
         };
-        let connected = TcpStream::connect((bare, port)).await.map_err(noted);
-        let stream = connected
+        let connect_result = TcpStream::connect((bare_host, port)).await.map_err(add_note);
+        let stream = connect_result
             .map_err(|source| ClientError::Connect { authority: authority.to_owned(), source })?;
         // Disable Nagle's algorithm, so that the short request headers are sent without waiting for the body.
         drop(stream.set_nodelay(true));
         let Some(tls) = &self.tls else { return Ok(Box::pin(stream)) };
-        let failed = |source| ClientError::Tls { authority: authority.to_owned(), source };
-        let name = ServerName::try_from(bare.to_owned())
-            .map_err(|error| failed(std::io::Error::other(error)))?;
-        let encrypted = tokio_rustls::TlsConnector::from(tls.clone())
-            .connect(name, stream)
+        let tls_error = |source| ClientError::Tls { authority: authority.to_owned(), source };
+        let server_name = ServerName::try_from(bare_host.to_owned())
+            .map_err(|error| tls_error(std::io::Error::other(error)))?;
+        let tls_stream = tokio_rustls::TlsConnector::from(tls.clone())
+            .connect(server_name, stream)
             .await
-            .map_err(noted)
-            .map_err(failed)?;
-        Ok(Box::pin(encrypted))
+            .map_err(add_note)
+            .map_err(tls_error)?;
+        Ok(Box::pin(tls_stream))
     }
 }
 
 /// Converts an error response into a [`ClientError`].
-pub(super) async fn error_from_reply(method: Method, key: &str, reply: Reply) -> ClientError {
-    let status = reply.status;
-    let showed_token = reply.showed_token;
-    let note = reply.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
-    let mut detail = detail_of(status, &reply.text(64 * 1024).await);
+pub(super) async fn error_from_reply(method: Method, key: &str, response: Reply) -> ClientError {
+    let status = response.status;
+    let was_token_sent = response.was_token_sent;
+    let note = response.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
+    let mut detail = detail_of(status, &response.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {
-        let why = if showed_token {
+        let reason = if was_token_sent {
             "the node does not know the token; give the file that holds the node's token with --token-file, or run straightway reload if it is new"
         } else {
             "the node asks for a token; give the file that holds it with --token-file"
         };
-        detail = format!("{why}{note}");
+        detail = format!("{reason}{note}");
     } else if detail.is_empty() {
         // Supply a default message, because the response may have no body, as with `HEAD`.
-        let why = match status {
+        let reason = match status {
             StatusCode::NOT_FOUND => "no such object",
             _ => "the node gives no reason",
         };
-        why.clone_into(&mut detail);
+        reason.clone_into(&mut detail);
     }
     ClientError::Refused { method, key: key.to_owned(), status, detail }
 }
@@ -541,8 +544,8 @@ pub(super) fn body_from_stream<S>(stream: S) -> Body
 where
     S: futures_core::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
 {
-    BodyExt::boxed_unsync(StreamBody::new(futures_util::StreamExt::map(stream, |piece| {
-        piece.map(Frame::data)
+    BodyExt::boxed_unsync(StreamBody::new(futures_util::StreamExt::map(stream, |chunk| {
+        chunk.map(Frame::data)
     })))
 }
 

@@ -51,7 +51,7 @@ type Socket = WebSocketStream<Pin<Box<dyn ByteStream>>>;
 /// ```
 pub struct FeedClient {
     client: Client,
-    wanted: Subscribe,
+    subscription: Subscribe,
     /// Extra query parameters for the feed's URL, for filters that [`Subscribe`] has no field for.
     parameters: Vec<(&'static str, String)>,
     registry: Arc<TypeRegistry>,
@@ -59,22 +59,22 @@ pub struct FeedClient {
     encoding: Encoding,
     /// Whether the client has fallen back from the binary (rkyv) format to JSON. It does so if a message from the node has an unexpected
     /// layout or cannot be decoded.
-    foreign: bool,
-    link: Option<Link>,
-    place: FeedPosition,
+    uses_json_fallback: bool,
+    connection: Option<Link>,
+    position: FeedPosition,
     backoff: Backoff,
     reconnects: u64,
-    silence: Duration,
+    idle_timeout: Duration,
 }
 
 /// An established WebSocket connection to the feed.
 struct Link {
     socket: Box<Socket>,
-    since: Instant,
+    connected_at: Instant,
     /// The deadline for sending a ping or, once the ping is sent, for declaring the connection lost. Stored here so that it survives
     /// cancellation of [`FeedClient::next`].
-    due: Instant,
-    asked: bool,
+    deadline: Instant,
+    is_ping_sent: bool,
 }
 
 /// The result of interpreting a WebSocket frame from the node.
@@ -88,8 +88,8 @@ enum Said {
 impl std::fmt::Debug for FeedClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FeedClient")
-            .field("wanted", &self.wanted)
-            .field("place", &self.place)
+            .field("wanted", &self.subscription)
+            .field("place", &self.position)
             .finish_non_exhaustive()
     }
 }
@@ -99,22 +99,22 @@ impl FeedClient {
     ///
     /// # Errors
     /// Returns [`ClientError::Codec`] if the message type registry or the buffer pool cannot be created.
-    pub fn new(client: Client, wanted: Subscribe) -> Result<Self, ClientError> {
-        let place = FeedPosition::from_subscription(&wanted);
+    pub fn new(client: Client, subscription: Subscribe) -> Result<Self, ClientError> {
+        let position = FeedPosition::from_subscription(&subscription);
         let pool = BufferPool::new(PoolConfig { name: "feed-client", ..PoolConfig::tiered() });
         Ok(Self {
             client,
-            wanted,
+            subscription,
             parameters: Vec::new(),
             registry: Arc::new(event::registry().map_err(ClientError::Codec)?),
             pool: pool.map_err(|error| ClientError::Codec(error.into()))?,
             encoding: Encoding::Rkyv,
-            foreign: false,
-            link: None,
-            place,
+            uses_json_fallback: false,
+            connection: None,
+            position,
             backoff: Backoff::default(),
             reconnects: 0,
-            silence: IDLE_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
         })
     }
 
@@ -136,8 +136,8 @@ impl FeedClient {
     /// Sets how long the node may stay silent before the connection counts as lost. The client sends a ping after half of this time. The
     /// default is one minute.
     #[must_use]
-    pub fn with_silence(mut self, silence: Duration) -> Self {
-        self.silence = silence;
+    pub fn with_silence(mut self, idle_timeout: Duration) -> Self {
+        self.idle_timeout = idle_timeout;
         self
     }
 
@@ -149,7 +149,7 @@ impl FeedClient {
     /// Returns the client's position in the feed as `(epoch, offset of the next event)`. A new subscription can resume from there. The
     /// epoch changes when the feed restarts. Each value is `None` until it is known.
     pub fn place(&self) -> (Option<u64>, Option<u64>) {
-        (self.place.epoch, self.place.next)
+        (self.position.epoch, self.position.next_offset)
     }
 
     /// Waits for the next message. If the connection is lost, the client reconnects after growing, random pauses and resumes.
@@ -162,13 +162,13 @@ impl FeedClient {
     /// Cancel safe: the next call returns all messages that were not returned yet, or requests them again.
     pub async fn next(&mut self) -> Result<FeedMessage, ClientError> {
         loop {
-            let Some(link) = &mut self.link else {
+            let Some(connection) = &mut self.connection else {
                 self.connect().await?;
                 continue;
             };
-            let frame = match timeout_at(link.due, link.socket.next()).await {
+            let frame = match timeout_at(connection.deadline, connection.socket.next()).await {
                 Ok(Some(Ok(frame))) => frame,
-                Err(_) if !link.asked => {
+                Err(_) if !connection.is_ping_sent => {
                     self.send_ping().await;
                     continue;
                 }
@@ -177,44 +177,45 @@ impl FeedClient {
                     continue;
                 }
             };
-            link.due = Instant::now() + self.silence / 2;
-            link.asked = false;
+            connection.deadline = Instant::now() + self.idle_timeout / 2;
+            connection.is_ping_sent = false;
             match self.handle_frame(&frame) {
                 Ok(Said::Message(message)) => return Ok(message),
                 Ok(Said::Refused(reason)) => return Err(ClientError::Subscription { reason }),
                 Ok(Said::Nothing) => {}
                 Err(error) => {
                     tracing::debug!(%error, "a message of the node cannot be read; asking for JSON");
-                    self.foreign = true;
+                    self.uses_json_fallback = true;
                     self.on_disconnect();
                 }
             }
         }
     }
 
-    /// Replaces the subscription with `wanted`, without waiting for the node's reply. If the node rejects it, [`Self::next`] returns the
-    /// error, and the caller must subscribe again. If `wanted` has a start position, the client reconnects, so that in-flight events of the
+    /// Replaces the subscription with `subscription`, without waiting for the node's reply. If the node rejects it, [`Self::next`] returns the
+    /// error, and the caller must subscribe again. If `subscription` has a start position, the client reconnects, so that in-flight events of the
     /// old subscription are not mistaken for events of the new one.
-    pub async fn subscribe(&mut self, wanted: Subscribe) -> Result<(), ClientError> {
-        self.wanted = wanted;
-        if self.wanted.from.is_some() {
-            let known = self.place.epoch;
-            self.place = FeedPosition::from_subscription(&self.wanted);
-            self.place.epoch = self.place.epoch.or(known);
+    pub async fn subscribe(&mut self, subscription: Subscribe) -> Result<(), ClientError> {
+        self.subscription = subscription;
+        if self.subscription.from.is_some() {
+            let known_epoch = self.position.epoch;
+            self.position = FeedPosition::from_subscription(&self.subscription);
+            self.position.epoch = self.position.epoch.or(known_epoch);
             self.on_disconnect();
             return Ok(());
         }
-        let Some(link) = &mut self.link else { return Ok(()) };
+        let Some(connection) = &mut self.connection else { return Ok(()) };
         let metadata =
             MessageMetadata { source: Some("client".to_owned()), ..MessageMetadata::default() };
-        let envelope = Envelope::new("subscribe", self.wanted.clone()).with_metadata(metadata);
-        let frame = if self.foreign || self.encoding == Encoding::Json {
+        let envelope =
+            Envelope::new("subscribe", self.subscription.clone()).with_metadata(metadata);
+        let frame = if self.uses_json_fallback || self.encoding == Encoding::Json {
             let text = serde_json::json!({ "id": envelope.id, "subscribe": envelope.payload });
             Frame::text(text.to_string())
         } else {
             Frame::binary(envelope.encode(&self.pool).map_err(ClientError::Codec)?.freeze())
         };
-        if !matches!(timeout(self.silence, link.socket.send(frame)).await, Ok(Ok(()))) {
+        if !matches!(timeout(self.idle_timeout, connection.socket.send(frame)).await, Ok(Ok(()))) {
             // The send failed, so drop the connection. The client requests the new subscription when it reconnects.
             self.on_disconnect();
         }
@@ -223,19 +224,19 @@ impl FeedClient {
 
     /// Sends a ping to a silent node.
     async fn send_ping(&mut self) {
-        let Some(link) = &mut self.link else { return };
-        link.due = Instant::now() + self.silence / 2;
-        link.asked = true;
-        let asking = link.socket.send(Frame::ping(Bytes::new()));
-        if !matches!(timeout_at(link.due, asking).await, Ok(Ok(()))) {
+        let Some(connection) = &mut self.connection else { return };
+        connection.deadline = Instant::now() + self.idle_timeout / 2;
+        connection.is_ping_sent = true;
+        let ping = connection.socket.send(Frame::ping(Bytes::new()));
+        if !matches!(timeout_at(connection.deadline, ping).await, Ok(Ok(()))) {
             self.on_disconnect();
         }
     }
 
     fn on_disconnect(&mut self) {
-        if let Some(link) = self.link.take() {
+        if let Some(connection) = self.connection.take() {
             self.reconnects += 1;
-            self.backoff.on_disconnect(link.since.elapsed());
+            self.backoff.on_disconnect(connection.connected_at.elapsed());
         }
     }
 
@@ -243,18 +244,23 @@ impl FeedClient {
     /// request permanently.
     async fn connect(&mut self) -> Result<(), ClientError> {
         loop {
-            if let Some(until) = self.backoff.next_attempt_at() {
-                sleep_until(until).await;
+            if let Some(retry_at) = self.backoff.next_attempt_at() {
+                sleep_until(retry_at).await;
             }
             self.backoff.begin_attempt();
             match self.try_connect().await {
-                Ok((socket, place)) => {
-                    if let Some((epoch, first)) = place {
-                        self.place.on_connect(epoch, first);
+                Ok((socket, position)) => {
+                    if let Some((epoch, first_offset)) = position {
+                        self.position.on_connect(epoch, first_offset);
                     }
-                    let since = Instant::now();
-                    let due = since + self.silence / 2;
-                    self.link = Some(Link { socket: Box::new(socket), since, due, asked: false });
+                    let connected_at = Instant::now();
+                    let deadline = connected_at + self.idle_timeout / 2;
+                    self.connection = Some(Link {
+                        socket: Box::new(socket),
+                        connected_at,
+                        deadline,
+                        is_ping_sent: false,
+                    });
                     return Ok(());
                 }
                 Err(error @ ClientError::Refused { .. }) if !is_transient(&error) => {
@@ -269,23 +275,25 @@ impl FeedClient {
 
     /// Makes one attempt to open the WebSocket. Also returns the feed's `(epoch, first offset)`, if the node reports them.
     async fn try_connect(&self) -> Result<(Socket, Option<(u64, u64)>), ClientError> {
-        let json = self.foreign || self.encoding == Encoding::Json;
-        let offers = if json {
+        let use_json = self.uses_json_fallback || self.encoding == Encoding::Json;
+        let subprotocols = if use_json {
             HeaderValue::from_static(JSON_SUBPROTOCOL)
         } else {
-            let offers = format!("{RKYV_ZSTD_SUBPROTOCOL}, {RKYV_SUBPROTOCOL}, {JSON_SUBPROTOCOL}");
-            HeaderValue::try_from(offers)
+            let subprotocols =
+                format!("{RKYV_ZSTD_SUBPROTOCOL}, {RKYV_SUBPROTOCOL}, {JSON_SUBPROTOCOL}");
+            HeaderValue::try_from(subprotocols)
                 .map_err(|_| ClientError::Header { what: "subprotocol" })?
         };
         let (io, authority) = self.client.open().await?;
         let path = self.path();
         let uri = format!("ws://{authority}{path}");
-        let bad = |reason: String| ClientError::Url { url: uri.clone(), reason };
-        let uri = uri.parse().map_err(|error: http::uri::InvalidUri| bad(error.to_string()))?;
+        let url_error = |reason: String| ClientError::Url { url: uri.clone(), reason };
+        let uri =
+            uri.parse().map_err(|error: http::uri::InvalidUri| url_error(error.to_string()))?;
         let limits = Limits::default().max_payload_len(Some(MAX_MESSAGE_BYTES));
         let mut builder = ClientBuilder::from_uri(uri).limits(limits);
         builder = builder
-            .add_header(SEC_WEBSOCKET_PROTOCOL, offers)
+            .add_header(SEC_WEBSOCKET_PROTOCOL, subprotocols)
             .map_err(|_| ClientError::Header { what: "subprotocol" })?;
         if let Some(bearer) = self.client.bearer() {
             let bearer = bearer.map_err(|_| ClientError::Header { what: "token" })?;
@@ -293,23 +301,27 @@ impl FeedClient {
                 .add_header(AUTHORIZATION, bearer)
                 .map_err(|_| ClientError::Header { what: "token" })?;
         }
-        let at_most = CONNECT_TIMEOUT.min(self.silence);
-        match timeout(at_most, builder.connect_on(io)).await {
-            Ok(Ok((socket, answer))) => Ok((socket, parse_start_position(answer.headers()))),
-            Err(_) => {
-                Err(ClientError::Silent { authority, what: "answered", seconds: at_most.as_secs() })
+        let handshake_timeout = CONNECT_TIMEOUT.min(self.idle_timeout);
+        match timeout(handshake_timeout, builder.connect_on(io)).await {
+            Ok(Ok((socket, upgrade_response))) => {
+                Ok((socket, parse_start_position(upgrade_response.headers())))
             }
+            Err(_) => Err(ClientError::Silent {
+                authority,
+                what: "answered",
+                seconds: handshake_timeout.as_secs(),
+            }),
             // The WebSocket handshake error does not include the node's explanation. Repeat the request as a plain GET to read it.
             Ok(Err(error)) => {
                 let reason = error.to_string();
-                let reply =
+                let response =
                     self.client.send(http::Method::GET, &path, http::HeaderMap::new(), None);
-                match reply.await {
-                    Ok(reply) if reply.status == http::StatusCode::UPGRADE_REQUIRED => {
+                match response.await {
+                    Ok(response) if response.status == http::StatusCode::UPGRADE_REQUIRED => {
                         Err(ClientError::Upgrade { authority, reason })
                     }
-                    Ok(reply) => {
-                        Err(super::connection::error_from_reply(http::Method::GET, &path, reply)
+                    Ok(response) => {
+                        Err(super::connection::error_from_reply(http::Method::GET, &path, response)
                             .await)
                     }
                     Err(error) => Err(error),
@@ -324,18 +336,18 @@ impl FeedClient {
             query.push(format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)));
         };
         self.parameters.iter().for_each(|(name, value)| add(name, value));
-        self.wanted.kinds.iter().for_each(|kind| add("kind", kind));
-        self.wanted.tags.iter().for_each(|tag| add("tag", tag));
-        if !self.wanted.prefix.is_empty() {
-            add("prefix", &self.wanted.prefix);
+        self.subscription.kinds.iter().for_each(|kind| add("kind", kind));
+        self.subscription.tags.iter().for_each(|tag| add("tag", tag));
+        if !self.subscription.prefix.is_empty() {
+            add("prefix", &self.subscription.prefix);
         }
-        if self.wanted.on_lag == OnLag::Disconnect {
+        if self.subscription.on_lag == OnLag::Disconnect {
             add("on_lag", "disconnect");
         }
-        if let Some(next) = self.place.next {
-            add("from", &next.to_string());
+        if let Some(next_offset) = self.position.next_offset {
+            add("from", &next_offset.to_string());
         }
-        if let Some(epoch) = self.place.epoch.filter(|_| self.place.next.is_some()) {
+        if let Some(epoch) = self.position.epoch.filter(|_| self.position.next_offset.is_some()) {
             add("epoch", &epoch.to_string());
         }
         if query.is_empty() { "/events".to_owned() } else { format!("/events?{}", query.join("&")) }
@@ -351,17 +363,19 @@ impl FeedClient {
         let message: Bytes = frame.as_payload().clone().into();
         let (header, _) = Header::parse(&message)?;
         if header.flags.has(Flags::EXTENDED) {
-            let answer = Envelope::<Subscribed>::read(&message, &self.registry)?;
-            let refused = answer.payload.error.as_ref();
-            return Ok(refused.map_or(Said::Nothing, |why| Said::Refused(why.as_str().to_owned())));
+            let envelope = Envelope::<Subscribed>::read(&message, &self.registry)?;
+            let rejection = envelope.payload.error.as_ref();
+            return Ok(
+                rejection.map_or(Said::Nothing, |reason| Said::Refused(reason.as_str().to_owned()))
+            );
         }
         let payload = if header.flags.has(Flags::ZSTD) {
             // Size the buffer to fit the decompressed payload. The caller may hold on to the message, so a larger buffer would waste
             // memory.
             let len = plain_len(&message[HEADER_BYTES..]).unwrap_or(MAX_DECOMPRESSED_BYTES);
-            let mut plain = self.pool.acquire(len.clamp(1, MAX_DECOMPRESSED_BYTES))?;
-            EVENTS.decompress(&message[HEADER_BYTES..], &mut plain)?;
-            plain.freeze()
+            let mut decompressed = self.pool.acquire(len.clamp(1, MAX_DECOMPRESSED_BYTES))?;
+            EVENTS.decompress(&message[HEADER_BYTES..], &mut decompressed)?;
+            decompressed.freeze()
         } else {
             message.slice(HEADER_BYTES..)
         };
@@ -371,16 +385,16 @@ impl FeedClient {
         }
         let message =
             FeedMessage(MessageForm::Archive { header, payload, registry: self.registry.clone() });
-        let new = match message.view()? {
+        let is_new = match message.view()? {
             FeedView::Stats(_) => true,
             FeedView::Gap(gap) => {
-                let restarted = gap.reason == ArchivedGapReason::Restarted;
-                self.place.skip(gap.to.to_native(), restarted);
+                let has_restarted = gap.reason == ArchivedGapReason::Restarted;
+                self.position.skip(gap.to.to_native(), has_restarted);
                 true
             }
-            _ => self.place.record_event(header.offset, header.flags.has(Flags::URGENT)),
+            _ => self.position.record_event(header.offset, header.flags.has(Flags::URGENT)),
         };
-        Ok(if new { Said::Message(message) } else { Said::Nothing })
+        Ok(if is_new { Said::Message(message) } else { Said::Nothing })
     }
 
     fn handle_text(&mut self, text: &[u8]) -> Option<Said> {
@@ -389,45 +403,49 @@ impl FeedClient {
             return Some(Said::Refused(reason.to_owned()));
         }
         let offset = value["offset"].as_u64()?;
-        let new = match value["kind"].as_str()? {
+        let is_new = match value["kind"].as_str()? {
             "stats" => {
-                self.place.next.get_or_insert(offset);
+                self.position.next_offset.get_or_insert(offset);
                 true
             }
             "gap" => {
-                self.place.skip(offset, value["reason"] == "restarted");
+                self.position.skip(offset, value["reason"] == "restarted");
                 true
             }
-            _ => self.place.record_event(offset, value["urgent"].as_bool() == Some(true)),
+            _ => self.position.record_event(offset, value["urgent"].as_bool() == Some(true)),
         };
-        Some(if new { Said::Message(FeedMessage(MessageForm::Text(value))) } else { Said::Nothing })
+        Some(if is_new {
+            Said::Message(FeedMessage(MessageForm::Text(value)))
+        } else {
+            Said::Nothing
+        })
     }
 
     /// Handles the node's `Hello` message and updates the feed position. Fails if the node's message layouts differ from this build's,
     /// which rkyv's validation alone cannot always detect.
     fn handle_hello(&mut self, header: &Header, payload: &[u8]) -> Result<(), CodecError> {
         let hello = self.registry.check(header, payload)?.view::<Hello>()?;
-        for theirs in hello.types.iter() {
-            let Some(ours) = self.registry.get_type_info(&theirs.name) else { continue };
-            let same = ours.version == theirs.version.to_native()
-                && ours.fingerprint == theirs.fingerprint.to_native();
-            if !same {
+        for remote_type in hello.types.iter() {
+            let Some(local_type) = self.registry.get_type_info(&remote_type.name) else { continue };
+            let is_same_layout = local_type.version == remote_type.version.to_native()
+                && local_type.fingerprint == remote_type.fingerprint.to_native();
+            if !is_same_layout {
                 return Err(CodecError::UnknownVersion {
-                    name: ours.name,
-                    version: theirs.version.to_native(),
-                    known: ours.version,
+                    name: local_type.name,
+                    version: remote_type.version.to_native(),
+                    known: local_type.version,
                 });
             }
         }
-        self.place.on_connect(hello.epoch.to_native(), hello.head.to_native());
+        self.position.on_connect(hello.epoch.to_native(), hello.head.to_native());
         Ok(())
     }
 }
 
 /// Parses the feed's start position (epoch and first offset) from the headers of the WebSocket upgrade response.
 fn parse_start_position(headers: &http::HeaderMap) -> Option<(u64, u64)> {
-    let (epoch, seen) = headers.get("last-event-id")?.to_str().ok()?.split_once('-')?;
-    Some((epoch.parse().ok()?, seen.parse::<u64>().ok()?.checked_add(1)?))
+    let (epoch, last_offset) = headers.get("last-event-id")?.to_str().ok()?.split_once('-')?;
+    Some((epoch.parse().ok()?, last_offset.parse::<u64>().ok()?.checked_add(1)?))
 }
 
 /// Whether `error` is temporary, so that connecting again may succeed.

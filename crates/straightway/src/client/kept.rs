@@ -37,9 +37,10 @@ impl Client {
     /// Opens a keep-alive connection that can be reused for many requests.
     pub async fn keep(&self) -> Result<Kept, ClientError> {
         let (io, authority) = self.open().await?;
-        let broken = |source| ClientError::Broken { authority: authority.clone(), source };
-        let made = Builder::new().writev(true).handshake(TokioIo::new(io)).await;
-        let (sender, connection) = made.map_err(broken)?;
+        let connection_error =
+            |source| ClientError::Broken { authority: authority.clone(), source };
+        let handshake = Builder::new().writev(true).handshake(TokioIo::new(io)).await;
+        let (sender, connection) = handshake.map_err(connection_error)?;
         boxed::spawn(async move {
             // Ignore the result. A connection error also fails the request in progress, and is reported there.
             drop(connection.await);
@@ -60,7 +61,8 @@ impl Kept {
         body: Bytes,
     ) -> Result<Answered, ClientError> {
         let Self { authority, host, bearer, sender } = self;
-        let broken = |source| ClientError::Broken { authority: authority.clone(), source };
+        let connection_error =
+            |source| ClientError::Broken { authority: authority.clone(), source };
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = path.clone();
@@ -69,19 +71,20 @@ impl Kept {
             request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
         }
         with_timeout(authority, "answered", READ_TIMEOUT, async {
-            sender.ready().await.map_err(broken)?;
-            let (head, mut body) = sender.send_request(request).await.map_err(broken)?.into_parts();
-            let mut words = Vec::new();
+            sender.ready().await.map_err(connection_error)?;
+            let (head, mut body) =
+                sender.send_request(request).await.map_err(connection_error)?.into_parts();
+            let mut error_body = Vec::new();
             let mut bytes = 0;
             while let Some(frame) = body.frame().await {
-                let Ok(data) = frame.map_err(broken)?.into_data() else { continue };
+                let Ok(data) = frame.map_err(connection_error)?.into_data() else { continue };
                 bytes += data.len() as u64;
                 if !head.status.is_success() {
-                    let room = MAX_ERROR_BODY_BYTES - words.len();
-                    words.extend_from_slice(&data[..data.len().min(room)]);
+                    let remaining = MAX_ERROR_BODY_BYTES - error_body.len();
+                    error_body.extend_from_slice(&data[..data.len().min(remaining)]);
                 }
             }
-            let detail = detail_of(head.status, &String::from_utf8_lossy(&words));
+            let detail = detail_of(head.status, &String::from_utf8_lossy(&error_body));
             let closes = head.headers.get(header::CONNECTION).is_some_and(|value| value == "close");
             Ok(Answered { status: head.status, bytes, detail, closes })
         })

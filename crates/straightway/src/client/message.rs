@@ -54,13 +54,13 @@ impl FeedMessage {
         match &self.0 {
             MessageForm::Text(text) => Ok(FeedView::Json(text)),
             MessageForm::Archive { header, payload, registry } => {
-                let checked = registry.check(header, payload)?;
+                let validated_message = registry.check(header, payload)?;
                 if header.type_id == type_id(Stats::NAME) {
-                    checked.view::<Stats>().map(FeedView::Stats)
+                    validated_message.view::<Stats>().map(FeedView::Stats)
                 } else if header.type_id == type_id(Gap::NAME) {
-                    checked.view::<Gap>().map(FeedView::Gap)
+                    validated_message.view::<Gap>().map(FeedView::Gap)
                 } else {
-                    checked.view::<Event>().map(FeedView::Event)
+                    validated_message.view::<Event>().map(FeedView::Event)
                 }
             }
         }
@@ -97,8 +97,8 @@ impl FeedMessage {
     }
 }
 
-fn to_json_value(of: &impl serde::Serialize) -> serde_json::Value {
-    serde_json::to_value(of).unwrap_or_default()
+fn to_json_value(value: &impl serde::Serialize) -> serde_json::Value {
+    serde_json::to_value(value).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -38,14 +38,20 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.chain.iter().any(|listed| listed[..] == end_entity[..]) {
+        if self.chain.iter().any(|pinned_cert| pinned_cert[..] == end_entity[..]) {
             return Ok(ServerCertVerified::assertion());
         }
         // Fall back to the system's trust store. The node may be serving another certificate because the file was just renewed, or because
         // a command-line flag gave the node a different file.
-        let system = Verifier::new(Arc::new(ring::default_provider()))
+        let system_verifier = Verifier::new(Arc::new(ring::default_provider()))
             .map_err(|_| CertificateError::UnknownIssuer)?;
-        system.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+        system_verifier.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        )
     }
 
     fn verify_tls12_signature(

@@ -17,51 +17,57 @@ const STABLE_CONNECTION_AGE: Duration = Duration::from_mins(1);
 pub(super) struct FeedPosition {
     pub(super) epoch: Option<u64>,
     /// The offset of the next event.
-    pub(super) next: Option<u64>,
-    /// Offsets beyond `next` that were already received, because urgent events are delivered out of order.
-    ahead: BTreeSet<u64>,
+    pub(super) next_offset: Option<u64>,
+    /// Offsets beyond `next_offset` that were already received, because urgent events are delivered out of order.
+    early_offsets: BTreeSet<u64>,
 }
 
 impl FeedPosition {
-    /// Returns the start position that `wanted` requests.
-    pub(super) fn from_subscription(wanted: &Subscribe) -> Self {
-        Self { epoch: wanted.epoch, next: wanted.from, ahead: BTreeSet::new() }
-    }
-
-    /// Records that the event at `offset` was received, and returns `false` if it is a duplicate. An `urgent` event can arrive out of
-    /// order, so it does not advance the position.
-    pub(super) fn record_event(&mut self, offset: u64, urgent: bool) -> bool {
-        let seen = self.next.is_some_and(|next| offset < next) || self.ahead.contains(&offset);
-        if !urgent {
-            self.advance(offset.saturating_add(1));
-        } else if !seen {
-            self.ahead.insert(offset);
+    /// Returns the start position that `subscription` requests.
+    pub(super) fn from_subscription(subscription: &Subscribe) -> Self {
+        Self {
+            epoch: subscription.epoch,
+            next_offset: subscription.from,
+            early_offsets: BTreeSet::new(),
         }
-        !seen
     }
 
-    fn advance(&mut self, to: u64) {
-        let next = self.next.map_or(to, |next| next.max(to));
-        self.next = Some(next);
-        self.ahead = self.ahead.split_off(&next);
+    /// Records that the event at `offset` was received, and returns `false` if it is a duplicate. An `is_urgent` event can arrive out of
+    /// order, so it does not advance the position.
+    pub(super) fn record_event(&mut self, offset: u64, is_urgent: bool) -> bool {
+        let is_duplicate = self.next_offset.is_some_and(|next_offset| offset < next_offset)
+            || self.early_offsets.contains(&offset);
+        if !is_urgent {
+            self.advance(offset.saturating_add(1));
+        } else if !is_duplicate {
+            self.early_offsets.insert(offset);
+        }
+        !is_duplicate
     }
 
-    /// Moves the position to `to` after the node has reported missed events. The offset can decrease if the feed has `restarted`.
-    pub(super) fn skip(&mut self, to: u64, restarted: bool) {
-        self.next = Some(to);
-        self.ahead = if restarted { BTreeSet::new() } else { self.ahead.split_off(&to) };
+    fn advance(&mut self, offset: u64) {
+        let next_offset = self.next_offset.map_or(offset, |next_offset| next_offset.max(offset));
+        self.next_offset = Some(next_offset);
+        self.early_offsets = self.early_offsets.split_off(&next_offset);
     }
 
-    /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first` is the offset to start at
+    /// Moves the position to `offset` after the node has reported missed events. The offset can decrease if the feed has `has_restarted`.
+    pub(super) fn skip(&mut self, offset: u64, has_restarted: bool) {
+        self.next_offset = Some(offset);
+        self.early_offsets =
+            if has_restarted { BTreeSet::new() } else { self.early_offsets.split_off(&offset) };
+    }
+
+    /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first_offset` is the offset to start at
     /// if there is no position yet.
-    pub(super) fn on_connect(&mut self, epoch: u64, first: u64) {
-        if self.epoch.is_some_and(|known| known != epoch) {
+    pub(super) fn on_connect(&mut self, epoch: u64, first_offset: u64) {
+        if self.epoch.is_some_and(|known_epoch| known_epoch != epoch) {
             // The feed has restarted, so the old offsets are invalid, and the node will report a gap. Reset the offset to 0, so that if the
             // connection breaks before that report, the client resumes at the start of the new epoch.
-            *self = Self { next: Some(0), ..Self::default() };
+            *self = Self { next_offset: Some(0), ..Self::default() };
         }
         self.epoch = Some(epoch);
-        self.next.get_or_insert(first);
+        self.next_offset.get_or_insert(first_offset);
     }
 }
 
@@ -70,13 +76,13 @@ impl FeedPosition {
 pub(super) struct Backoff {
     /// Number of connection attempts, which determines the delay. It is reset to 1 when a long-lived connection ends.
     attempts: u32,
-    next: Option<Instant>,
+    next_attempt_at: Option<Instant>,
 }
 
 impl Backoff {
     /// Returns the earliest time for the next connection attempt, or `None` before the first attempt.
     pub(super) fn next_attempt_at(&self) -> Option<Instant> {
-        self.next
+        self.next_attempt_at
     }
 
     /// Counts a new connection attempt, and schedules the next one.
@@ -87,13 +93,13 @@ impl Backoff {
 
     /// Restarts the reconnect delay from now.
     pub(super) fn restart_delay(&mut self) {
-        self.next = Some(Instant::now() + jittered_delay(self.attempts.max(1)));
+        self.next_attempt_at = Some(Instant::now() + jittered_delay(self.attempts.max(1)));
     }
 
-    /// Starts the reconnect delay after losing a connection that was open for `lasted`. There is a delay even after a stable connection,
+    /// Starts the reconnect delay after losing a connection that was open for `connection_age`. There is a delay even after a stable connection,
     /// because all subscribers of a restarted node would otherwise reconnect at once.
-    pub(super) fn on_disconnect(&mut self, lasted: Duration) {
-        if lasted > STABLE_CONNECTION_AGE {
+    pub(super) fn on_disconnect(&mut self, connection_age: Duration) {
+        if connection_age > STABLE_CONNECTION_AGE {
             self.attempts = 1;
         }
         self.restart_delay();
@@ -103,14 +109,14 @@ impl Backoff {
 /// Returns a random reconnect delay whose upper bound grows exponentially with `attempt`. The jitter keeps the subscribers of a restarted
 /// node from reconnecting simultaneously.
 fn jittered_delay(attempt: u32) -> Duration {
-    let max_pause =
+    let max_delay =
         INITIAL_RETRY_DELAY.saturating_mul(1 << (attempt - 1).min(10)).min(MAX_RETRY_DELAY);
     let mut random = [0; 4];
     // Fall back to the longest delay if the system provides no random numbers.
     if getrandom::fill(&mut random).is_err() {
-        return max_pause;
+        return max_delay;
     }
-    max_pause.mul_f64(f64::from(u32::from_le_bytes(random)) / f64::from(u32::MAX))
+    max_delay.mul_f64(f64::from(u32::from_le_bytes(random)) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]
@@ -119,30 +125,33 @@ mod tests {
 
     #[test]
     fn each_event_is_new_once_whatever_overtook_it() {
-        let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
+        let mut place = FeedPosition { next_offset: Some(10), ..FeedPosition::default() };
         assert!(
             place.record_event(10, false)
                 && !place.record_event(10, false)
                 && !place.record_event(3, false)
         );
         assert!(place.record_event(20, true), "ahead of others");
-        assert!(place.record_event(11, false) && place.next == Some(12), "which are still missing");
+        assert!(
+            place.record_event(11, false) && place.next_offset == Some(12),
+            "which are still missing"
+        );
         assert!(!place.record_event(20, true) && !place.record_event(20, false), "in its turn");
-        assert_eq!((place.next, place.ahead.len()), (Some(21), 0));
+        assert_eq!((place.next_offset, place.early_offsets.len()), (Some(21), 0));
     }
 
     #[test]
     fn offsets_of_another_epoch_are_new_again() {
         let mut place = FeedPosition::default();
         place.on_connect(1, 10);
-        assert_eq!(place.next, Some(10), "nothing is missed before the first event");
+        assert_eq!(place.next_offset, Some(10), "nothing is missed before the first event");
         assert!(place.record_event(12, true));
         place.on_connect(2, 40);
-        assert_eq!((place.epoch, place.next), (Some(2), Some(0)), "until the gap has come");
+        assert_eq!((place.epoch, place.next_offset), (Some(2), Some(0)), "until the gap has come");
         place.skip(12, true);
         assert!(place.record_event(12, false));
         // Without an epoch to compare, only the gap shows the restart.
-        let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
+        let mut place = FeedPosition { next_offset: Some(10), ..FeedPosition::default() };
         assert!(place.record_event(12, true));
         place.skip(1, true);
         assert!(place.record_event(12, false), "another event than the one that overtook");

@@ -62,9 +62,10 @@ pub async fn put_file(
     options: &PutOptions,
     progress: Arc<dyn Progress>,
 ) -> Result<Fetched, ClientError> {
-    let failed = |source| ClientError::File { act: "opening", path: path.to_path_buf(), source };
-    let file = File::open(path).await.map_err(failed)?;
-    let metadata = file.metadata().await.map_err(failed)?;
+    let file_error =
+        |source| ClientError::File { act: "opening", path: path.to_path_buf(), source };
+    let file = File::open(path).await.map_err(file_error)?;
+    let metadata = file.metadata().await.map_err(file_error)?;
     // Pipes, devices and files in /proc have no known length.
     if metadata.is_file() && metadata.len() > 0 {
         let len = metadata.len();
@@ -77,11 +78,12 @@ pub async fn put_file(
 
 /// Computes a file's SHA-256 in hex, as [`put_file`] returns it. The node uses the first 32 digits as the object's `ETag`.
 pub async fn digest_of_file(path: &Path) -> Result<String, ClientError> {
-    let failed = |source| ClientError::File { act: "reading", path: path.to_path_buf(), source };
-    let mut file = File::open(path).await.map_err(failed)?;
-    let mut hash = Sha256::new();
-    hash_existing_bytes(&mut file, &mut hash).await.map_err(failed)?;
-    Ok(HEXLOWER.encode(&hash.finalize()))
+    let file_error =
+        |source| ClientError::File { act: "reading", path: path.to_path_buf(), source };
+    let mut file = File::open(path).await.map_err(file_error)?;
+    let mut hasher = Sha256::new();
+    hash_existing_bytes(&mut file, &mut hasher).await.map_err(file_error)?;
+    Ok(HEXLOWER.encode(&hasher.finalize()))
 }
 
 /// Uploads standard input to the node under `key`.
@@ -107,39 +109,39 @@ async fn put(
         progress.total(len);
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
     }
-    let hash = Arc::new(Mutex::new((Sha256::new(), 0u64)));
-    let state = (source, BytesMut::new(), hash.clone(), progress);
-    let pieces = futures_util::stream::try_unfold(
+    let hash_state = Arc::new(Mutex::new((Sha256::new(), 0u64)));
+    let state = (source, BytesMut::new(), hash_state.clone(), progress);
+    let chunks = futures_util::stream::try_unfold(
         state,
-        |(mut source, mut buffer, hash, progress)| async move {
+        |(mut source, mut buffer, hash_state, progress)| async move {
             buffer.reserve(PIECE_BYTES);
             if source.read_buf(&mut buffer).await? == 0 {
                 return Ok(None);
             }
-            let piece = buffer.split().freeze();
+            let chunk = buffer.split().freeze();
             {
-                let mut hash = hash.lock().unwrap_or_else(PoisonError::into_inner);
-                hash.0.update(&piece);
-                hash.1 += piece.len() as u64;
-                progress.done(hash.1);
+                let mut hash_state = hash_state.lock().unwrap_or_else(PoisonError::into_inner);
+                hash_state.0.update(&chunk);
+                hash_state.1 += chunk.len() as u64;
+                progress.done(hash_state.1);
             }
-            Ok(Some((piece, (source, buffer, hash, progress))))
+            Ok(Some((chunk, (source, buffer, hash_state, progress))))
         },
     );
-    let reply = client
+    let response = client
         .expect_success(
             Method::PUT,
             key,
             &Client::key_path(key),
             headers,
-            Some(body_from_stream(pieces)),
+            Some(body_from_stream(chunks)),
         )
         .await?;
     let (sha256, bytes) = {
-        let mut hash = hash.lock().unwrap_or_else(PoisonError::into_inner);
-        (HEXLOWER.encode(&std::mem::take(&mut hash.0).finalize()), hash.1)
+        let mut hash_state = hash_state.lock().unwrap_or_else(PoisonError::into_inner);
+        (HEXLOWER.encode(&std::mem::take(&mut hash_state.0).finalize()), hash_state.1)
     };
-    match reply.header(header::ETAG) {
+    match response.header(header::ETAG) {
         Some(etag) if etag.trim_matches('"') == &sha256[..32] => {
             Ok(Fetched { bytes, resumed: 0, sha256 })
         }
@@ -203,46 +205,48 @@ pub(crate) async fn download_to_file(
     path: &Path,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
-    let part = with_suffix(path, ".part");
-    let note = with_suffix(path, ".part.json");
-    let failed = |act, path: &Path| {
+    let part_path = with_suffix(path, ".part");
+    let state_path = with_suffix(path, ".part.json");
+    let file_error = |act, path: &Path| {
         let path = path.to_path_buf();
         move |source| ClientError::File { act, path, source }
     };
-    if tokio::fs::metadata(path).await.is_ok_and(|found| !found.is_file()) {
+    if tokio::fs::metadata(path).await.is_ok_and(|metadata| !metadata.is_file()) {
         // The target is not a regular file, but for example a device or a pipe. Write to it directly, because a rename would replace it.
-        let opened = OpenOptions::new().write(true).open(path).await;
-        let file = opened.map_err(failed("opening", path))?;
+        let open_result = OpenOptions::new().write(true).open(path).await;
+        let file = open_result.map_err(file_error("opening", path))?;
         return download_to_writer(client, key, file, progress).await;
     }
-    let mut file =
-        open_locked(&part).await.map_err(failed("locking (does another get write it?)", &part))?;
-    let mut hash = Sha256::new();
-    let known = read_resume_state(&note, key).await;
-    let have = match &known {
-        Some(_) => {
-            hash_existing_bytes(&mut file, &mut hash).await.map_err(failed("reading", &part))?
-        }
+    let mut file = open_locked(&part_path)
+        .await
+        .map_err(file_error("locking (does another get write it?)", &part_path))?;
+    let mut hasher = Sha256::new();
+    let resume_state = read_resume_state(&state_path, key).await;
+    let downloaded_len = match &resume_state {
+        Some(_) => hash_existing_bytes(&mut file, &mut hasher)
+            .await
+            .map_err(file_error("reading", &part_path))?,
         None => 0,
     };
-    if known.is_none() {
-        file.set_len(0).await.map_err(failed("emptying", &part))?;
+    if resume_state.is_none() {
+        file.set_len(0).await.map_err(file_error("emptying", &part_path))?;
     }
-    let mut sink = FileSink { file, note: &note, key };
-    let fetched = fetch(client, key, &mut sink, have, known, hash, progress).await;
-    if let Err(ClientError::Digest { .. }) = fetched {
+    let mut sink = FileSink { file, state_path: &state_path, key };
+    let download =
+        fetch(client, key, &mut sink, downloaded_len, resume_state, hasher, progress).await;
+    if let Err(ClientError::Digest { .. }) = download {
         // The received bytes failed verification. Delete them and the resume metadata, so that the next attempt starts from the beginning.
-        for useless in [&note, &part] {
-            drop(tokio::fs::remove_file(useless).await);
+        for stale_path in [&state_path, &part_path] {
+            drop(tokio::fs::remove_file(stale_path).await);
         }
     }
-    let fetched = fetched?;
+    let download = download?;
     // Call `flush` first, because `sync_all` does not report the failure of a background write.
-    sink.file.flush().await.map_err(failed("writing", &part))?;
-    sink.file.sync_all().await.map_err(failed("writing", &part))?;
-    tokio::fs::rename(&part, path).await.map_err(failed("renaming", &part))?;
-    drop(tokio::fs::remove_file(&note).await);
-    Ok(fetched)
+    sink.file.flush().await.map_err(file_error("writing", &part_path))?;
+    sink.file.sync_all().await.map_err(file_error("writing", &part_path))?;
+    tokio::fs::rename(&part_path, path).await.map_err(file_error("renaming", &part_path))?;
+    drop(tokio::fs::remove_file(&state_path).await);
+    Ok(download)
 }
 
 /// Creates or opens a file and locks it. Fails if another process holds the lock.
@@ -253,8 +257,9 @@ async fn open_locked(path: &Path) -> std::io::Result<File> {
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
         // Check that `path` still refers to the locked file, and retry if not. The previous lock holder may have renamed the file after we
         // opened it.
-        let named = tokio::fs::metadata(path).await.map(|named| named.ino()).ok();
-        if named == Some(file.metadata().await?.ino()) {
+        let file_at_path =
+            tokio::fs::metadata(path).await.map(|file_at_path| file_at_path.ino()).ok();
+        if file_at_path == Some(file.metadata().await?.ino()) {
             return Ok(file);
         }
     }
@@ -279,50 +284,61 @@ pub(crate) async fn download_to_writer(
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
     let mut sink = StreamSink { writer };
-    let fetched = fetch(client, key, &mut sink, 0, None, Sha256::new(), progress).await?;
-    let flushed = sink.writer.flush().await;
-    flushed.map_err(|source| ClientError::File {
+    let download = fetch(client, key, &mut sink, 0, None, Sha256::new(), progress).await?;
+    let flush_result = sink.writer.flush().await;
+    flush_result.map_err(|source| ClientError::File {
         act: "writing",
         path: PathBuf::from(STANDARD_OUTPUT),
         source,
     })?;
-    Ok(fetched)
+    Ok(download)
 }
 
 /// The destination of a download.
 trait Sink {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError>;
-    /// Tells the sink that the next bytes start the object version that `partial` describes. `restart` is true if the sink already has
+    /// Tells the sink that the next bytes start the object version that `resume_state` describes. `is_restart` is true if the sink already has
     /// bytes from an earlier response, which are now invalid.
-    async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError>;
+    async fn identify(
+        &mut self,
+        resume_state: &Partial,
+        is_restart: bool,
+    ) -> Result<(), ClientError>;
 }
 
 struct FileSink<'a> {
     file: File,
-    note: &'a Path,
+    state_path: &'a Path,
     key: &'a str,
 }
 
 impl Sink for FileSink<'_> {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let failed = |source| ClientError::File {
+        let file_error = |source| ClientError::File {
             act: "writing",
-            path: self.note.with_extension(""),
+            path: self.state_path.with_extension(""),
             source,
         };
-        self.file.write_all(bytes).await.map_err(failed)
+        self.file.write_all(bytes).await.map_err(file_error)
     }
 
-    async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError> {
-        let failed =
-            |source| ClientError::File { act: "writing", path: self.note.to_path_buf(), source };
-        if restart {
-            self.file.set_len(0).await.map_err(failed)?;
-            self.file.rewind().await.map_err(failed)?;
+    async fn identify(
+        &mut self,
+        resume_state: &Partial,
+        is_restart: bool,
+    ) -> Result<(), ClientError> {
+        let file_error = |source| ClientError::File {
+            act: "writing",
+            path: self.state_path.to_path_buf(),
+            source,
+        };
+        if is_restart {
+            self.file.set_len(0).await.map_err(file_error)?;
+            self.file.rewind().await.map_err(file_error)?;
         }
-        debug_assert_eq!(self.key, partial.key);
-        let text = serde_json::to_vec(partial).map_err(|error| failed(error.into()))?;
-        tokio::fs::write(self.note, text).await.map_err(failed)
+        debug_assert_eq!(self.key, resume_state.key);
+        let text = serde_json::to_vec(resume_state).map_err(|error| file_error(error.into()))?;
+        tokio::fs::write(self.state_path, text).await.map_err(file_error)
     }
 }
 
@@ -332,18 +348,22 @@ struct StreamSink<W> {
 
 impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let failed = |source| ClientError::File {
+        let file_error = |source| ClientError::File {
             act: "writing",
             path: PathBuf::from(STANDARD_OUTPUT),
             source,
         };
-        self.writer.write_all(bytes).await.map_err(failed)
+        self.writer.write_all(bytes).await.map_err(file_error)
     }
 
-    async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError> {
-        if restart {
+    async fn identify(
+        &mut self,
+        resume_state: &Partial,
+        is_restart: bool,
+    ) -> Result<(), ClientError> {
+        if is_restart {
             let what = "the object changed while it was being fetched";
-            return Err(ClientError::Digest { key: partial.key.clone(), what });
+            return Err(ClientError::Digest { key: resume_state.key.clone(), what });
         }
         Ok(())
     }
@@ -351,28 +371,29 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 
 /// The count and the running hash of the bytes downloaded so far.
 struct Received {
-    /// Number of bytes downloaded so far, including the `resumed` bytes.
-    have: u64,
+    /// Number of bytes downloaded so far, including the `resumed_len` bytes.
+    downloaded_len: u64,
     /// Number of bytes reused from an earlier, interrupted download.
-    resumed: u64,
-    hash: Sha256,
+    resumed_len: u64,
+    hasher: Sha256,
 }
 
 async fn fetch(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
-    have: u64,
-    mut known: Option<Partial>,
-    hash: Sha256,
+    downloaded_len: u64,
+    mut resume_state: Option<Partial>,
+    hasher: Sha256,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
-    let mut received = Received { have, resumed: have, hash };
+    let mut received = Received { downloaded_len, resumed_len: downloaded_len, hasher };
     let mut retries = 0;
-    let mut pause = INITIAL_RETRY_DELAY;
+    let mut retry_delay = INITIAL_RETRY_DELAY;
     loop {
-        let before = received.have;
-        let outcome = fetch_remaining(client, key, sink, &mut received, &mut known, progress).await;
+        let previous_len = received.downloaded_len;
+        let outcome =
+            fetch_remaining(client, key, sink, &mut received, &mut resume_state, progress).await;
         match outcome {
             Ok(()) => break,
             Err(
@@ -380,121 +401,132 @@ async fn fetch(
                 | ClientError::Connect { .. }
                 | ClientError::Silent { .. }),
             ) => {
-                retries = if received.have > before { 0 } else { retries + 1 };
+                retries = if received.downloaded_len > previous_len { 0 } else { retries + 1 };
                 if retries >= MAX_RETRIES
-                    || (known.is_none() && matches!(error, ClientError::Connect { .. }))
+                    || (resume_state.is_none() && matches!(error, ClientError::Connect { .. }))
                 {
                     return Err(error);
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(Duration::from_secs(2));
+                tokio::time::sleep(retry_delay).await;
+                retry_delay = (retry_delay * 2).min(Duration::from_secs(2));
             }
             Err(error) => return Err(error),
         }
     }
-    let Received { have, resumed, hash } = received;
-    let sha256 = HEXLOWER.encode(&hash.finalize());
-    let has_digest = known.as_ref().is_none_or(|known| !known.is_of_origin);
-    let etag = known.map(|known| known.etag).unwrap_or_default();
+    let Received { downloaded_len, resumed_len, hasher } = received;
+    let sha256 = HEXLOWER.encode(&hasher.finalize());
+    let has_digest = resume_state.as_ref().is_none_or(|resume_state| !resume_state.is_of_origin);
+    let etag = resume_state.map(|resume_state| resume_state.etag).unwrap_or_default();
     if has_digest && etag.trim_matches('"') != &sha256[..32] {
         return Err(ClientError::Digest {
             key: key.to_owned(),
             what: "the bytes received do not match the object's digest",
         });
     }
-    Ok((Fetched { bytes: have, resumed, sha256 }, has_digest))
+    Ok((Fetched { bytes: downloaded_len, resumed: resumed_len, sha256 }, has_digest))
 }
 
-/// Makes one attempt to download the rest of the object into `sink`. `known` describes the object version that the `received` bytes belong
-/// to. If the node sends the whole object instead, the download restarts and `known` is replaced.
+/// Makes one attempt to download the rest of the object into `sink`. `resume_state` describes the object version that the `received` bytes belong
+/// to. If the node sends the whole object instead, the download restarts and `resume_state` is replaced.
 async fn fetch_remaining(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
     received: &mut Received,
-    known: &mut Option<Partial>,
+    resume_state: &mut Option<Partial>,
     progress: &dyn Progress,
 ) -> Result<(), ClientError> {
-    let Received { have, resumed, hash } = received;
+    let Received { downloaded_len, resumed_len, hasher } = received;
     let target = Client::key_path(key);
-    let resumable = known.as_ref().filter(|known| !known.etag.is_empty());
-    if let Some(complete) = resumable.filter(|known| known.total == *have) {
+    let resumable_state =
+        resume_state.as_ref().filter(|resume_state| !resume_state.etag.is_empty());
+    if let Some(complete_state) =
+        resumable_state.filter(|resume_state| resume_state.total == *downloaded_len)
+    {
         // All bytes are already downloaded. Check with a HEAD request that the object has not been replaced or removed since.
-        let reply = client.send(Method::HEAD, &target, HeaderMap::new(), None).await?;
-        if !reply.status.is_success() {
-            return Err(error_from_reply(Method::HEAD, key, reply).await);
+        let response = client.send(Method::HEAD, &target, HeaderMap::new(), None).await?;
+        if !response.status.is_success() {
+            return Err(error_from_reply(Method::HEAD, key, response).await);
         }
-        if reply.header(header::ETAG) == Some(&complete.etag) {
+        if response.header(header::ETAG) == Some(&complete_state.etag) {
             return Ok(());
         }
     }
     let mut headers = HeaderMap::new();
-    if let Some(known) = resumable.filter(|known| *have > 0 && *have < known.total) {
-        let range = HeaderValue::try_from(format!("bytes={have}-")).ok();
-        let etag = HeaderValue::try_from(&known.etag).ok();
+    if let Some(resume_state) = resumable_state
+        .filter(|resume_state| *downloaded_len > 0 && *downloaded_len < resume_state.total)
+    {
+        let range = HeaderValue::try_from(format!("bytes={downloaded_len}-")).ok();
+        let etag = HeaderValue::try_from(&resume_state.etag).ok();
         if let Some((range, etag)) = range.zip(etag) {
             headers.insert(header::RANGE, range);
             headers.insert(header::IF_RANGE, etag);
         }
     }
     let has_range = !headers.is_empty();
-    let mut reply = client.send(Method::GET, &target, headers, None).await?;
-    match reply.status {
+    let mut response = client.send(Method::GET, &target, headers, None).await?;
+    match response.status {
         StatusCode::PARTIAL_CONTENT if has_range => {
             // Check the `ETag` and range of an origin's response. The origin may ignore `If-Range` and send part of a newer version, and
             // there is no digest to detect that later.
-            if known.as_ref().is_some_and(|known| {
-                known.is_of_origin && !is_remaining_range(&reply, known, *have)
+            if resume_state.as_ref().is_some_and(|resume_state| {
+                resume_state.is_of_origin
+                    && !is_remaining_range(&response, resume_state, *downloaded_len)
             }) {
                 let what = "the object changed while it was being fetched";
                 return Err(ClientError::Digest { key: key.to_owned(), what });
             }
         }
-        status if is_part(status, &reply.headers) => {
+        status if is_part(status, &response.headers) => {
             let reason = "it has only a part of the file; check how the origin handles ranges";
             return Err(ClientError::Answer { reason });
         }
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
-            let partial = partial_from_reply(&reply, key)?;
-            let restart = *have > 0;
-            *have = 0;
-            *resumed = 0;
-            *hash = Sha256::new();
-            sink.identify(&partial, restart).await?;
-            *known = Some(partial);
+            let new_state = partial_from_reply(&response, key)?;
+            let is_restart = *downloaded_len > 0;
+            *downloaded_len = 0;
+            *resumed_len = 0;
+            *hasher = Sha256::new();
+            sink.identify(&new_state, is_restart).await?;
+            *resume_state = Some(new_state);
         }
-        _ => return Err(error_from_reply(Method::GET, key, reply).await),
+        _ => return Err(error_from_reply(Method::GET, key, response).await),
     }
-    progress.total(known.as_ref().map_or(0, |known| known.total));
-    while let Some(piece) = reply.chunk().await {
-        let piece: Bytes = piece?;
-        sink.put(&piece).await?;
-        hash.update(&piece);
-        *have += piece.len() as u64;
-        progress.done(*have);
+    progress.total(resume_state.as_ref().map_or(0, |resume_state| resume_state.total));
+    while let Some(chunk) = response.chunk().await {
+        let chunk: Bytes = chunk?;
+        sink.put(&chunk).await?;
+        hasher.update(&chunk);
+        *downloaded_len += chunk.len() as u64;
+        progress.done(*downloaded_len);
     }
     Ok(())
 }
 
-/// Whether the 206 response `reply` is for the object version `known` and covers exactly the bytes from offset `have` to the end.
-fn is_remaining_range(reply: &Reply, known: &Partial, have: u64) -> bool {
-    let range = format!("bytes {have}-{}/{}", known.total.saturating_sub(1), known.total);
-    reply.header(header::ETAG) == Some(known.etag.as_str())
-        && reply.header(header::CONTENT_RANGE) == Some(range.as_str())
+/// Whether the 206 response `response` is for the object version `resume_state` and covers exactly the bytes from offset `downloaded_len` to the end.
+fn is_remaining_range(response: &Reply, resume_state: &Partial, downloaded_len: u64) -> bool {
+    let range = format!(
+        "bytes {downloaded_len}-{}/{}",
+        resume_state.total.saturating_sub(1),
+        resume_state.total
+    );
+    response.header(header::ETAG) == Some(resume_state.etag.as_str())
+        && response.header(header::CONTENT_RANGE) == Some(range.as_str())
 }
 
-fn partial_from_reply(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
+fn partial_from_reply(response: &Reply, key: &str) -> Result<Partial, ClientError> {
     let key = key.to_owned();
-    let etag = reply.header(header::ETAG);
-    let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
+    let etag = response.header(header::ETAG);
+    let total: Option<u64> =
+        response.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
     // Use `Cache-Status` to tell uploaded objects from origin responses. An uploaded object has exactly one of these three values. For an
     // origin response, the node adds the lifetime or its reason for contacting the origin.
-    let is_of_route =
-        |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|unrouted| unrouted != status);
-    if reply.cache_status().is_some_and(is_of_route) {
+    let is_routed =
+        |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|own_status| own_status != status);
+    if response.cache_status().is_some_and(is_routed) {
         // Resuming needs a strong `ETag`, because `If-Range` does not accept a weak one.
-        let strong = etag.filter(|etag| etag.starts_with('"') && total.is_some());
-        let etag = strong.unwrap_or_default().to_owned();
+        let strong_etag = etag.filter(|etag| etag.starts_with('"') && total.is_some());
+        let etag = strong_etag.unwrap_or_default().to_owned();
         return Ok(Partial { key, etag, total: total.unwrap_or(0), is_of_origin: true });
     }
     let etag = etag.ok_or(ClientError::Answer { reason: "an object has no ETag" })?;
@@ -502,21 +534,21 @@ fn partial_from_reply(reply: &Reply, key: &str) -> Result<Partial, ClientError> 
     Ok(Partial { key, etag: etag.to_owned(), total, is_of_origin: false })
 }
 
-async fn read_resume_state(note: &Path, key: &str) -> Option<Partial> {
-    let text = tokio::fs::read(note).await.ok()?;
-    serde_json::from_slice::<Partial>(&text).ok().filter(|partial| partial.key == key)
+async fn read_resume_state(state_path: &Path, key: &str) -> Option<Partial> {
+    let text = tokio::fs::read(state_path).await.ok()?;
+    serde_json::from_slice::<Partial>(&text).ok().filter(|resume_state| resume_state.key == key)
 }
 
-async fn hash_existing_bytes(file: &mut File, hash: &mut Sha256) -> std::io::Result<u64> {
+async fn hash_existing_bytes(file: &mut File, hasher: &mut Sha256) -> std::io::Result<u64> {
     let mut buffer = vec![0; PIECE_BYTES];
-    let mut total = 0;
+    let mut total_len = 0;
     loop {
-        let read = file.read(&mut buffer).await?;
-        if read == 0 {
-            return Ok(total);
+        let read_len = file.read(&mut buffer).await?;
+        if read_len == 0 {
+            return Ok(total_len);
         }
-        hash.update(&buffer[..read]);
-        total += read as u64;
+        hasher.update(&buffer[..read_len]);
+        total_len += read_len as u64;
     }
 }
 

@@ -25,18 +25,21 @@ pub(super) fn build_tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, S
         })?;
         return Ok(builder.with_no_client_auth());
     };
-    let refused = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let listed = pem::certificates(path).map_err(|error| refused(&error))?;
+    let error_message = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let certificates = pem::certificates(path).map_err(|error| error_message(&error))?;
     let mut roots = RootCertStore::empty();
-    for certificate in &listed {
-        roots.add(certificate.clone()).map_err(|error| refused(&error))?;
+    for certificate in &certificates {
+        roots.add(certificate.clone()).map_err(|error| error_message(&error))?;
     }
-    let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+    let ca_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
-        .map_err(|error| refused(&error))?;
+        .map_err(|error| error_message(&error))?;
     Ok(builder
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ListedVerifier::of_nodes(authorities, listed)))
+        .with_custom_certificate_verifier(Arc::new(ListedVerifier::of_nodes(
+            ca_verifier,
+            certificates,
+        )))
         .with_no_client_auth())
 }
 

@@ -51,10 +51,10 @@ impl KeyParts {
         {
             parts.id = Some(id.to_owned());
             parts.secret = Some(secret.to_owned());
-        } else if let [names, rows @ ..] = &lines[..]
-            && names.split([',', ';']).any(is_id)
+        } else if let [header_row, rows @ ..] = &lines[..]
+            && header_row.split([',', ';']).any(is_id)
         {
-            parts.add_csv(names, rows)?;
+            parts.add_csv(header_row, rows)?;
         } else {
             parts.add_assignments(&lines)?;
         }
@@ -71,15 +71,15 @@ impl KeyParts {
 
     /// Collects S3 credential fields from a CSV file of the AWS console. Also accepts semicolons, which Excel uses as separators in some
     /// locales.
-    fn add_csv(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
-        let separator = if names.contains(',') { ',' } else { ';' };
+    fn add_csv(&mut self, header_row: &str, rows: &[&str]) -> Result<(), &'static str> {
+        let separator = if header_row.contains(',') { ',' } else { ';' };
         rows.iter().try_for_each(|row| {
-            if row.matches(separator).count() != names.matches(separator).count() {
+            if row.matches(separator).count() != header_row.matches(separator).count() {
                 return Err(
                     "has a row that does not fit its column names; write KEY_ID:SECRET in it",
                 );
             }
-            let mut cells = names.split(separator).zip(row.split(separator));
+            let mut cells = header_row.split(separator).zip(row.split(separator));
             cells.try_for_each(|(name, value)| self.add(name, unquoted(value)))
         })
     }
@@ -90,10 +90,11 @@ impl KeyParts {
             return Err(SEVERAL_KEYS_ERROR);
         }
         for line in lines {
-            let command = ["export ", "set ", "$env:"]
+            let assignment = ["export ", "set ", "$env:"]
                 .into_iter()
-                .find_map(|start| strip_prefix_ignore_case(line, start));
-            if let Some((name, value)) = unquoted(command.unwrap_or(line)).split_once(['=', ':']) {
+                .find_map(|prefix| strip_prefix_ignore_case(line, prefix));
+            if let Some((name, value)) = unquoted(assignment.unwrap_or(line)).split_once(['=', ':'])
+            {
                 self.add(name, unquoted(value))?;
             }
         }
@@ -102,7 +103,7 @@ impl KeyParts {
 
     /// Sets the credential field called `name`. Ignores unrelated names, such as `region`.
     fn add(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let part = match &*normalize_name(name) {
+        let field = match &*normalize_name(name) {
             _ if value.is_empty() => return Ok(()),
             "accesskeyid" | "accesskey" => &mut self.id,
             "secretaccesskey" | "secretkey" => &mut self.secret,
@@ -117,7 +118,7 @@ impl KeyParts {
         if !is_word || is_placeholder(value) || has_stray_quote(value) {
             return Err(STRAY_TEXT_ERROR);
         }
-        if part.get_or_insert_with(|| value.to_owned()) == value {
+        if field.get_or_insert_with(|| value.to_owned()) == value {
             Ok(())
         } else {
             Err(SEVERAL_KEYS_ERROR)

@@ -10,29 +10,31 @@ pub(super) const SEPARATOR: &str = "\n";
 
 /// Reads lines of `FILE` or `FILE=SIZE`. Returns at least one disk.
 pub(super) fn parse_disks(text: &str) -> Result<Vec<DiskSettings>, String> {
-    let mut all: Vec<DiskSettings> = Vec::new();
+    let mut disks: Vec<DiskSettings> = Vec::new();
     for disk in text.split(SEPARATOR).filter(|line| !line.trim().is_empty()).map(parse_disk) {
-        if all.iter().any(|other| is_same(&other.path, &disk.path)) {
+        if disks.iter().any(|other| is_same(&other.path, &disk.path)) {
             return Err(format!("{} is named twice; name each disk once", disk.path.display()));
         }
-        all.push(disk);
+        disks.push(disk);
     }
-    if all.is_empty() || Path::new(text).exists() {
-        all = vec![DiskSettings { path: parse_path(text), size: None }];
+    if disks.is_empty() || Path::new(text).exists() {
+        disks = vec![DiskSettings { path: parse_path(text), size: None }];
     }
-    Ok(all)
+    Ok(disks)
 }
 
 /// Parses `FILE` or `FILE=SIZE`. A path may itself contain `=`. So if `SIZE` has no unit, or if the whole line names an existing file, the
 /// whole line is taken as the path.
 fn parse_disk(line: &str) -> DiskSettings {
-    let whole = parse_path(line);
-    let sized = line.rsplit_once('=').filter(|(file, bytes)| {
-        !file.is_empty() && bytes.contains(char::is_alphabetic) && !whole.exists()
+    let line_as_path = parse_path(line);
+    let path_and_size = line.rsplit_once('=').filter(|(file, size_text)| {
+        !file.is_empty() && size_text.contains(char::is_alphabetic) && !line_as_path.exists()
     });
-    match sized.and_then(|(file, bytes)| Some((parse_path(file), size(bytes).ok()?))) {
+    match path_and_size
+        .and_then(|(file, size_text)| Some((parse_path(file), size(size_text).ok()?)))
+    {
         Some((path, size)) => DiskSettings { path, size: Some(size) },
-        None => DiskSettings { path: whole, size: None },
+        None => DiskSettings { path: line_as_path, size: None },
     }
 }
 

@@ -37,21 +37,21 @@ pub(crate) struct ConfigFile {
     /// The options set in the file. Values of the wrong TOML type are omitted, but other invalid values are included.
     pub(crate) options: ServeOptions,
     /// The file's routes, and its options that are not part of [`ServeOptions`].
-    pub(crate) more: MoreOptions,
+    pub(crate) more_options: MoreOptions,
     /// The file's errors and warnings, sorted by line.
     pub(crate) findings: Vec<ConfigFinding>,
     /// The `(line, column)` of each setting's value, keyed by the setting's name. A file path inside a table has its own entry, keyed by
     /// table name and path, such as `"token /etc/ci.token"`.
-    places: BTreeMap<String, (usize, usize)>,
+    positions: BTreeMap<String, (usize, usize)>,
 }
 
 impl ConfigFile {
-    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
-    pub(crate) fn read(named: Option<&Path>) -> Result<Self, ConfigError> {
-        let path = named.unwrap_or(Path::new(DEFAULT_FILE)).to_path_buf();
+    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    pub(crate) fn read(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
+        let path = explicit_path.unwrap_or(Path::new(DEFAULT_FILE)).to_path_buf();
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Self { path, ..Self::from_bytes(&bytes) }),
-            Err(error) if named.is_none() && error.kind() == ErrorKind::NotFound => {
+            Err(error) if explicit_path.is_none() && error.kind() == ErrorKind::NotFound => {
                 Ok(Self { path, ..Self::default() })
             }
             Err(source) => Err(ConfigError::Unreadable { path, source }),
@@ -70,28 +70,29 @@ impl ConfigFile {
         Err(ConfigError::File { path: self.path, message: messages.join("; ") })
     }
 
-    /// Drops the errors and warnings about the settings in `replaced`, which flags or environment variables override.
-    pub(crate) fn drop_overridden_findings(&mut self, replaced: &toml::Table) {
-        let is_replaced = |finding: &ConfigFinding| {
-            finding.setting.as_ref().is_some_and(|name| replaced.contains_key(name))
+    /// Drops the errors and warnings about the settings in `overrides`, which flags or environment variables override.
+    pub(crate) fn drop_overridden_findings(&mut self, overrides: &toml::Table) {
+        let is_overridden = |finding: &ConfigFinding| {
+            finding.setting.as_ref().is_some_and(|name| overrides.contains_key(name))
         };
-        self.findings.retain(|finding| !is_replaced(finding));
+        self.findings.retain(|finding| !is_overridden(finding));
     }
 
     /// Adds an error or warning that was found after parsing, at the line and column of the value of `setting`.
     pub(crate) fn add_finding(&mut self, setting: &str, message: String, is_warning: bool) {
-        let (line, column) = self.places.get(setting).copied().unwrap_or((1, 1));
+        let (line, column) = self.positions.get(setting).copied().unwrap_or((1, 1));
         self.findings.push(ConfigFinding { line, column, message, is_warning, setting: None });
         self.findings.sort_by_key(|finding| (finding.line, finding.column));
     }
 
     /// Adds a warning for each token file that all users can read.
     pub(crate) fn check_token_files(&mut self) {
-        for file in NamedFile::all(&options::as_table(&self.options, &self.more)) {
+        for file in NamedFile::all(&options::as_table(&self.options, &self.more_options)) {
             let Some(warning) = file.warning() else { continue };
-            let in_table = format!("{} {}", file.setting, file.name);
-            let place = if self.places.contains_key(&in_table) { in_table } else { file.setting };
-            self.add_finding(&place, warning, true);
+            let table_key = format!("{} {}", file.setting, file.name);
+            let position_key =
+                if self.positions.contains_key(&table_key) { table_key } else { file.setting };
+            self.add_finding(&position_key, warning, true);
         }
     }
 
@@ -112,11 +113,11 @@ impl ConfigFile {
     }
 
     pub(super) fn from_text(text: &str) -> Self {
-        let mut found = ConfigFindings::new(text);
+        let mut findings = ConfigFindings::new(text);
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
-            let at = error.span().unwrap_or(text.len()..text.len());
-            let message = match text.get(at.start..).and_then(|rest| rest.chars().next()) {
+            let span = error.span().unwrap_or(text.len()..text.len());
+            let message = match text.get(span.start..).and_then(|rest| rest.chars().next()) {
                 // Give specific messages for look-alike characters, which come from web pages or word processors and are hard to spot.
                 Some('\u{a0}') => "a no-break space stands here; type a plain one",
                 Some('“' | '”' | '„' | '‘' | '’') => {
@@ -124,13 +125,13 @@ impl ConfigFile {
                 }
                 _ => error.message(),
             };
-            found.add_error(&at, message);
+            findings.add_error(&span, message);
         }
         let mut file = Self::default();
         if errors.is_empty() {
-            file.load_table(table.get_ref(), &mut found);
+            file.load_table(table.get_ref(), &mut findings);
         }
-        file.findings = found.finish();
+        file.findings = findings.finish();
         file
     }
 
@@ -138,136 +139,143 @@ impl ConfigFile {
         &mut self,
         name: &str,
         value: &Spanned<DeValue<'_>>,
-        found: &ConfigFindings<'_>,
+        findings: &ConfigFindings<'_>,
     ) {
-        self.places.insert(name.to_owned(), found.line_and_column(value.span().start));
+        self.positions.insert(name.to_owned(), findings.line_and_column(value.span().start));
         let items = value.get_ref().as_array().into_iter().flatten();
-        for (key, inner) in items.filter_map(|item| item.get_ref().as_table()).flatten() {
-            if let Some(file) = inner.get_ref().as_str().filter(|_| key.get_ref().ends_with("file"))
+        for (key, entry_value) in items.filter_map(|item| item.get_ref().as_table()).flatten() {
+            if let Some(file) =
+                entry_value.get_ref().as_str().filter(|_| key.get_ref().ends_with("file"))
             {
-                self.places
-                    .insert(format!("{name} {file}"), found.line_and_column(inner.span().start));
+                self.positions.insert(
+                    format!("{name} {file}"),
+                    findings.line_and_column(entry_value.span().start),
+                );
             }
         }
     }
 
-    fn load_table(&mut self, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
-        let known = options::keys();
-        let says_yes = |value: &Spanned<DeValue<'_>>| {
+    fn load_table(&mut self, table: &DeTable<'_>, findings: &mut ConfigFindings<'_>) {
+        let known_keys = options::keys();
+        let is_true = |value: &Spanned<DeValue<'_>>| {
             scalar_to_string(value.get_ref()).is_some_and(|text| parse_bool(&text) == Ok(true))
         };
         let is_member = table.contains_key("join")
             || table.contains_key("cluster_peers")
-            || table.get("cluster").is_some_and(says_yes);
+            || table.get("cluster").is_some_and(is_true);
         let mut options = toml::Table::new();
         let mut more = toml::Table::new();
         let mut routes = Vec::new();
         let mut tokens = Vec::new();
         for (key, value) in table {
             let name: &str = key.get_ref();
-            self.record_positions(name, value, found);
+            self.record_positions(name, value, findings);
             match name {
                 "route" => {
-                    let read = read_tables(key, value, found, |table, at, found| {
-                        route::read(table, at, &known, found)
-                    });
-                    routes.extend(
-                        read.map(|(at, typed, route)| (at, RouteOptions::new(typed, route))),
-                    );
+                    let parsed_tables =
+                        read_tables(key, value, findings, |table, span, findings| {
+                            route::read(table, span, &known_keys, findings)
+                        });
+                    routes.extend(parsed_tables.map(|(span, raw_table, route)| {
+                        (span, RouteOptions::new(raw_table, route))
+                    }));
                 }
                 "token" => {
-                    let read = read_tables(key, value, found, |table, at, found| {
-                        token::read(table, at, &known, found)
-                    });
-                    tokens.extend(
-                        read.map(|(at, typed, token)| (at, TokenOptions::new(typed, token))),
-                    );
+                    let parsed_tables =
+                        read_tables(key, value, findings, |table, span, findings| {
+                            token::read(table, span, &known_keys, findings)
+                        });
+                    tokens.extend(parsed_tables.map(|(span, raw_table, token)| {
+                        (span, TokenOptions::new(raw_table, token))
+                    }));
                 }
-                "routes" => found.add_error(&key.span(), "write [[route]] above each route"),
-                "tokens" => found.add_error(&key.span(), "write [[token]] above each token"),
-                _ if !known.contains(&name) => {
-                    found.add_error(&key.span(), keys::unknown_key_message(name, &known));
+                "routes" => findings.add_error(&key.span(), "write [[route]] above each route"),
+                "tokens" => findings.add_error(&key.span(), "write [[token]] above each token"),
+                _ if !known_keys.contains(&name) => {
+                    findings.add_error(&key.span(), keys::unknown_key_message(name, &known_keys));
                 }
                 _ if MoreOptions::ALL.iter().any(|setting| setting.key == name) => {
-                    read_option(name, value, &mut more, found, |more: MoreOptions| {
+                    read_option(name, value, &mut more, findings, |more: MoreOptions| {
                         more.settings().map(|_| None)
                     });
                 }
-                _ => read_option(name, value, &mut options, found, |mut options: ServeOptions| {
-                    options.settings()?;
-                    if options.cluster.is_some() || options.join.is_some() {
-                        return Ok(None);
-                    }
-                    // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an error
-                    // for a cluster member, but only a warning for a standalone node, which ignores it.
-                    options.cluster = Some("yes".to_owned());
-                    match options.settings() {
-                        Err(error) if is_member => Err(error),
-                        judged => Ok(judged.err()),
-                    }
-                }),
+                _ => {
+                    read_option(name, value, &mut options, findings, |mut options: ServeOptions| {
+                        options.settings()?;
+                        if options.cluster.is_some() || options.join.is_some() {
+                            return Ok(None);
+                        }
+                        // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an error
+                        // for a cluster member, but only a warning for a standalone node, which ignores it.
+                        options.cluster = Some("yes".to_owned());
+                        match options.settings() {
+                            Err(error) if is_member => Err(error),
+                            result => Ok(result.err()),
+                        }
+                    })
+                }
             }
         }
         // These conversions cannot fail, because `read_option` has already deserialized each option on its own.
         self.options = options.try_into().unwrap_or_default();
-        self.more = more.try_into().unwrap_or_default();
+        self.more_options = more.try_into().unwrap_or_default();
         // Report a missing setting that another setting requires, such as `tls_key` for `tls_cert`. The missing setting has no line in the
         // file, so point at the other one, which the message names.
         if let Err(ConfigError::Value { key, message }) = self.options.settings()
             && !table.contains_key(key)
-            && let Some((other, _)) =
-                table.iter().find(|(other, _)| message.contains(&**other.get_ref()))
+            && let Some((other_key, _)) =
+                table.iter().find(|(other_key, _)| message.contains(&**other_key.get_ref()))
         {
-            found.add_setting_error(&other.span(), key, format!("{key} {message}"));
+            findings.add_setting_error(&other_key.span(), key, format!("{key} {message}"));
         }
-        if let (Some(why), Some((key, _))) =
-            (self.more.host_header_warning(), table.get_key_value("host_header"))
+        if let (Some(warning), Some((key, _))) =
+            (self.more_options.host_header_warning(), table.get_key_value("host_header"))
         {
-            found.add_warning(&key.span(), format!("host_header {why}"));
+            findings.add_warning(&key.span(), format!("host_header {warning}"));
             // Tie the warning to `origin`, so that it is dropped if a flag supplies the origin.
-            found.attribute_to_setting(&key.span(), "origin");
+            findings.attribute_to_setting(&key.span(), "origin");
         }
-        let more = self.more.settings().unwrap_or_default();
-        for (at, token) in &tokens {
+        let more = self.more_options.settings().unwrap_or_default();
+        for (span, token) in &tokens {
             if token.settings().is_needless(&more.private) {
-                found.add_warning(at, "this token allows nothing, because reading its paths needs no token; add them to private, such as private = \"/\"");
-                found.attribute_to_setting(at, "private");
+                findings.add_warning(span, "this token allows nothing, because reading its paths needs no token; add them to private, such as private = \"/\"");
+                findings.attribute_to_setting(span, "private");
             }
         }
-        for (at, route) in routes.iter().filter(|_| more.allow_clients.is_empty()) {
-            warn_of_open_credentials(route.settings(), &more.private, at, found);
+        for (span, route) in routes.iter().filter(|_| more.allow_clients.is_empty()) {
+            warn_of_open_credentials(route.settings(), &more.private, span, findings);
         }
-        let last = more.routes;
-        let mut order: Vec<(Range<usize>, &RouteSettings)> =
-            routes.iter().map(|(at, route)| (at.clone(), route.settings())).collect();
-        for route in &last {
+        let shorthand_routes = more.routes;
+        let mut ordered_routes: Vec<(Range<usize>, &RouteSettings)> =
+            routes.iter().map(|(span, route)| (span.clone(), route.settings())).collect();
+        for route in &shorthand_routes {
             let key = if route.mirror.is_some() { "mirror" } else { "origin" };
-            let Some(at) = table.get(key).map(Spanned::span) else { continue };
-            route.origins.iter().for_each(|origin| warn_of_missing_folder(origin, &at, found));
-            order.push((at, route));
+            let Some(span) = table.get(key).map(Spanned::span) else { continue };
+            route.origins.iter().for_each(|origin| warn_of_missing_folder(origin, &span, findings));
+            ordered_routes.push((span, route));
         }
-        warn_of_route_conflicts(&order, found);
+        warn_of_route_conflicts(&ordered_routes, findings);
         for key in ["mirror", "origin"] {
             if let Some(value) = table.get(key) {
-                found.attribute_to_setting(&value.span(), key);
+                findings.attribute_to_setting(&value.span(), key);
             }
         }
-        self.more.route = routes.into_iter().map(|(_, route)| route).collect();
-        self.more.token = tokens.into_iter().map(|(_, token)| token).collect();
+        self.more_options.route = routes.into_iter().map(|(_, route)| route).collect();
+        self.more_options.token = tokens.into_iter().map(|(_, token)| token).collect();
     }
 }
 
 impl ServeOptions {
-    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
-    pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
-        ConfigFile::read(named)?.ensure_usable().map(|file| file.options)
+    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    pub fn from_file(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
+        ConfigFile::read(explicit_path)?.ensure_usable().map(|file| file.options)
     }
 }
 
 impl MoreOptions {
-    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
-    pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
-        ConfigFile::read(named)?.ensure_usable().map(|file| file.more)
+    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    pub fn from_file(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
+        ConfigFile::read(explicit_path)?.ensure_usable().map(|file| file.more_options)
     }
 }
 
@@ -280,16 +288,16 @@ struct Fault {
     next: Option<Box<Fault>>,
 }
 
-/// Adds one option to the table `group`, and records its problems in `found`. `judge` validates the option: it returns `Err` for an error,
+/// Adds one option to the table `group`, and records its problems in `findings`. `validate` validates the option: it returns `Err` for an error,
 /// `Ok(Some(_))` for a warning, and `Ok(None)` for a valid value.
 fn read_option<T: DeserializeOwned>(
     name: &str,
     value: &Spanned<DeValue<'_>>,
     group: &mut toml::Table,
-    found: &mut ConfigFindings<'_>,
-    judge: impl Fn(T) -> Result<Option<ConfigError>, ConfigError>,
+    findings: &mut ConfigFindings<'_>,
+    validate: impl Fn(T) -> Result<Option<ConfigError>, ConfigError>,
 ) {
-    let plain: Option<toml::Value> = match value.get_ref() {
+    let text_value: Option<toml::Value> = match value.get_ref() {
         DeValue::Array(list) if options::REPEATABLE_KEYS.contains(&name) => list
             .iter()
             .map(|item| scalar_to_string(item.get_ref()))
@@ -302,24 +310,25 @@ fn read_option<T: DeserializeOwned>(
             .map(Into::into),
         scalar => scalar_to_string(scalar).map(Into::into),
     };
-    let setting: toml::Table = plain.map(|plain| (name.to_owned(), plain)).into_iter().collect();
+    let setting: toml::Table =
+        text_value.map(|text_value| (name.to_owned(), text_value)).into_iter().collect();
     let options = setting.clone().try_into().ok().filter(|_| !setting.is_empty());
     let Some(options) = options else {
-        found.add_error(
+        findings.add_error(
             &value.span(),
             format!("{name} takes a text in quotes, not {}", toml_type_name(value.get_ref())),
         );
         return;
     };
-    match judge(options) {
+    match validate(options) {
         // Report only errors about this option itself. For example, `tls_cert` alone causes an error about a missing `tls_key`, but the key
         // may be set elsewhere.
         Err(ConfigError::Value { key, message }) if key == name => {
-            found.add_setting_error(&value.span(), name, format!("{name}: {message}"));
+            findings.add_setting_error(&value.span(), name, format!("{name}: {message}"));
         }
         Ok(Some(ConfigError::Value { key, message })) if key == name => {
-            found.add_warning(&value.span(), format!("{name}: {message}"));
-            found.attribute_to_setting(&value.span(), name);
+            findings.add_warning(&value.span(), format!("{name}: {message}"));
+            findings.attribute_to_setting(&value.span(), name);
         }
         _ => {}
     }
@@ -330,34 +339,36 @@ fn read_option<T: DeserializeOwned>(
 fn read_tables<T>(
     key: &Spanned<std::borrow::Cow<'_, str>>,
     value: &Spanned<DeValue<'_>>,
-    found: &mut ConfigFindings<'_>,
-    read: impl Fn(&DeTable<'_>, &Range<usize>, &mut ConfigFindings<'_>) -> T,
+    findings: &mut ConfigFindings<'_>,
+    parse_table: impl Fn(&DeTable<'_>, &Range<usize>, &mut ConfigFindings<'_>) -> T,
 ) -> std::vec::IntoIter<(Range<usize>, toml::Table, T)> {
     let name = key.get_ref();
     let mut tables = Vec::new();
     let list = value.get_ref().as_array();
     if list.is_none() {
-        found.add_error(
+        findings.add_error(
             &key.span(),
             format!("write [[{name}]] with two brackets: there may be several {name}s"),
         );
     }
     for entry in list.into_iter().flatten() {
         let Some(table) = entry.get_ref().as_table() else {
-            found.add_error(
+            findings.add_error(
                 &entry.span(),
                 format!("write [[{name}]] above the keys of each {name}"),
             );
             continue;
         };
-        let faults = found.error_count();
-        let settings = read(table, &entry.span(), found);
-        if found.error_count() > faults {
+        let errors_before = findings.error_count();
+        let settings = parse_table(table, &entry.span(), findings);
+        if findings.error_count() > errors_before {
             continue;
         }
         match toml::Table::deserialize(entry.clone().into_deserializer()) {
-            Ok(typed) => tables.push((entry.span(), typed, settings)),
-            Err(error) => found.add_error(&error.span().unwrap_or(entry.span()), error.message()),
+            Ok(raw_table) => tables.push((entry.span(), raw_table, settings)),
+            Err(error) => {
+                findings.add_error(&error.span().unwrap_or(entry.span()), error.message())
+            }
         }
     }
     tables.into_iter()
@@ -366,32 +377,35 @@ fn read_tables<T>(
 /// Warns if clients without a token can use the route's origin credentials.
 fn warn_of_open_credentials(
     route: &RouteSettings,
-    private: &[PathPrefix],
-    at: &Range<usize>,
-    found: &mut ConfigFindings<'_>,
+    private_paths: &[PathPrefix],
+    span: &Range<usize>,
+    findings: &mut ConfigFindings<'_>,
 ) {
     let path = if route.path.is_empty() { "/" } else { &route.path };
-    let decoded = percent_decode_str(path).decode_utf8_lossy();
-    let lent = if route.bucket.is_some() { "the key for the bucket" } else { "credentials_file" };
+    let decoded_path = percent_decode_str(path).decode_utf8_lossy();
+    let credential_name =
+        if route.bucket.is_some() { "the key for the bucket" } else { "credentials_file" };
     if (route.credentials.is_some() || route.bucket.is_some())
         && route.allow_clients.is_none()
-        && !private.iter().any(|prefix| decoded.starts_with(prefix.as_str()))
+        && !private_paths.iter().any(|prefix| decoded_path.starts_with(prefix.as_str()))
     {
-        found.add_warning(at, format!("every client can read what {lent} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
-        found.attribute_to_setting(at, "private");
+        findings.add_warning(span, format!("every client can read what {credential_name} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
+        findings.attribute_to_setting(span, "private");
     }
 }
 
 /// Warns about routes that an earlier route shadows, or that share cached responses with an earlier route.
 fn warn_of_route_conflicts(
     routes: &[(Range<usize>, &RouteSettings)],
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) {
     let settings: Vec<&RouteSettings> = routes.iter().map(|(_, route)| *route).collect();
-    for (index, (at, _)) in routes.iter().enumerate() {
-        let name = |first: usize| format!("the route on line {}", found.line(&routes[first].0));
-        if let Some(why) = route_conflict_warning(&settings[..=index], name) {
-            found.add_warning(at, why);
+    for (index, (span, _)) in routes.iter().enumerate() {
+        let describe_route = |earlier_index: usize| {
+            format!("the route on line {}", findings.line(&routes[earlier_index].0))
+        };
+        if let Some(warning) = route_conflict_warning(&settings[..=index], describe_route) {
+            findings.add_warning(span, warning);
         }
     }
 }
@@ -402,15 +416,17 @@ pub(crate) fn route_conflict_warning(
     routes: &[&RouteSettings],
     name: impl Fn(usize) -> String,
 ) -> Option<String> {
-    let (last, earlier) = routes.split_last()?;
-    if let Some(first) = earlier.iter().position(|earlier| earlier.takes_all_of(last)) {
-        let name = name(first);
+    let (last_route, earlier) = routes.split_last()?;
+    if let Some(conflict_index) =
+        earlier.iter().position(|earlier| earlier.takes_all_of(last_route))
+    {
+        let name = name(conflict_index);
         return Some(format!(
             "no request gets here, because {name} takes them all; put the narrower route first"
         ));
     }
-    let first = earlier.iter().position(|earlier| earlier.mixes_with(last))?;
-    let pair = [last, &earlier[first]];
+    let conflict_index = earlier.iter().position(|earlier| earlier.mixes_with(last_route))?;
+    let pair = [last_route, &earlier[conflict_index]];
     let advice = if pair.iter().any(|route| route.bucket.is_some())
         || pair.iter().all(|route| route.host_header == super::settings::HostHeader::Client)
     {
@@ -418,31 +434,31 @@ pub(crate) fn route_conflict_warning(
     } else {
         "set host_header = \"client\" in both"
     };
-    let name = name(first);
-    let other = earlier[first];
-    if last.mirror.is_some() != other.mirror.is_some() {
+    let name = name(conflict_index);
+    let earlier_route = earlier[conflict_index];
+    if last_route.mirror.is_some() != earlier_route.mirror.is_some() {
         return Some(format!(
             "this route and {name} share stored responses, although only one of them is a mirror; send one of them to another path of the origin"
         ));
     }
-    let what = if last.request_headers == other.request_headers {
+    let differing_setting = if last_route.request_headers == earlier_route.request_headers {
         "credentials"
     } else {
         "request_headers"
     };
     Some(format!(
-        "this route and {name} share stored responses, although their {what} differ; {advice}"
+        "this route and {name} share stored responses, although their {differing_setting} differ; {advice}"
     ))
 }
 
 /// Records a warning if `origin` is a local folder that does not exist.
 fn warn_of_missing_folder(
     origin: &OriginAddress,
-    at: &Range<usize>,
-    found: &mut ConfigFindings<'_>,
+    span: &Range<usize>,
+    findings: &mut ConfigFindings<'_>,
 ) {
-    if let Some(why) = missing_folder_warning(origin) {
-        found.add_warning(at, why);
+    if let Some(warning) = missing_folder_warning(origin) {
+        findings.add_warning(span, warning);
     }
 }
 
@@ -463,7 +479,7 @@ fn scalar_to_string(value: &DeValue<'_>) -> Option<String> {
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .ok()
             .map(|number| number.to_string()),
-        DeValue::Boolean(yes) => Some(if *yes { "yes" } else { "no" }.to_owned()),
+        DeValue::Boolean(is_true) => Some(if *is_true { "yes" } else { "no" }.to_owned()),
         _ => None,
     }
 }

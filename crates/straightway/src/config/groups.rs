@@ -38,7 +38,7 @@ pub(crate) struct Settings {
 pub(crate) struct ListenerSettings {
     pub(crate) data: Vec<SocketAddr>,
     /// Addresses of additional client-facing listeners that never use TLS.
-    pub(crate) plain: Vec<SocketAddr>,
+    pub(crate) plain_data: Vec<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) monitor: Option<SocketAddr>,
     pub(crate) s3: Option<SocketAddr>,
@@ -69,7 +69,7 @@ pub(crate) struct StorageSettings {
     /// The size of the cache in bytes, or `None` to keep the size of an existing cache.
     pub(crate) size: Option<u64>,
     /// The cache size as a percentage of the free disk space. An alternative to `size`.
-    pub(crate) size_share: Option<u8>,
+    pub(crate) size_percent: Option<u8>,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
     pub(crate) block_size: u32,
@@ -96,7 +96,7 @@ pub(crate) struct EventSettings {
 pub(crate) struct LiveSettings {
     pub(crate) access: AccessSettings,
     /// The origins of the web pages that may call the node from a browser (CORS), such as `https://tools.example`.
-    pub(crate) pages: Vec<String>,
+    pub(crate) cors_origins: Vec<String>,
     pub(crate) routing: RoutingSettings,
     pub(crate) limits: ConnectionLimits,
     pub(crate) certificate: Option<TlsPaths>,
@@ -111,7 +111,7 @@ pub(crate) struct LiveSettings {
 pub(crate) struct AccessSettings {
     /// All access tokens, including the admin token from `token_file`.
     pub(crate) tokens: Vec<TokenSettings>,
-    pub(crate) private: Vec<PathPrefix>,
+    pub(crate) private_paths: Vec<PathPrefix>,
     pub(crate) insecure: bool,
 }
 
@@ -152,13 +152,13 @@ fn with_defaults(
 /// Applies the node-wide `origin_ca_file` to routes that do not set `ca_file`.
 fn with_default_ca(
     mut routes: Vec<RouteSettings>,
-    default: Option<&Arc<RouteTls>>,
+    default_tls: Option<&Arc<RouteTls>>,
 ) -> Vec<RouteSettings> {
-    let Some(default) = default else { return routes };
+    let Some(default_tls) = default_tls else { return routes };
     for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
         route.tls = Some(match route.tls.take() {
-            Some(route_tls) => route_tls.trusting(default).map_or(route_tls, Arc::new),
-            None => Arc::clone(default),
+            Some(route_tls) => route_tls.trusting(default_tls).map_or(route_tls, Arc::new),
+            None => Arc::clone(default_tls),
         });
     }
     routes
@@ -219,7 +219,7 @@ impl Settings {
             public_url,
             keep_headers,
             keep_size,
-            size_share,
+            size_percent,
             mut disks,
             memory,
             index_memory,
@@ -233,7 +233,7 @@ impl Settings {
             allow_origins,
             json_log,
             tokens,
-            private,
+            private: private_paths,
             allow_clients,
             proxy_protocol,
             trust_proxy,
@@ -246,10 +246,11 @@ impl Settings {
         let routes = with_defaults(routes, proxy.as_ref(), &no_proxy, fill_connections);
         let routes = apply_offline(with_default_ca(routes, origin_tls.as_ref()), offline);
         let routes = with_default_clients(routes, &allow_clients);
-        let own_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
-        let tokens = own_token.into_iter().chain(tokens).collect();
+        let admin_token = token.map(|secret| TokenSettings::new(secret, TokenAccess::Admin));
+        let tokens = admin_token.into_iter().chain(tokens).collect();
         // Merge the two lists of CORS origins. The wildcard `*` is valid only in `--allow-origin`, so drop it from the older `--origins`.
-        let pages = origins.into_iter().filter(|page| page != "*").chain(allow_origins).collect();
+        let cors_origins =
+            origins.into_iter().filter(|origin| origin != "*").chain(allow_origins).collect();
         let cluster = cluster.or_else(|| {
             (!peers.names.is_empty()).then(|| ClusterSettings::new(Start::First, &listen))
         });
@@ -259,7 +260,7 @@ impl Settings {
         Self {
             listeners: ListenerSettings {
                 data: listen,
-                plain: listen_plain,
+                plain_data: listen_plain,
                 admin,
                 monitor,
                 s3,
@@ -279,7 +280,7 @@ impl Settings {
                 path: cache,
                 disks,
                 size: (!keep_size).then_some(size),
-                size_share,
+                size_percent,
                 io,
                 format,
                 block_size,
@@ -295,8 +296,8 @@ impl Settings {
             cluster,
             peers,
             live: LiveSettings {
-                access: AccessSettings { tokens, private, insecure },
-                pages,
+                access: AccessSettings { tokens, private_paths, insecure },
+                cors_origins,
                 routing: RoutingSettings { routes, web, protocol, allow_clients },
                 limits: ConnectionLimits {
                     header_timeout,

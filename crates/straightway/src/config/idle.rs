@@ -10,10 +10,10 @@ pub(crate) const ROUTE_TTL_HINT: &str = "for responses of an origin, set ttl in 
 /// Returns `(setting name, warning)` for each setting that has no effect because all requests go to origins.
 pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     let routing = &settings.live.routing;
-    let everything = RouteSettings::new(Vec::new());
+    let catch_all = RouteSettings::new(Vec::new());
     let has_only_origins = routing.routes.iter().all(|route| !route.origins.is_empty())
-        && routing.routes.iter().any(|route| route.takes_all_of(&everything));
-    let why =
+        && routing.routes.iter().any(|route| route.takes_all_of(&catch_all));
+    let reason =
         "is for objects of the node itself and has no effect, because all requests go to origins";
     [
         ("ttl", !settings.storage.ttl.is_zero(), ROUTE_TTL_HINT),
@@ -22,6 +22,6 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     ]
     .into_iter()
     .filter(|(_, is_set, _)| has_only_origins && *is_set)
-    .map(|(key, _, advice)| (key, format!("{key} {why}; {advice}")))
+    .map(|(key, _, advice)| (key, format!("{key} {reason}; {advice}")))
     .collect()
 }

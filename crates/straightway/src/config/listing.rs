@@ -14,20 +14,20 @@ const PREAMBLE: &str = "\
 /// Renders all settings as a configuration file. Unset settings appear as comments with their defaults, and secrets are omitted.
 pub(crate) fn render(
     options: &ServeOptions,
-    more: &MoreOptions,
+    more_options: &MoreOptions,
 ) -> Result<String, toml::ser::Error> {
-    let mut set = Table::try_from(options)?;
-    set.extend(Table::try_from(more)?);
+    let mut explicit_values = Table::try_from(options)?;
+    explicit_values.extend(Table::try_from(more_options)?);
     let mut text = PREAMBLE.to_owned();
-    let known = MoreOptions::augment_args(ServeOptions::augment_args(Command::new("serve")));
-    for setting in known.get_arguments() {
+    let command = MoreOptions::augment_args(ServeOptions::augment_args(Command::new("serve")));
+    for setting in command.get_arguments() {
         let Some(name) = setting.get_long().map(|name| name.replace('-', "_")) else { continue };
         let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
         let (help, default) = match help.split_once(" [default: ") {
             Some((help, default)) => (help, Some(default.trim_end_matches(']'))),
             None => (&*help, None),
         };
-        let line = match (set.remove(&name), default) {
+        let line = match (explicit_values.remove(&name), default) {
             (Some(value), _) if name == "proxy" && !has_password(&value) => {
                 format_entry(&name, value)?
             }
@@ -43,17 +43,17 @@ pub(crate) fn render(
             }
             (Some(value), _) => format_entry(&name, value)?,
             (None, Some(value)) if !value.contains(' ') => format!("# {name} = {value:?}"),
-            (None, Some(described)) => format!("# {name} = \"...\"    default: {described}"),
+            (None, Some(description)) => format!("# {name} = \"...\"    default: {description}"),
             (None, None) => format!("# {name} = \"...\"    not set"),
         };
         text.extend(["\n# ", help, "\n", &line, "\n"]);
     }
     // The remaining entries are tables, such as routes. TOML requires them to come after all top-level keys.
-    for (name, mut value) in set {
-        let hidden = hide_credentials(&mut value);
+    for (name, mut value) in explicit_values {
+        let hidden_keys = hide_credentials(&mut value);
         text.push('\n');
-        if !hidden.is_empty() {
-            text.extend(["# Set and not shown: ", &hidden.join(", "), "\n"]);
+        if !hidden_keys.is_empty() {
+            text.extend(["# Set and not shown: ", &hidden_keys.join(", "), "\n"]);
         }
         text.extend([format_entry(&name, value)?, "\n".to_owned()]);
     }
@@ -79,15 +79,15 @@ fn hide_credentials(value: &mut Value) -> Vec<String> {
                 "proxy" => has_password(value),
                 _ => value.is_str() && is_credential(&name.to_ascii_lowercase()),
             };
-            let secret: Vec<String> = table
+            let secret_keys: Vec<String> = table
                 .iter()
                 .filter(|(name, value)| is_secret(name, value))
                 .map(|(name, _)| name.clone())
                 .collect();
-            table.retain(|name, _| !secret.iter().any(|hidden| hidden == name));
-            let deeper = table.iter_mut().flat_map(|(_, value)| hide_credentials(value));
-            let deeper: Vec<String> = deeper.collect();
-            [secret, deeper].concat()
+            table.retain(|name, _| !secret_keys.iter().any(|secret_key| secret_key == name));
+            let nested_keys = table.iter_mut().flat_map(|(_, value)| hide_credentials(value));
+            let nested_keys: Vec<String> = nested_keys.collect();
+            [secret_keys, nested_keys].concat()
         }
         _ => Vec::new(),
     }
@@ -126,7 +126,7 @@ mod tests {
             let file =
                 ConfigFile::from_text(&format!("{line}\n[[route]]\norigin = 'http://b'\n{line}"));
             assert_eq!(file.findings, []);
-            let text = render(&file.options, &file.more).expect("a text");
+            let text = render(&file.options, &file.more_options).expect("a text");
             assert!(text.matches("out:1").count() == shown && !text.contains("s3cret"), "{text}");
         }
     }
@@ -137,16 +137,16 @@ mod tests {
                      request_headers = { authorization = \"Bearer s3cret\", x-a = \"b\", cookie = false }\n";
         let file = ConfigFile::from_text(typed);
         let options = ServeOptions { join: Some("s3cret".into()), ..file.options.clone() };
-        let text = render(&options, &file.more).expect("a text");
+        let text = render(&options, &file.more_options).expect("a text");
         assert!(!text.contains("s3cret"), "{text}");
         let incomplete = ConfigFile::from_text(&text).combined_error();
         assert!(incomplete.is_some(), "a member does not start outside its cluster");
-        let text = render(&file.options, &file.more).expect("a text");
+        let text = render(&file.options, &file.more_options).expect("a text");
         assert!(!text.contains("s3cret"), "{text}");
         let again = ConfigFile::from_text(&text);
         assert_eq!((&again.findings[..], &again.options), (&[][..], &file.options), "{text}");
-        assert_eq!(again.more.origin, ["http://a"]);
-        let headers = &again.more.route[0].settings().request_headers;
+        assert_eq!(again.more_options.origin, ["http://a"]);
+        let headers = &again.more_options.route[0].settings().request_headers;
         assert_eq!((headers.set.len(), headers.remove.len()), (1, 1));
     }
 }

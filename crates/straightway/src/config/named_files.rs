@@ -31,17 +31,17 @@ pub(crate) struct NamedFile {
 }
 
 impl NamedFile {
-    /// Lists the token, key and certificate files that the unparsed settings in `text` refer to, sorted and without duplicates.
-    pub(crate) fn all(text: &toml::Table) -> Vec<Self> {
-        let mut all = Self::from_table(None, text);
-        for (setting, value) in text {
+    /// Lists the token, key and certificate files that the unparsed settings in `raw_settings` refer to, sorted and without duplicates.
+    pub(crate) fn all(raw_settings: &toml::Table) -> Vec<Self> {
+        let mut files = Self::from_table(None, raw_settings);
+        for (setting, value) in raw_settings {
             for table in value.as_array().into_iter().flatten().filter_map(toml::Value::as_table) {
-                all.extend(Self::from_table(Some(setting.as_str()), table));
+                files.extend(Self::from_table(Some(setting.as_str()), table));
             }
         }
-        all.sort();
-        all.dedup();
-        all
+        files.sort();
+        files.dedup();
+        files
     }
 
     fn from_table(setting: Option<&str>, table: &toml::Table) -> Vec<Self> {
@@ -70,15 +70,16 @@ impl NamedFile {
     pub(crate) fn warning(&self) -> Option<String> {
         let name = &self.name;
         let path = parse_path(name);
-        let file = path.metadata().ok()?;
-        if !self.has_token || !file.is_file() || file.mode() & 0o004 == 0 {
+        let metadata = path.metadata().ok()?;
+        if !self.has_token || !metadata.is_file() || metadata.mode() & 0o004 == 0 {
             return None;
         }
         // Do not warn about a file on a separate read-only mount, which is how Kubernetes and Docker provide secrets. Only the container
         // sees such a file, and it cannot change the file's mode.
-        let is_mounted = std::fs::metadata("/").is_ok_and(|root| root.dev() != file.dev())
+        let is_read_only_mount = std::fs::metadata("/")
+            .is_ok_and(|root| root.dev() != metadata.dev())
             && statvfs(&path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
-        (!is_mounted).then(|| {
+        (!is_read_only_mount).then(|| {
             format!(
                 "all users of this machine can read {name}; give it to the node's user, and run chmod 600 {name}"
             )

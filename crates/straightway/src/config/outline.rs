@@ -70,7 +70,7 @@ pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
 /// Refuses pipes, devices and huge files, because reading them may never end.
 pub(crate) fn check_regular(file: &Path) -> Result<(), String> {
     match file.metadata() {
-        Ok(found) if found.is_file() && found.len() <= MAX_FILE_BYTES => Ok(()),
+        Ok(metadata) if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES => Ok(()),
         Ok(_) => Err(format!("{} is not a small, regular file", file.display())),
         Err(error) => Err(format!("{} cannot be read: {error}", file.display())),
     }

@@ -43,20 +43,20 @@ fn certificates_in(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> 
         return Ok(vec![CertificateDer::from(bytes.to_vec())]);
     }
     let text = decode_text(bytes)?;
-    let mut found = Vec::new();
-    let mut other = None;
+    let mut certificates = Vec::new();
+    let mut other_block = None;
     for block in split_blocks(&text) {
         let block = block?;
         if block.label == CERTIFICATE_LABEL {
-            found.push(block.decode()?);
+            certificates.push(block.decode()?);
         } else {
-            other.get_or_insert(block);
+            other_block.get_or_insert(block);
         }
     }
-    if found.is_empty() {
-        Err(missing_item_error("certificate", other.as_ref()))
+    if certificates.is_empty() {
+        Err(missing_item_error("certificate", other_block.as_ref()))
     } else {
-        Ok(found)
+        Ok(certificates)
     }
 }
 
@@ -67,7 +67,7 @@ fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
         });
     }
     let text = decode_text(bytes)?;
-    let mut other = None;
+    let mut other_block = None;
     for block in split_blocks(&text) {
         let block = block?;
         if PRIVATE_KEY_LABELS.contains(&block.label) {
@@ -75,10 +75,10 @@ fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
         }
         // Remember an unexpected block for the error message. `EC PARAMETERS` does not count, because it often precedes an EC key.
         if block.label != "EC PARAMETERS" {
-            other.get_or_insert(block);
+            other_block.get_or_insert(block);
         }
     }
-    Err(missing_item_error("private key", other.as_ref()))
+    Err(missing_item_error("private key", other_block.as_ref()))
 }
 
 /// Whether the bytes look like DER, which begins with a sequence and its length.
@@ -94,24 +94,26 @@ fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     match encoding::text(bytes) {
         Ok(text) => Ok(text),
         // Decode lossily if the file contains a PEM block. The blocks are ASCII, but the comments around them may be in any encoding.
-        Err(_) if bytes.windows(11).any(|part| part == b"-----BEGIN ") => {
+        Err(_) if bytes.windows(11).any(|window| window == b"-----BEGIN ") => {
             Ok(String::from_utf8_lossy(bytes))
         }
-        Err(not_text) => Err(error_at_line(not_text.line, "this is not PEM, which is text")),
+        Err(error) => Err(error_at_line(error.line, "this is not PEM, which is text")),
     }
 }
 
-fn error_at_line(line: usize, what: &str) -> Error {
-    Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {what}")))
+fn error_at_line(line: usize, message: &str) -> Error {
+    Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {message}")))
 }
 
-/// Builds the error for a PEM file that lacks the expected item `what`. `instead` is another PEM block that was found, if any.
-fn missing_item_error(what: &str, instead: Option<&Block<'_>>) -> Error {
-    match instead {
-        Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted_key_error(block.line),
+/// Builds the error for a PEM file that lacks the expected item `expected`. `other_block` is another PEM block that was found, if any.
+fn missing_item_error(expected: &str, other_block: Option<&Block<'_>>) -> Error {
+    match other_block {
+        Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => {
+            encrypted_key_error(block.begin_line)
+        }
         Some(block) => error_at_line(
-            block.line,
-            &format!("a block of the kind {} begins here, not a {what}", block.label),
+            block.begin_line,
+            &format!("a block of the kind {} begins here, not a {expected}", block.label),
         ),
         None => Error::NoItemsFound,
     }
@@ -128,7 +130,7 @@ fn encrypted_key_error(line: usize) -> Error {
 #[derive(Debug)]
 struct Block<'a> {
     /// The line number of the block's `BEGIN` marker, starting at 1.
-    line: usize,
+    begin_line: usize,
     label: &'a str,
     lines: Vec<(usize, &'a str)>,
 }
@@ -150,7 +152,7 @@ impl Block<'_> {
         text.extend(["-----END ", label, "-----\n"]);
         T::from_pem_slice(text.as_bytes()).map_err(|_| {
             error_at_line(
-                self.line,
+                self.begin_line,
                 &format!("the {label} that begins here is cut or damaged; copy it again"),
             )
         })
@@ -159,42 +161,45 @@ impl Block<'_> {
 
 /// Splits `text` into PEM blocks, in order. A malformed block yields an error.
 fn split_blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
-    let mut found = Vec::new();
-    let mut open: Option<Block<'_>> = None;
-    let cut = |block: &Block<'_>| {
+    let mut blocks = Vec::new();
+    let mut open_block: Option<Block<'_>> = None;
+    let truncated_error = |block: &Block<'_>| {
         Err(error_at_line(
-            block.line,
+            block.begin_line,
             &format!("the {} that begins here has no END line", block.label),
         ))
     };
     for (line, text) in lines(text) {
         if let Some(label) = text.strip_prefix("-----BEGIN ") {
-            found.extend(open.take().map(|block| cut(&block)));
+            blocks.extend(open_block.take().map(|block| truncated_error(&block)));
             match label.strip_suffix("-----") {
-                Some(label) => open = Some(Block { line, label, lines: Vec::new() }),
+                Some(label) => {
+                    open_block = Some(Block { begin_line: line, label, lines: Vec::new() })
+                }
                 None => {
-                    found.push(Err(error_at_line(line, "this line must end with five hyphens")));
+                    blocks.push(Err(error_at_line(line, "this line must end with five hyphens")));
                 }
             }
             continue;
         }
-        let Some(block) = &mut open else { continue };
+        let Some(block) = &mut open_block else { continue };
         match text.strip_prefix("-----END ") {
             None => block.lines.extend((!text.is_empty()).then_some((line, text))),
             Some(end)
                 if end.strip_prefix(block.label).is_some_and(|end| end.starts_with("-----")) =>
             {
-                found.extend(open.take().map(Ok));
+                blocks.extend(open_block.take().map(Ok));
             }
             Some(_) => {
-                let what = format!("this does not end the {} of line {}", block.label, block.line);
-                found.push(Err(error_at_line(line, &what)));
-                open = None;
+                let message =
+                    format!("this does not end the {} of line {}", block.label, block.begin_line);
+                blocks.push(Err(error_at_line(line, &message)));
+                open_block = None;
             }
         }
     }
-    found.extend(open.map(|block| cut(&block)));
-    found
+    blocks.extend(open_block.map(|block| truncated_error(&block)));
+    blocks
 }
 
 /// Iterates over the numbered lines of `text`. Separates an `END` and a `BEGIN` marker on the same line, which `cat` produces if the first

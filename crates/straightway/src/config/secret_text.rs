@@ -26,9 +26,9 @@ impl<'a> Credentials<'a> {
     /// # Errors
     /// Returns a message to be printed after the name of the file or environment variable.
     pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
-        let whole = text.trim();
+        let full_text = text.trim();
         let text = strip_wrappers(text);
-        if text != whole && whole.ends_with([',', ';']) {
+        if text != full_text && full_text.ends_with([',', ';']) {
             return Err("ends like a line of a program; put only the token in it");
         }
         let text = strip_prefix_ignore_case(text, "authorization:").map_or(text, strip_wrappers);
@@ -81,8 +81,8 @@ fn validate_token(text: &str) -> Result<&str, &'static str> {
 }
 
 pub(super) fn is_placeholder(text: &str) -> bool {
-    let is_in = |(open, close)| text.starts_with(open) && text.ends_with(close);
-    [("<", ">"), ("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(is_in)
+    let is_enclosed_in = |(open, close)| text.starts_with(open) && text.ends_with(close);
+    [("<", ">"), ("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter().any(is_enclosed_in)
         || text.strip_prefix('$').is_some_and(is_variable)
 }
 
@@ -113,10 +113,10 @@ fn parse_login(text: &str) -> Result<Credentials<'_>, &'static str> {
 /// Strips surrounding quotes and a leading `VARIABLE=` from `text`.
 fn strip_wrappers(text: &str) -> &str {
     let text = unquoted(text);
-    let command = ["export ", "set ", "$env:"]
+    let assignment = ["export ", "set ", "$env:"]
         .into_iter()
-        .find_map(|start| strip_prefix_ignore_case(text, start));
-    let line = command.unwrap_or(text);
+        .find_map(|prefix| strip_prefix_ignore_case(text, prefix));
+    let line = assignment.unwrap_or(text);
     // Accept a line from `.npmrc`, such as `//registry/:_authToken=TOKEN`.
     if let Some((_, value)) = line.split_once(":_authToken=") {
         return unquoted(value);
@@ -124,15 +124,15 @@ fn strip_wrappers(text: &str) -> &str {
     let Some((name, value)) = split_assignment(line) else { return text };
     // A Base64 token can end in `=` padding. Do not mistake such a token for a variable assignment.
     let is_token = is_padding(value) && (!value.is_empty() || name != name.to_ascii_uppercase());
-    if command.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
+    if assignment.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
 }
 
 /// Whether `name` looks like a credential variable, such as `TOKEN` or `hf_token`. False for `key`, `KEY1` and `monkey`, which could be the
 /// start of a token that contains `=`.
 fn is_variable(name: &str) -> bool {
-    let capitals = name.to_ascii_uppercase();
-    (name == capitals || name.contains('_'))
-        && capitals.split('_').any(|word| VARIABLE_WORDS.contains(&word))
+    let upper_name = name.to_ascii_uppercase();
+    (name == upper_name || name.contains('_'))
+        && upper_name.split('_').any(|word| VARIABLE_WORDS.contains(&word))
 }
 
 /// The two sides of `NAME=VALUE`.
@@ -157,10 +157,10 @@ pub(super) fn unquoted(text: &str) -> &str {
     inner.next().map_or(text, str::trim)
 }
 
-/// Strips the prefix `start` from `text`, ignoring case. Returns `None` if the prefix does not match.
-pub(super) fn strip_prefix_ignore_case<'a>(text: &'a str, start: &str) -> Option<&'a str> {
-    let (beginning, rest) = text.split_at_checked(start.len())?;
-    beginning.eq_ignore_ascii_case(start).then(|| rest.trim_start())
+/// Strips the prefix `prefix` from `text`, ignoring case. Returns `None` if the prefix does not match.
+pub(super) fn strip_prefix_ignore_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (candidate, rest) = text.split_at_checked(prefix.len())?;
+    candidate.eq_ignore_ascii_case(prefix).then(|| rest.trim_start())
 }
 
 #[cfg(test)]

@@ -114,10 +114,10 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Creates the default cluster settings. `data` lists the addresses on which the node serves clients, and the cluster listener binds to
+    /// Creates the default cluster settings. `data_addresses` lists the addresses on which the node serves clients, and the cluster listener binds to
     /// the IP address of the first one.
-    pub(in crate::config) fn new(start: Start, data: &[SocketAddr]) -> Self {
-        let ip = data.first().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), SocketAddr::ip);
+    pub(in crate::config) fn new(start: Start, data_addresses: &[SocketAddr]) -> Self {
+        let ip = data_addresses.first().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), SocketAddr::ip);
         Self {
             start,
             listen: SocketAddr::new(ip, 0),

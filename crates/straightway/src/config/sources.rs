@@ -19,7 +19,7 @@ pub(crate) struct ConfigSources {
     /// The options from command-line flags and environment variables.
     pub(crate) options: ServeOptions,
     /// The remaining options from flags and environment variables, which `ServeOptions` has no fields for.
-    pub(crate) more: MoreOptions,
+    pub(crate) more_options: MoreOptions,
 }
 
 /// Settings that were read and checked.
@@ -39,28 +39,31 @@ pub(crate) struct LoadedConfig {
 impl ConfigSources {
     /// Reads the current admin tokens from their files, even if other settings are invalid.
     pub(crate) fn admin_tokens(&self) -> Vec<TokenSettings> {
-        let file = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
-        let outline = ConfigOutline::read(file).unwrap_or_default();
-        let first = self.options.token_file.clone().or_else(|| outline.text("token_file"));
-        let mut files = outline.token_files("admin");
-        files.extend(first.as_deref().map(values::parse_path));
-        files.retain(|file| check_regular(file).is_ok());
-        let secrets = files.iter().filter_map(|file| token_file::read(file).ok());
+        let path = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
+        let outline = ConfigOutline::read(path).unwrap_or_default();
+        let main_token_file =
+            self.options.token_file.clone().or_else(|| outline.text("token_file"));
+        let mut token_files = outline.token_files("admin");
+        token_files.extend(main_token_file.as_deref().map(values::parse_path));
+        token_files.retain(|path| check_regular(path).is_ok());
+        let secrets = token_files.iter().filter_map(|path| token_file::read(path).ok());
         secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
     }
 
     /// Reads the configuration file, and overrides its values with flags and environment variables.
     pub(crate) fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;
-        for replaced in [toml::Table::try_from(&self.options), toml::Table::try_from(&self.more)] {
-            file.drop_overridden_findings(&replaced.unwrap_or_default());
+        for overrides in
+            [toml::Table::try_from(&self.options), toml::Table::try_from(&self.more_options)]
+        {
+            file.drop_overridden_findings(&overrides.unwrap_or_default());
         }
-        if let Some(refusal) = file.combined_error() {
-            return Err(refusal);
+        if let Some(file_error) = file.combined_error() {
+            return Err(file_error);
         }
-        let ConfigFile { path, options, more, findings, .. } = file;
+        let ConfigFile { path, options, more_options: more, findings, .. } = file;
         let options = self.options.clone().over(options);
-        let more_options = self.more.clone().over(more);
+        let more_options = self.more_options.clone().over(more);
         let mut more = more_options.settings()?;
         let peers = more.peers.list().map_err(|error| ConfigError::Value {
             key: "cluster_peers",
@@ -68,14 +71,14 @@ impl ConfigSources {
         })?;
         // Setting `cluster_peers` implies `cluster = yes`. Apply that before parsing, because the other cluster options are ignored unless
         // clustering is on.
-        let implied =
+        let implied_options =
             ServeOptions { cluster: peers.map(|_| "yes".to_owned()), ..ServeOptions::default() };
-        let node = implied.over(options.clone()).settings()?;
-        more.size_share = options.size.as_deref().and_then(|text| parse_percent(text).ok()?);
-        more.keep_size = options.size.is_none() || more.size_share.is_some();
+        let node_settings = implied_options.over(options.clone()).settings()?;
+        more.size_percent = options.size.as_deref().and_then(|text| parse_percent(text).ok()?);
+        more.keep_size = options.size.is_none() || more.size_percent.is_some();
         more.disks =
             options.cache.as_deref().and_then(|text| parse_disks(text).ok()).unwrap_or_default();
-        let settings = Settings::new(node, more);
+        let settings = Settings::new(node_settings, more);
         if let Some(message) = settings.live.routing.missing_url_error() {
             return Err(ConfigError::Value { key: "mirror", message });
         }
@@ -91,9 +94,10 @@ impl LoadedConfig {
 
     /// Returns the warnings about the configuration file and about token files, including token files given by flags.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let of_file = self.findings.iter().map(|doubt| format!("{}:{doubt}", self.path.display()));
+        let file_warnings =
+            self.findings.iter().map(|finding| format!("{}:{finding}", self.path.display()));
         let files = NamedFile::all(&self.to_table());
-        let of_tokens = files.iter().filter_map(NamedFile::warning);
-        of_file.chain(of_tokens.map(|warning| format!("warning: {warning}"))).collect()
+        let token_warnings = files.iter().filter_map(NamedFile::warning);
+        file_warnings.chain(token_warnings.map(|warning| format!("warning: {warning}"))).collect()
     }
 }

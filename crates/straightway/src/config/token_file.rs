@@ -13,7 +13,7 @@ pub(crate) const MIN_RANDOM_TOKEN_BYTES: usize = 32;
 /// Reads a token file, and returns its tokens joined by newlines in one [`Secret`].
 pub(crate) fn read(path: &Path) -> Result<Secret, String> {
     let text = read_text(path)?;
-    let tokens = parse(&text).map_err(|why| format!("{} {why}", path.display()))?;
+    let tokens = parse(&text).map_err(|reason| format!("{} {reason}", path.display()))?;
     Ok(Secret::new(tokens.join("\n")))
 }
 
@@ -40,7 +40,7 @@ fn parse(text: &str) -> Result<Vec<&str>, &'static str> {
     let lines = lines(text);
     // Detect lines that look like comments. In a file with several lines, a comment would otherwise become a valid and easily guessed
     // token.
-    let is_prose = |line: &&str| {
+    let is_comment = |line: &&str| {
         line.starts_with('#') || line.ends_with(':') || node_token(line).contains(' ')
     };
     match lines[..] {
@@ -50,13 +50,13 @@ fn parse(text: &str) -> Result<Vec<&str>, &'static str> {
         }
         [_] => Ok(lines),
         _ if lines.len() > MAX_TOKENS => Err("holds more than four lines; remove the old tokens"),
-        _ if lines.iter().any(is_prose) => {
+        _ if lines.iter().any(is_comment) => {
             Err("holds a comment or other text; put only one token on each line")
         }
-        [.., before, last]
-            if text.ends_with(last)
-                && last.len() < before.len()
-                && last.len() <= MIN_RANDOM_TOKEN_BYTES =>
+        [.., previous_line, last_line]
+            if text.ends_with(last_line)
+                && last_line.len() < previous_line.len()
+                && last_line.len() <= MIN_RANDOM_TOKEN_BYTES =>
         {
             Err("seems half-written; if its last token is complete, add a line break after it")
         }

@@ -73,25 +73,26 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a compound duration such as `1h30m` into milliseconds. The units must be in descending order.
 fn parse_compound_ms(mut rest: &str) -> Option<u64> {
-    let mut total: u64 = 0;
-    let mut last = u64::MAX;
+    let mut total_ms: u64 = 0;
+    let mut previous_factor = u64::MAX;
     loop {
-        let (number, after) = split_number(rest);
-        let end = after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len());
-        let (unit, next) = after.split_at(end);
+        let (number, after_number) = split_number(rest);
+        let unit_len =
+            after_number.find(|c: char| !c.is_alphabetic()).unwrap_or(after_number.len());
+        let (unit, after_unit) = after_number.split_at(unit_len);
         let factor = match unit {
             // A number without a unit means seconds, but only if it stands alone. Reject `1h30`, where the user probably means minutes.
-            "" if last == u64::MAX => 1000,
+            "" if previous_factor == u64::MAX => 1000,
             unit => ms_factor(unit)?,
         };
-        if factor >= last {
+        if factor >= previous_factor {
             return None;
         }
-        total = total.checked_add(scale_decimal(number, factor)?)?;
-        last = factor;
-        rest = next.trim_start();
+        total_ms = total_ms.checked_add(scale_decimal(number, factor)?)?;
+        previous_factor = factor;
+        rest = after_unit.trim_start();
         if rest.is_empty() {
-            return Some(total);
+            return Some(total_ms);
         }
     }
 }
@@ -126,11 +127,11 @@ fn split_number(text: &str) -> (&str, &str) {
 /// Multiplies the decimal `number` by `factor` and rounds down. Returns `None` for invalid input. Also returns `None` if a positive value
 /// would round to 0, because many settings treat 0 as "disabled".
 fn scale_decimal(number: &str, factor: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let (integer_part, fraction) = number.split_once('.').unwrap_or((number, ""));
     if number.ends_with('.') || fraction.len() > 9 {
         return None;
     }
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let digits: u128 = format!("{integer_part}{fraction}").parse().ok()?;
     let scale = 10_u128.pow(u32::try_from(fraction.len()).ok()?);
     let product = digits.checked_mul(factor.into())? / scale;
     u64::try_from(product).ok().filter(|product| *product > 0 || digits == 0)

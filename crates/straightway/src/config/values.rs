@@ -28,8 +28,9 @@ pub(super) fn parse_address(text: &str) -> Result<SocketAddr, String> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
-    let local = text.rsplit_once(':').filter(|(host, _)| host.eq_ignore_ascii_case("localhost"));
-    if let Some(port) = local.and_then(|(_, port)| port.parse().ok()) {
+    let localhost_parts =
+        text.rsplit_once(':').filter(|(host, _)| host.eq_ignore_ascii_case("localhost"));
+    if let Some(port) = localhost_parts.and_then(|(_, port)| port.parse().ok()) {
         return Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
     }
     let port = if text.parse::<u16>().is_ok() { text } else { "8080" };
@@ -66,35 +67,35 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Looks up `text` in `names`, ignoring case, hyphens and underscores. `what` describes the value in the error message.
+/// Looks up `text` in `names`, ignoring case, hyphens and underscores. `description` describes the value in the error message.
 pub(super) fn parse_choice<T: Copy>(
     text: &str,
-    what: &str,
+    description: &str,
     names: &[(&str, T)],
 ) -> Result<T, String> {
-    let plain = |text: &str| clean(text).to_ascii_lowercase().replace(['-', '_'], "");
-    let wanted = plain(text);
-    if let Some((_, value)) = names.iter().find(|(name, _)| plain(name) == wanted) {
+    let normalize = |text: &str| clean(text).to_ascii_lowercase().replace(['-', '_'], "");
+    let input = normalize(text);
+    if let Some((_, value)) = names.iter().find(|(name, _)| normalize(name) == input) {
         return Ok(*value);
     }
     let names: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
     let (last, others) = names.split_last().unwrap_or((&"", &[]));
-    Err(format!("{text:?} is no {what}; choose {} or {last}", others.join(", ")))
+    Err(format!("{text:?} is no {description}; choose {} or {last}", others.join(", ")))
 }
 
-/// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off`, and a true value gives `on`. If `on` is `None`,
+/// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off_value`, and a true value gives `on_value`. If `on_value` is `None`,
 /// a true value is looked up in `names` like any other text.
 pub(super) fn parse_choice_or_bool<T: Copy>(
     text: &str,
-    what: &str,
+    description: &str,
     names: &[(&str, T)],
-    off: T,
-    on: Option<T>,
+    off_value: T,
+    on_value: Option<T>,
 ) -> Result<T, String> {
-    match (parse_bool(text), on) {
-        (Ok(false), _) => Ok(off),
-        (Ok(true), Some(on)) => Ok(on),
-        _ => parse_choice(text, what, names),
+    match (parse_bool(text), on_value) {
+        (Ok(false), _) => Ok(off_value),
+        (Ok(true), Some(on_value)) => Ok(on_value),
+        _ => parse_choice(text, description, names),
     }
 }
 
@@ -113,8 +114,8 @@ pub(super) fn parse_host_header(text: &str) -> Result<HostHeader, String> {
 
 /// Parses a path. Strips a trailing carriage return left by Windows line endings, unless a file with that exact name exists.
 pub(crate) fn parse_path(text: &str) -> PathBuf {
-    let plain = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if plain == text || Path::new(text).exists() { text.into() } else { plain.into() }
+    let trimmed = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if trimmed == text || Path::new(text).exists() { text.into() } else { trimmed.into() }
 }
 
 /// Reads a text file.

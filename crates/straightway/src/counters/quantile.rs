@@ -4,20 +4,21 @@
 /// (990 for p99). Values above the last bound count as that bound. Returns 0 for an empty histogram.
 pub(crate) fn quantile(bounds: &[u64], buckets: &[u64], thousandths: u64) -> u64 {
     let total: u64 = buckets.iter().sum();
-    // `wanted` is the rank of the quantile, and `seen` is the number of samples passed so far. Both are scaled by 1000 to avoid fractions.
-    let wanted = u128::from(total) * u128::from(thousandths);
-    let mut seen = 0;
-    let mut low = 0;
-    for (count, bound) in buckets.iter().zip(bounds) {
+    // `rank` is the rank of the quantile, and `cumulative_count` is the number of samples passed so far. Both are scaled by 1000 to avoid fractions.
+    let rank = u128::from(total) * u128::from(thousandths);
+    let mut cumulative_count = 0;
+    let mut lower_bound = 0;
+    for (count, upper_bound) in buckets.iter().zip(bounds) {
         let count = u128::from(*count) * 1000;
-        if count > 0 && seen + count >= wanted {
-            let above = u128::from(bound - low) * (wanted - seen) / count;
-            return low + u64::try_from(above).unwrap_or(0);
+        if count > 0 && cumulative_count + count >= rank {
+            let offset_in_bucket =
+                u128::from(upper_bound - lower_bound) * (rank - cumulative_count) / count;
+            return lower_bound + u64::try_from(offset_in_bucket).unwrap_or(0);
         }
-        seen += count;
-        low = *bound;
+        cumulative_count += count;
+        lower_bound = *upper_bound;
     }
-    if total == 0 { 0 } else { low }
+    if total == 0 { 0 } else { lower_bound }
 }
 
 #[cfg(test)]

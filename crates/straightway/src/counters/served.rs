@@ -58,23 +58,32 @@ impl<N: Default> Default for RouteCounts<N> {
 }
 
 impl ServedCounters {
-    pub(crate) fn count_request(&self, RouteOutcome { route, how, reason }: RouteOutcome) {
+    pub(crate) fn count_request(
+        &self,
+        RouteOutcome { route, served: result, reason }: RouteOutcome,
+    ) {
         let counters = &self.routes[slot_of(route)];
-        bump(&counters.requests[how as usize], 1);
+        bump(&counters.requests[result as usize], 1);
         if let Some(reason) = reason {
             bump(&counters.reasons[reason as usize], 1);
         }
     }
 
-    /// Counts a request if `status` is in [`ORIGIN_STATUSES`]. `method` is an index into [`METHODS`].
-    pub(crate) fn count_status(&self, method: usize, status: u16) {
-        if let Some(at) = ORIGIN_STATUSES.iter().position(|known| *known == status) {
-            bump(&self.statuses[method][at], 1);
+    /// Counts a request if `status` is in [`ORIGIN_STATUSES`]. `method_index` is an index into [`METHODS`].
+    pub(crate) fn count_status(&self, method_index: usize, status: u16) {
+        if let Some(index) =
+            ORIGIN_STATUSES.iter().position(|tracked_status| *tracked_status == status)
+        {
+            bump(&self.statuses[method_index][index], 1);
         }
     }
 
-    pub(crate) fn count_sent(&self, RouteOutcome { route, how, .. }: RouteOutcome, bytes: u64) {
-        bump(&self.routes[slot_of(route)].sent_bytes[how as usize], bytes);
+    pub(crate) fn count_sent(
+        &self,
+        RouteOutcome { route, served: result, .. }: RouteOutcome,
+        bytes: u64,
+    ) {
+        bump(&self.routes[slot_of(route)].sent_bytes[result as usize], bytes);
     }
 
     pub(crate) fn add_to(&self, stats: &mut ServedStats) {
@@ -101,8 +110,8 @@ impl ServedStats {
     /// Returns the counters for `route`, and the ID that they are recorded under. That ID is [`RouteId::OTHER`] for routes beyond
     /// [`MAX_ROUTES`], which share one set of counters.
     pub(crate) fn for_route(&self, route: RouteId) -> (RouteId, RouteCounts) {
-        let counted_as = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
-        (counted_as, self.routes.get(slot_of(route)).cloned().unwrap_or_default())
+        let counter_id = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
+        (counter_id, self.routes.get(slot_of(route)).cloned().unwrap_or_default())
     }
 }
 
@@ -128,14 +137,14 @@ mod tests {
     #[test]
     fn requests_and_bytes_are_added_up_over_threads_and_routes() {
         let threads: Vec<_> = (0..2).map(|_| ServedCounters::default()).collect();
-        let hit = RouteOutcome { route: RouteId(0), how: Served::Hit, reason: None };
+        let hit = RouteOutcome { route: RouteId(0), served: Served::Hit, reason: None };
         for thread in &threads {
             thread.count_request(hit);
             thread.count_sent(hit, 10);
         }
         for route in [RouteId(MAX_ROUTES - 1), RouteId(MAX_ROUTES), RouteId::OTHER] {
             let reason = Some(Reason::ALL[1]);
-            threads[0].count_request(RouteOutcome { route, how: Served::Failed, reason });
+            threads[0].count_request(RouteOutcome { route, served: Served::Failed, reason });
         }
         let mut stats = ServedStats::default();
         for thread in &threads {

@@ -27,40 +27,40 @@ pub(super) struct SubscriberConnection {
     pub(super) socket: TcpStream,
     pub(super) reader: FrameReader,
     pub(super) peer: Peer,
-    pub(super) zstd: bool,
-    pub(super) deflate: bool,
+    pub(super) uses_zstd: bool,
+    pub(super) uses_deflate: bool,
     /// The index of the subscriber's event filter in the shared [`FilterTable`](super::view::FilterTable).
-    pub(super) filter: u32,
+    pub(super) filter_index: u32,
     /// The offset of the next event to send.
     pub(super) cursor: u64,
     /// Offsets of urgent events, such as purges, that were sent ahead of the subscriber's backlog. They are skipped when `cursor` reaches
     /// them.
-    pub(super) ahead: Vec<u64>,
+    pub(super) early_offsets: Vec<u64>,
     /// The offset of the last urgent event, such as a purge, that was considered for sending ahead of the subscriber's backlog. The search
     /// for the next one starts after it.
-    pub(super) ahead_to: u64,
+    pub(super) last_urgent_offset: u64,
     /// Whether the connection still had data to read or write when its turn in the event loop ended. If so, it waits in
     /// [`FeedHub::talkative`](super::hub::FeedHub) for another turn.
-    pub(super) talkative: bool,
+    pub(super) is_rescheduled: bool,
     /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.
-    pub(super) may_lag: u64,
+    pub(super) max_lag: u64,
     /// The connection's index in the connection list of [`FeedHub`](super::hub::FeedHub).
     pub(super) index: usize,
-    pub(super) stats_seen: u64,
+    pub(super) stats_version: u64,
     pub(super) on_lag: OnLag,
     /// The socket's send buffer is full.
-    pub(super) blocked: bool,
-    out: VecDeque<SharedPacket>,
-    /// Bytes of the first frame in `out` that have been written.
-    out_at: usize,
+    pub(super) is_write_blocked: bool,
+    write_queue: VecDeque<SharedPacket>,
+    /// Bytes of the first frame in `write_queue` that have been written.
+    write_offset: usize,
     pub(super) closing: Option<ClosingHandshake>,
     /// Seconds since the subscriber last sent anything, counted by the once-per-second timeout check.
-    pub(super) silent_for: u16,
-    pub(super) pinged: bool,
+    pub(super) idle_secs: u16,
+    pub(super) is_ping_sent: bool,
     /// Seconds spent waiting for the rest of a partly received message, counted by the once-per-second timeout check.
-    pub(super) partial_for: u16,
+    pub(super) partial_message_secs: u16,
     /// Number of commands and pings that the subscriber may still send. Refilled once per second.
-    pub(super) budget: u16,
+    pub(super) command_budget: u16,
     pub(super) seat: SubscriberSeat,
 }
 
@@ -71,11 +71,11 @@ pub(super) struct ClosingHandshake {
     /// down.
     pub(super) sweeps_left: u8,
     /// Everything was written, and the write side is shut down.
-    pub(super) shut: bool,
+    pub(super) is_write_shut_down: bool,
     /// The peer has sent its close frame.
-    pub(super) agreed: bool,
+    pub(super) has_peer_closed: bool,
     /// Further input from the peer is discarded.
-    pub(super) deaf: bool,
+    pub(super) discards_input: bool,
 }
 
 /// The result of a write.
@@ -92,42 +92,42 @@ impl SubscriberConnection {
         socket: TcpStream,
         index: usize,
         encoding: Encoding,
-        zstd: bool,
-        deflate: bool,
+        uses_zstd: bool,
+        uses_deflate: bool,
         max_message: usize,
         seat: SubscriberSeat,
     ) -> Self {
         let limits = Limits { max_message, max_fragments: MAX_FRAGMENTS };
         Self {
             socket,
-            reader: FrameReader::new(Role::Server, limits, deflate),
+            reader: FrameReader::new(Role::Server, limits, uses_deflate),
             peer: Peer::new(encoding),
-            zstd,
-            deflate,
-            filter: 0,
+            uses_zstd,
+            uses_deflate,
+            filter_index: 0,
             cursor: 0,
-            ahead: Vec::new(),
-            ahead_to: 0,
-            talkative: false,
-            may_lag: 0,
+            early_offsets: Vec::new(),
+            last_urgent_offset: 0,
+            is_rescheduled: false,
+            max_lag: 0,
             index,
-            stats_seen: 0,
+            stats_version: 0,
             on_lag: OnLag::Drop,
-            blocked: false,
-            out: VecDeque::new(),
-            out_at: 0,
+            is_write_blocked: false,
+            write_queue: VecDeque::new(),
+            write_offset: 0,
             closing: None,
-            silent_for: 0,
-            pinged: false,
-            partial_for: 0,
-            budget: 0,
+            idle_secs: 0,
+            is_ping_sent: false,
+            partial_message_secs: 0,
+            command_budget: 0,
             seat,
         }
     }
 
     /// The encoding in which the subscriber currently gets events.
     pub(super) fn event_encoding(&self) -> EventEncoding {
-        match (self.peer.encoding(), self.zstd, self.deflate) {
+        match (self.peer.encoding(), self.uses_zstd, self.uses_deflate) {
             (Encoding::Rkyv, true, _) => EventEncoding::Zstd,
             (Encoding::Rkyv, false, _) => EventEncoding::Rkyv,
             (Encoding::Json, _, true) => EventEncoding::JsonDeflated,
@@ -137,7 +137,7 @@ impl SubscriberConnection {
 
     /// Whether the write queue is empty.
     pub(super) fn is_queue_empty(&self) -> bool {
-        self.out.is_empty()
+        self.write_queue.is_empty()
     }
 
     /// Queues a frame of a few bytes, such as a pong.
@@ -145,19 +145,19 @@ impl SubscriberConnection {
     /// # Errors
     /// If the queue is full: the peer sends requests, but does not read the answers.
     pub(super) fn queue(&mut self, opcode: Opcode, payload: &[u8]) -> io::Result<()> {
-        let (head, used) = frame_head(opcode, payload.len());
-        let mut frame = Vec::with_capacity(used + payload.len());
-        frame.extend_from_slice(&head[head.len() - used..]);
+        let (header, header_len) = frame_head(opcode, payload.len());
+        let mut frame = Vec::with_capacity(header_len + payload.len());
+        frame.extend_from_slice(&header[header.len() - header_len..]);
         frame.extend_from_slice(payload);
         self.queue_frame(SharedPacket::from(frame))
     }
 
     /// Queues a frame.
     pub(super) fn queue_frame(&mut self, frame: SharedPacket) -> io::Result<()> {
-        if self.out.len() >= MAX_QUEUED_FRAMES {
+        if self.write_queue.len() >= MAX_QUEUED_FRAMES {
             return Err(io::Error::other("the peer sends commands but does not read the answers"));
         }
-        self.out.push_back(frame);
+        self.write_queue.push_back(frame);
         Ok(())
     }
 
@@ -166,8 +166,12 @@ impl SubscriberConnection {
         if self.closing.is_some() {
             return;
         }
-        self.closing =
-            Some(ClosingHandshake { sweeps_left: 3, shut: false, agreed: false, deaf: false });
+        self.closing = Some(ClosingHandshake {
+            sweeps_left: 3,
+            is_write_shut_down: false,
+            has_peer_closed: false,
+            discards_input: false,
+        });
         // Ignore the error for a full queue. It means that the peer is not reading, so it would not see the close frame anyway.
         drop(self.queue(Opcode::Close, &close_payload(code, reason)));
     }
@@ -176,57 +180,61 @@ impl SubscriberConnection {
     pub(super) fn close_and_ignore_input(&mut self, code: CloseCode, reason: &str) {
         self.close(code, reason);
         if let Some(closing) = &mut self.closing {
-            closing.deaf = true;
+            closing.discards_input = true;
         }
     }
 
     /// Answers the peer's close frame.
     pub(super) fn acknowledge_close(&mut self, code: Option<u16>) {
         if let Some(closing) = &mut self.closing {
-            closing.agreed = true;
-            closing.deaf = true;
+            closing.has_peer_closed = true;
+            closing.discards_input = true;
             return;
         }
-        self.closing =
-            Some(ClosingHandshake { sweeps_left: 3, shut: false, agreed: true, deaf: true });
+        self.closing = Some(ClosingHandshake {
+            sweeps_left: 3,
+            is_write_shut_down: false,
+            has_peer_closed: true,
+            discards_input: true,
+        });
         let payload = code.map(u16::to_be_bytes);
         drop(self.queue(Opcode::Close, payload.as_ref().map_or(&[][..], |code| &code[..])));
     }
 
     /// Writes the queued frames.
     pub(super) fn flush(&mut self) -> io::Result<WriteProgress> {
-        while !self.out.is_empty() {
+        while !self.write_queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-            let mut count = 0;
-            for (slice, frame) in slices.iter_mut().zip(&self.out) {
-                let skip = if count == 0 { self.out_at } else { 0 };
-                *slice = IoSlice::new(&frame[skip..]);
-                count += 1;
+            let mut slice_count = 0;
+            for (slice, frame) in slices.iter_mut().zip(&self.write_queue) {
+                let start = if slice_count == 0 { self.write_offset } else { 0 };
+                *slice = IoSlice::new(&frame[start..]);
+                slice_count += 1;
             }
-            let written = try_write(|| self.socket.write_vectored(&slices[..count]))?;
+            let written = try_write(|| self.socket.write_vectored(&slices[..slice_count]))?;
             let Some(mut written) = written else {
-                self.blocked = true;
+                self.is_write_blocked = true;
                 return Ok(WriteProgress::Some);
             };
-            while let Some(first) = self.out.front() {
-                let left = first.len() - self.out_at;
-                if written < left {
-                    self.out_at += written;
+            while let Some(first_frame) = self.write_queue.front() {
+                let remaining = first_frame.len() - self.write_offset;
+                if written < remaining {
+                    self.write_offset += written;
                     break;
                 }
-                written -= left;
-                self.out_at = 0;
-                self.out.pop_front();
+                written -= remaining;
+                self.write_offset = 0;
+                self.write_queue.pop_front();
             }
         }
         if let Some(closing) = &mut self.closing
-            && !closing.shut
+            && !closing.is_write_shut_down
         {
-            closing.shut = true;
+            closing.is_write_shut_down = true;
             drop(self.socket.shutdown(Shutdown::Write));
         }
         // Free the empty queue's allocation, so that idle subscribers use less memory.
-        self.out = VecDeque::new();
+        self.write_queue = VecDeque::new();
         Ok(WriteProgress::All)
     }
 
@@ -236,9 +244,9 @@ impl SubscriberConnection {
         match written {
             Some(written) if written == frame.len() => Ok(WriteProgress::All),
             _ => {
-                self.blocked = true;
-                self.out.push_back(frame.clone());
-                self.out_at = written.unwrap_or(0);
+                self.is_write_blocked = true;
+                self.write_queue.push_back(frame.clone());
+                self.write_offset = written.unwrap_or(0);
                 Ok(WriteProgress::Some)
             }
         }
@@ -246,13 +254,13 @@ impl SubscriberConnection {
 
     /// Writes several frames without copying them.
     pub(super) fn send_all(&mut self, frames: &[SharedPacket]) -> io::Result<WriteProgress> {
-        self.out.extend(frames.iter().cloned());
+        self.write_queue.extend(frames.iter().cloned());
         self.flush()
     }
 
     /// Whether both sides have closed the connection.
     pub(super) fn is_closed(&self) -> bool {
-        self.closing.is_some_and(|closing| closing.shut && closing.agreed)
+        self.closing.is_some_and(|closing| closing.is_write_shut_down && closing.has_peer_closed)
     }
 }
 

@@ -7,21 +7,21 @@ pub(super) struct FeedCounters {
     pub(super) events: AtomicU64,
     /// Number of server-sent event streams rejected because of the stream limit. Rejected WebSocket subscribers are counted in
     /// `SubscriberSeats`.
-    pub(super) refused: AtomicU64,
+    pub(super) refused_streams: AtomicU64,
     pub(super) deliveries: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
     pub(super) writes: AtomicU64,
     pub(super) gaps: AtomicU64,
-    pub(super) expired: AtomicU64,
-    pub(super) overtaken: AtomicU64,
+    pub(super) expired_events: AtomicU64,
+    pub(super) sent_out_of_order: AtomicU64,
     pub(super) lagging_closed: AtomicU64,
     pub(super) violations: AtomicU64,
-    pub(super) silent: AtomicU64,
-    pub(super) streams: AtomicU64,
+    pub(super) ping_timeouts: AtomicU64,
+    pub(super) open_streams: AtomicU64,
 }
 
-pub(super) fn count(counter: &AtomicU64, by: u64) {
-    counter.fetch_add(by, Ordering::Relaxed);
+pub(super) fn count(counter: &AtomicU64, amount: u64) {
+    counter.fetch_add(amount, Ordering::Relaxed);
 }
 
 /// Statistics of the feed.

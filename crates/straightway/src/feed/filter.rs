@@ -19,7 +19,7 @@ pub struct BadFilter(String);
 /// Selects events by kind, key prefix or tags. Equal filters are evaluated only once per event, for all their subscribers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Filter {
-    kinds: u16,
+    kind_mask: u16,
     prefix: String,
     tags: Vec<String>,
     requests: Option<RequestFilter>,
@@ -27,42 +27,52 @@ pub struct Filter {
 
 impl Default for Filter {
     fn default() -> Self {
-        Self { kinds: u16::MAX, prefix: String::new(), tags: Vec::new(), requests: None }
+        Self { kind_mask: u16::MAX, prefix: String::new(), tags: Vec::new(), requests: None }
     }
 }
 
 impl Filter {
-    /// Validates the subscription `wanted` and builds its event filter.
-    pub fn of(wanted: &Subscribe) -> Result<Self, BadFilter> {
-        let mut kinds = 0;
-        for name in &wanted.kinds {
+    /// Validates the subscription `subscription` and builds its event filter.
+    pub fn of(subscription: &Subscribe) -> Result<Self, BadFilter> {
+        let mut kind_mask = 0;
+        for name in &subscription.kinds {
             let kind = Kind::from_name(name).ok_or_else(|| {
-                let known: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
-                BadFilter(format!("{name:?} is no kind of event; choose of {}", known.join(", ")))
+                let known_kinds: Vec<_> = Kind::ALL.into_iter().map(Kind::name).collect();
+                BadFilter(format!(
+                    "{name:?} is no kind of event; choose of {}",
+                    known_kinds.join(", ")
+                ))
             })?;
-            kinds |= kind.bit();
+            kind_mask |= kind.bit();
         }
-        if wanted.prefix.len() > MAX_PREFIX_BYTES {
+        if subscription.prefix.len() > MAX_PREFIX_BYTES {
             return Err(BadFilter(format!("the prefix is longer than {MAX_PREFIX_BYTES} bytes")));
         }
-        if wanted.tags.len() > MAX_TAGS || wanted.tags.iter().any(|tag| tag.len() > 1024) {
+        if subscription.tags.len() > MAX_TAGS
+            || subscription.tags.iter().any(|tag| tag.len() > 1024)
+        {
             return Err(BadFilter(format!(
                 "more than {MAX_TAGS} tags, or one of more than 1024 bytes"
             )));
         }
         // Always include gap notices, which report missed events. A subscriber would otherwise assume that it had received every event.
-        let kinds = if kinds == 0 { u16::MAX } else { kinds | Kind::Gap.bit() };
-        Ok(Self { kinds, prefix: wanted.prefix.clone(), tags: wanted.tags.clone(), requests: None })
+        let kind_mask = if kind_mask == 0 { u16::MAX } else { kind_mask | Kind::Gap.bit() };
+        Ok(Self {
+            kind_mask,
+            prefix: subscription.prefix.clone(),
+            tags: subscription.tags.clone(),
+            requests: None,
+        })
     }
 
     /// Creates the filter for a subscriber that watches HTTP requests.
     pub(crate) fn for_requests(requests: RequestFilter) -> Self {
-        Self { kinds: Kind::Gap.bit(), requests: Some(requests), ..Self::default() }
+        Self { kind_mask: Kind::Gap.bit(), requests: Some(requests), ..Self::default() }
     }
 
     /// Whether the filter accepts this kind of event.
     pub(crate) fn wants(&self, kind: Kind) -> bool {
-        self.kinds & kind.bit() != 0
+        self.kind_mask & kind.bit() != 0
     }
 
     /// Whether the filter accepts this event.
@@ -80,19 +90,19 @@ impl Filter {
             return true;
         }
         let Some(subject) = slot.subject() else { return true };
-        let tagged = |tag: &str| self.tags.iter().any(|wanted| wanted == tag);
+        let matches_tag = |tag: &str| self.tags.iter().any(|filter_tag| filter_tag == tag);
         match subject.purge_scope() {
             // A purge is sent to each subscriber whose filter can match one of the purged objects.
             Some(Scope::All) => true,
             Some(Scope::Prefix) => {
                 subject.key().starts_with(&self.prefix) || self.prefix.starts_with(subject.key())
             }
-            Some(Scope::Tag) => self.tags.is_empty() || tagged(subject.key()),
+            Some(Scope::Tag) => self.tags.is_empty() || matches_tag(subject.key()),
             Some(Scope::Key) => subject.key().starts_with(&self.prefix),
             None => {
                 subject.key().starts_with(&self.prefix)
                     // Apply the tag filter only to `Stored` events. Events for removed, expired or evicted objects carry no tags.
-                    && (self.tags.is_empty() || kind != Kind::Stored || subject.tags().any(tagged))
+                    && (self.tags.is_empty() || kind != Kind::Stored || subject.tags().any(matches_tag))
             }
         }
     }
@@ -101,7 +111,7 @@ impl Filter {
 /// Parses a subscription from a URL query. The parameters are `kind` (repeated or comma-separated), `prefix`, `tag`, `from`, `epoch` and
 /// `on_lag`. With `requests=true`, also returns a filter for HTTP request events, built from `prefix`, `status` and `result`.
 pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter>), BadFilter> {
-    let mut wanted = Subscribe::default();
+    let mut subscription = Subscribe::default();
     let mut wants_requests = false;
     let mut statuses = Vec::new();
     let mut results = Vec::new();
@@ -112,24 +122,24 @@ pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter
             .decode_utf8()
             .map_err(|_| BadFilter(format!("{name} is not UTF-8")))?
             .into_owned();
-        let number = |value: &str| {
+        let parse_number = |value: &str| {
             value.parse().map(Some).map_err(|_| BadFilter(format!("{name} is not a number")))
         };
         let items = value.split(',').map(|item| item.trim().to_owned());
         match name {
-            "kind" => wanted.kinds.extend(items),
+            "kind" => subscription.kinds.extend(items),
             "status" => statuses.extend(items),
             "result" => results.extend(items),
             "requests" => {
-                let wrong = |_| BadFilter("requests is true or false".to_owned());
-                wants_requests = value.parse().map_err(wrong)?;
+                let parse_error = |_| BadFilter("requests is true or false".to_owned());
+                wants_requests = value.parse().map_err(parse_error)?;
             }
-            "prefix" => wanted.prefix = value,
-            "tag" => wanted.tags.push(value),
-            "from" => wanted.from = number(&value)?,
-            "epoch" => wanted.epoch = number(&value)?,
+            "prefix" => subscription.prefix = value,
+            "tag" => subscription.tags.push(value),
+            "from" => subscription.from = parse_number(&value)?,
+            "epoch" => subscription.epoch = parse_number(&value)?,
             "on_lag" => {
-                wanted.on_lag = match &*value {
+                subscription.on_lag = match &*value {
                     "drop" => OnLag::Drop,
                     "disconnect" => OnLag::Disconnect,
                     _ => return Err(BadFilter("on_lag is drop or disconnect".to_owned())),
@@ -148,13 +158,14 @@ pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter
                 "status and result select requests; add requests=true".to_owned(),
             ));
         }
-        return Ok((wanted, None));
+        return Ok((subscription, None));
     }
-    if !wanted.kinds.is_empty() || !wanted.tags.is_empty() {
+    if !subscription.kinds.is_empty() || !subscription.tags.is_empty() {
         return Err(BadFilter(
             "requests have no kind or tag; use prefix, status and result".to_owned(),
         ));
     }
-    let requests = RequestFilter::new(&wanted.prefix, &statuses, &results).map_err(BadFilter)?;
-    Ok((wanted, Some(requests)))
+    let requests =
+        RequestFilter::new(&subscription.prefix, &statuses, &results).map_err(BadFilter)?;
+    Ok((subscription, Some(requests)))
 }

@@ -30,12 +30,12 @@ const POOL_BYTES: usize = 8 << 20;
 #[derive(Debug)]
 pub struct Feed {
     pub(super) shared: Arc<FeedState>,
-    hub: Mutex<Option<std::thread::JoinHandle<()>>>,
+    hub_thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     /// A second feed that carries HTTP request events. It starts when the first client watches requests.
     pub(super) requests: OnceLock<Arc<Self>>,
     /// Held while the `requests` feed is being started. It prevents a second start, and lets [`Self::stop`] wait for the new feed and stop
     /// it too.
-    pub(super) starting: Mutex<()>,
+    pub(super) start_lock: Mutex<()>,
     pub(super) watchers: Arc<RequestWatchers>,
 }
 
@@ -62,7 +62,7 @@ impl Feed {
             node,
             epoch: now_ms(),
             limits,
-            forms: EventEncoder::new(Encoder::new(optimizer, POOL_BYTES)?),
+            event_encoder: EventEncoder::new(Encoder::new(optimizer, POOL_BYTES)?),
             registry: event::registry()?,
             fallback: FallbackManager::default(),
             ring: RwLock::new(ring),
@@ -70,21 +70,21 @@ impl Feed {
             stats_version: AtomicU64::new(0),
             head: watch::Sender::new(1),
             waker,
-            woken: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
-            joining: Mutex::new(Some(Vec::new())),
+            is_wake_pending: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            join_queue: Mutex::new(Some(Vec::new())),
             seats: Arc::new(SubscriberSeats::new(&limits)),
-            counts: FeedCounters::default(),
-            started: Instant::now(),
+            counters: FeedCounters::default(),
+            started_at: Instant::now(),
         });
         let hub = FeedHub::new(shared.clone(), poll);
         let thread =
             std::thread::Builder::new().name("feed".to_owned()).spawn(move || hub.run())?;
         Ok(Self {
             shared,
-            hub: Mutex::new(Some(thread)),
+            hub_thread: Mutex::new(Some(thread)),
             requests: OnceLock::new(),
-            starting: Mutex::new(()),
+            start_lock: Mutex::new(()),
             watchers: Arc::default(),
         })
     }
@@ -116,7 +116,7 @@ impl Feed {
 
     /// Returns the encoder that converts events to the subscribers' wire formats.
     pub(crate) fn encoder(&self) -> &EventEncoder {
-        &self.shared.forms
+        &self.shared.event_encoder
     }
 
     /// The manager that negotiates encodings with subscribers, and counts fallbacks to JSON.
@@ -126,24 +126,24 @@ impl Feed {
 
     /// Statistics of the feed.
     pub fn stats(&self) -> FeedStats {
-        let published = |feed: &Arc<Self>| feed.shared.counts.events.load(Ordering::Relaxed);
+        let event_count = |feed: &Arc<Self>| feed.shared.counters.events.load(Ordering::Relaxed);
         FeedStats {
             request_watchers: self.watchers.count() as u64,
-            request_events: self.requests.get().map_or(0, published),
+            request_events: self.requests.get().map_or(0, event_count),
             ..self.shared.stats_now()
         }
     }
 
     /// Asks all subscribers to reconnect later, and ends the thread.
     pub fn stop(&self) {
-        self.shared.stopping.store(true, Ordering::Release);
+        self.shared.is_stopping.store(true, Ordering::Release);
         self.shared.head.send_modify(|_| {});
         self.shared.wake();
-        drop(self.starting.lock());
+        drop(self.start_lock.lock());
         if let Some(requests) = self.requests.get() {
             requests.stop();
         }
-        if let Some(thread) = self.hub.lock().take()
+        if let Some(thread) = self.hub_thread.lock().take()
             && thread.join().is_err()
         {
             tracing::error!("the feed's thread panicked");
@@ -155,7 +155,7 @@ impl Feed {
 pub(crate) struct EventBatch {
     pub(crate) slots: Vec<Arc<EventSlot>>,
     /// The offset at which the next read starts.
-    pub(crate) next: u64,
+    pub(crate) next_offset: u64,
     /// The missed offsets as `(requested, oldest retained)`, if the first requested events were already dropped from the buffer.
     pub(crate) gap: Option<(u64, u64)>,
 }
@@ -164,27 +164,27 @@ impl Feed {
     /// Reads up to `max_events` events from the ring buffer, starting at the offset `cursor`.
     pub(crate) fn read(&self, cursor: u64, max_events: usize) -> EventBatch {
         let ring = self.shared.ring.read();
-        let oldest = ring.oldest_offset();
-        let gap = (cursor < oldest).then_some((cursor, oldest));
-        let start = cursor.max(oldest);
+        let oldest_offset = ring.oldest_offset();
+        let gap = (cursor < oldest_offset).then_some((cursor, oldest_offset));
+        let start = cursor.max(oldest_offset);
         let slots: Vec<_> = ring.iter_from(start).take(max_events).cloned().collect();
-        let next = start + slots.len() as u64;
+        let next_offset = start + slots.len() as u64;
         if gap.is_some() {
-            count(&self.shared.counts.gaps, 1);
+            count(&self.shared.counters.gaps, 1);
         }
-        EventBatch { slots, next, gap }
+        EventBatch { slots, next_offset, gap }
     }
 
-    /// Returns the node's latest statistics, or `None` if the caller already has them or they have expired. `seen` is the version number
+    /// Returns the node's latest statistics, or `None` if the caller already has them or they have expired. `seen_version` is the version number
     /// that the caller last saw, and this call updates it.
-    pub(crate) fn newer_stats(&self, seen: &mut u64) -> Option<Arc<EventSlot>> {
+    pub(crate) fn newer_stats(&self, seen_version: &mut u64) -> Option<Arc<EventSlot>> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
-        if version == *seen {
+        if version == *seen_version {
             return None;
         }
-        *seen = version;
+        *seen_version = version;
         let slot = self.shared.stats.lock().clone()?;
-        slot.expires_ms.is_none_or(|end| now_ms() < end).then_some(slot)
+        slot.expires_ms.is_none_or(|expires_ms| now_ms() < expires_ms).then_some(slot)
     }
 
     /// A receiver that is notified when there are new events or statistics.
@@ -194,7 +194,7 @@ impl Feed {
 
     /// Whether the node is about to stop.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.shared.stopping.load(Ordering::Acquire)
+        self.shared.is_stopping.load(Ordering::Acquire)
     }
 
     /// Returns the offset (sequence number) that the next published event will get.
@@ -217,10 +217,10 @@ impl Feed {
     /// reached.
     pub(crate) fn reserve_stream(&self) -> Option<StreamSeat> {
         let max_streams = self.shared.limits.max_streams as u64;
-        let take = |taken: u64| (taken < max_streams).then_some(taken + 1);
-        let streams = &self.shared.counts.streams;
-        if streams.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {
-            count(&self.shared.counts.refused, 1);
+        let try_increment = |in_use: u64| (in_use < max_streams).then_some(in_use + 1);
+        let streams = &self.shared.counters.open_streams;
+        if streams.fetch_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
+            count(&self.shared.counters.refused_streams, 1);
             return None;
         }
         Some(StreamSeat(self.shared.clone()))
@@ -237,10 +237,10 @@ impl Feed {
     /// The filter is invalid.
     pub fn reserve(
         &self,
-        wanted: &Subscribe,
+        subscription: &Subscribe,
         address: Option<IpAddr>,
     ) -> Result<Option<Reserved>, BadFilter> {
-        Ok(self.reserve_for(Filter::of(wanted)?, address))
+        Ok(self.reserve_for(Filter::of(subscription)?, address))
     }
 
     /// Reserves capacity for a subscriber from `address`, whose `filter` is already validated. Returns `None` if a subscriber limit is
@@ -249,16 +249,16 @@ impl Feed {
         if self.is_stopping() {
             return None;
         }
-        let since = self.head();
-        self.shared.seats.reserve(address).map(|seat| Reserved { filter, since, seat })
+        let start_offset = self.head();
+        self.shared.seats.reserve(address).map(|seat| Reserved { filter, start_offset, seat })
     }
 
     /// Hands a subscriber over to the feed's thread.
-    pub fn join(&self, reserved: Reserved, subscriber: Subscriber) {
-        let Reserved { filter, since, seat } = reserved;
+    pub fn join(&self, reservation: Reserved, subscriber: Subscriber) {
+        let Reserved { filter, start_offset, seat } = reservation;
         // This queue is bounded by the subscriber limit, because every entry holds a reservation.
-        if let Some(joining) = self.shared.joining.lock().as_mut() {
-            joining.push(JoiningSubscriber { subscriber, filter, since, seat });
+        if let Some(join_queue) = self.shared.join_queue.lock().as_mut() {
+            join_queue.push(JoiningSubscriber { subscriber, filter, start_offset, seat });
         }
         self.shared.wake();
     }
@@ -269,6 +269,6 @@ pub(crate) struct StreamSeat(Arc<FeedState>);
 
 impl Drop for StreamSeat {
     fn drop(&mut self) {
-        self.0.counts.streams.fetch_sub(1, Ordering::Relaxed);
+        self.0.counters.open_streams.fetch_sub(1, Ordering::Relaxed);
     }
 }

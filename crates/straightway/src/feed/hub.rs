@@ -52,34 +52,34 @@ pub(super) struct FeedHub {
     pub(super) shared: Arc<FeedState>,
     pub(super) poll: Poll,
     pub(super) conns: Vec<Option<Box<SubscriberConnection>>>,
-    pub(super) free: Vec<usize>,
+    pub(super) free_indexes: Vec<usize>,
     pub(super) filters: FilterTable,
     pub(super) view: RingView,
     /// The index of the next connection to serve in the current delivery round over all subscribers. `None` between rounds.
-    pass: Option<usize>,
+    pass_cursor: Option<usize>,
     last_pass: Instant,
     /// Whether new events have arrived that need another delivery round over all subscribers.
-    dirty: bool,
+    has_new_events: bool,
     bursts: Vec<Burst>,
     /// The indexes of connections that still had work when they reached the limit on consecutive reads or writes. They are served again in
     /// the next iteration of the event loop.
-    pub(super) talkative: Vec<usize>,
+    pub(super) rescheduled: Vec<usize>,
     pub(super) scratch: Vec<u8>,
     next_sweep: Instant,
-    pub(super) drained_by: Option<Instant>,
+    pub(super) drain_deadline: Option<Instant>,
 }
 
-/// A batch of encoded events for one write. Subscribers with the same position (`start`), filter and encoding share the batch.
+/// A batch of encoded events for one write. Subscribers with the same position (`start_offset`), filter and encoding share the batch.
 struct Burst {
-    start: u64,
-    filter: u32,
-    form: EventEncoding,
-    end: u64,
+    start_offset: u64,
+    filter_index: u32,
+    encoding: EventEncoding,
+    end_offset: u64,
     frames: Vec<SharedPacket>,
-    events: u64,
+    event_count: u64,
     bytes: u64,
     /// The earliest time at which one of the events expires, in milliseconds since the Unix epoch.
-    until: Option<u64>,
+    expires_ms: Option<u64>,
 }
 
 impl FeedHub {
@@ -89,17 +89,17 @@ impl FeedHub {
             shared,
             poll,
             conns: Vec::new(),
-            free: Vec::new(),
+            free_indexes: Vec::new(),
             filters: FilterTable::default(),
             view: RingView::default(),
-            pass: None,
+            pass_cursor: None,
             last_pass: now,
-            dirty: false,
+            has_new_events: false,
             bursts: Vec::new(),
-            talkative: Vec::new(),
+            rescheduled: Vec::new(),
             scratch: vec![0; 16 * 1024],
             next_sweep: now + SWEEP_INTERVAL,
-            drained_by: None,
+            drain_deadline: None,
         }
     }
 
@@ -122,20 +122,21 @@ impl FeedHub {
             for event in &events {
                 let Token(index) = event.token();
                 if event.token() == WAKE {
-                    self.dirty |= self.shared.woken.swap(false, Ordering::AcqRel);
+                    self.has_new_events |=
+                        self.shared.is_wake_pending.swap(false, Ordering::AcqRel);
                     continue;
                 }
                 if event.is_writable()
                     && let Some(Some(conn)) = self.conns.get_mut(index)
                 {
-                    conn.blocked = false;
+                    conn.is_write_blocked = false;
                     self.serve(index);
                 }
                 if event.is_readable() || event.is_read_closed() || event.is_error() {
                     self.read_messages(index);
                 }
             }
-            for index in std::mem::take(&mut self.talkative) {
+            for index in std::mem::take(&mut self.rescheduled) {
                 self.read_messages(index);
             }
             self.accept_subscribers();
@@ -155,35 +156,35 @@ impl FeedHub {
     /// Returns the poll timeout: the time until the next delivery round or timeout check.
     fn poll_timeout(&self) -> Duration {
         let now = Instant::now();
-        if self.pass.is_some() || !self.talkative.is_empty() {
+        if self.pass_cursor.is_some() || !self.rescheduled.is_empty() {
             return Duration::ZERO;
         }
-        let sweep = self.next_sweep.saturating_duration_since(now);
-        if self.dirty {
-            let due = self.last_pass + self.shared.limits.flush_window;
-            return due.saturating_duration_since(now).min(sweep);
+        let until_sweep = self.next_sweep.saturating_duration_since(now);
+        if self.has_new_events {
+            let next_pass = self.last_pass + self.shared.limits.flush_window;
+            return next_pass.saturating_duration_since(now).min(until_sweep);
         }
-        if self.drained_by.is_some() { Duration::from_millis(10) } else { sweep }
+        if self.drain_deadline.is_some() { Duration::from_millis(10) } else { until_sweep }
     }
 
     /// Starts a delivery round over all subscribers if one is due, and serves the next batch of subscribers in the current round.
     fn step(&mut self) {
-        if self.pass.is_none() {
-            let due = self.last_pass.elapsed() >= self.shared.limits.flush_window;
-            if !self.dirty || !due {
+        if self.pass_cursor.is_none() {
+            let is_due = self.last_pass.elapsed() >= self.shared.limits.flush_window;
+            if !self.has_new_events || !is_due {
                 return;
             }
-            self.dirty = false;
-            self.pass = Some(0);
+            self.has_new_events = false;
+            self.pass_cursor = Some(0);
         }
-        let Some(at) = self.pass else { return };
+        let Some(start) = self.pass_cursor else { return };
         self.catch_up();
-        let end = (at + MAX_SUBSCRIBERS_PER_STEP).min(self.conns.len());
-        for index in at..end {
+        let end = (start + MAX_SUBSCRIBERS_PER_STEP).min(self.conns.len());
+        for index in start..end {
             self.serve(index);
         }
-        self.pass = (end < self.conns.len()).then_some(end);
-        if self.pass.is_none() {
+        self.pass_cursor = (end < self.conns.len()).then_some(end);
+        if self.pass_cursor.is_none() {
             self.last_pass = Instant::now();
         }
     }
@@ -221,13 +222,13 @@ impl FeedHub {
 
     fn remove_subscriber(&mut self, index: usize, mut conn: SubscriberConnection) {
         drop(self.poll.registry().deregister(&mut conn.socket));
-        self.filters.release(conn.filter);
-        self.free.push(index);
+        self.filters.release(conn.filter_index);
+        self.free_indexes.push(index);
     }
 
     pub(super) fn pump(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
         for _ in 0..MAX_CONSECUTIVE_BURSTS {
-            if conn.blocked {
+            if conn.is_write_blocked {
                 return Ok(());
             }
             if (!conn.is_queue_empty() || conn.closing.is_some())
@@ -244,7 +245,7 @@ impl FeedHub {
             if conn.cursor < self.view.next_offset() {
                 self.send_burst(conn)?;
             } else {
-                conn.may_lag = self.shared.limits.max_lag;
+                conn.max_lag = self.shared.limits.max_lag;
                 if !self.send_stats(conn)? {
                     return Ok(());
                 }
@@ -257,91 +258,100 @@ impl FeedHub {
 
     /// Queues `conn` to be served again in the next iteration of the event loop.
     pub(super) fn reschedule(&mut self, conn: &mut SubscriberConnection) {
-        if !std::mem::replace(&mut conn.talkative, true) {
-            self.talkative.push(conn.index);
+        if !std::mem::replace(&mut conn.is_rescheduled, true) {
+            self.rescheduled.push(conn.index);
         }
     }
 
     /// Handles a subscriber that is too far behind, or whose next event is no longer buffered. Depending on its `on_lag` option, the
     /// subscriber is disconnected, or skips ahead and is notified of the missed events. Returns `false` if the subscriber is keeping up.
     fn handle_lag(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
-        let oldest = self.view.oldest_offset();
-        let next = self.view.next_offset();
-        let lagging = next.saturating_sub(conn.cursor) > conn.may_lag;
-        if conn.cursor >= oldest && !lagging {
+        let oldest_offset = self.view.oldest_offset();
+        let next_offset = self.view.next_offset();
+        let is_lagging = next_offset.saturating_sub(conn.cursor) > conn.max_lag;
+        if conn.cursor >= oldest_offset && !is_lagging {
             return Ok(false);
         }
         if conn.on_lag == OnLag::Disconnect {
-            count(&self.shared.counts.lagging_closed, 1);
+            count(&self.shared.counters.lagging_closed, 1);
             conn.close(CloseCode::Lagging, &format!("you are behind; resume from {}", conn.cursor));
             return Ok(true);
         }
         // Skip ahead until the backlog is half of `max_lag`. If it were cut only to `max_lag`, the next event would exceed the limit again.
-        let half = self.shared.limits.max_lag / 2;
-        let to = if lagging { oldest.max(next.saturating_sub(half)) } else { oldest };
-        self.send_gap(conn, to, GapReason::Lagging)?;
+        let half_max_lag = self.shared.limits.max_lag / 2;
+        let resume_offset = if is_lagging {
+            oldest_offset.max(next_offset.saturating_sub(half_max_lag))
+        } else {
+            oldest_offset
+        };
+        self.send_gap(conn, resume_offset, GapReason::Lagging)?;
         Ok(true)
     }
 
     pub(super) fn send_gap(
         &self,
         conn: &mut SubscriberConnection,
-        to: u64,
+        resume_offset: u64,
         reason: GapReason,
     ) -> io::Result<()> {
-        let gap = Gap { from: conn.cursor, to, reason };
-        count(&self.shared.counts.gaps, 1);
-        conn.cursor = to;
-        let forms = &self.shared.forms;
-        let stamp = Stamp { offset: to, time_us: now_ms() * 1000, ..Stamp::default() };
-        let message = forms.encoder.encode(stamp, &gap).map_err(io::Error::other)?;
-        let slot = EventSlot::new(message, Kind::Gap, self.shared.started.elapsed(), forms);
+        let gap = Gap { from: conn.cursor, to: resume_offset, reason };
+        count(&self.shared.counters.gaps, 1);
+        conn.cursor = resume_offset;
+        let event_encoder = &self.shared.event_encoder;
+        let stamp = Stamp { offset: resume_offset, time_us: now_ms() * 1000, ..Stamp::default() };
+        let message = event_encoder.encoder.encode(stamp, &gap).map_err(io::Error::other)?;
+        let slot =
+            EventSlot::new(message, Kind::Gap, self.shared.started_at.elapsed(), event_encoder);
         let slot = slot.map_err(io::Error::other)?;
-        conn.queue_frame(slot.frame(conn.event_encoding(), forms).clone())
+        conn.queue_frame(slot.frame(conn.event_encoding(), event_encoder).clone())
     }
 
     /// Queues the next urgent event, such as a purge, ahead of a lagging subscriber's backlog. Ignores the subscriber's next
     /// [`BURST_EVENTS`] events, because they will be delivered soon anyway. Returns `true` if an urgent event was found, even if the
     /// subscriber's filter rejected it.
     fn send_urgent_ahead(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
-        let soon = conn.cursor + BURST_EVENTS as u64;
-        if self.view.next_offset() <= soon || conn.ahead.len() == MAX_URGENT_AHEAD {
+        let burst_end = conn.cursor + BURST_EVENTS as u64;
+        if self.view.next_offset() <= burst_end || conn.early_offsets.len() == MAX_URGENT_AHEAD {
             return Ok(false);
         }
-        let beyond = soon.max(conn.ahead_to);
-        let Some(slot) = self.view.urgent_after(beyond).cloned() else { return Ok(false) };
-        conn.ahead_to = slot.offset;
-        if !conn.ahead.contains(&slot.offset) && self.filters.wants(conn.filter, &slot) {
-            conn.ahead.push(slot.offset);
-            count(&self.shared.counts.overtaken, 1);
-            let forms = &self.shared.forms;
-            let frame = slot.out_of_order_copy(forms).map_err(io::Error::other)?;
-            conn.queue_frame(frame.frame(conn.event_encoding(), forms).clone())?;
+        let search_offset = burst_end.max(conn.last_urgent_offset);
+        let Some(slot) = self.view.urgent_after(search_offset).cloned() else { return Ok(false) };
+        conn.last_urgent_offset = slot.offset;
+        if !conn.early_offsets.contains(&slot.offset)
+            && self.filters.wants(conn.filter_index, &slot)
+        {
+            conn.early_offsets.push(slot.offset);
+            count(&self.shared.counters.sent_out_of_order, 1);
+            let event_encoder = &self.shared.event_encoder;
+            let urgent_slot = slot.out_of_order_copy(event_encoder).map_err(io::Error::other)?;
+            conn.queue_frame(urgent_slot.frame(conn.event_encoding(), event_encoder).clone())?;
         }
         Ok(true)
     }
 
     fn send_burst(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
-        let start = conn.cursor;
-        let filter = conn.filter;
-        let form = conn.event_encoding();
+        let start_offset = conn.cursor;
+        let filter_index = conn.filter_index;
+        let encoding = conn.event_encoding();
         // A subscriber that received an urgent event out of order needs its own batch, which omits that event. It can share batches again
         // once its cursor has passed the event.
-        conn.ahead.retain(|offset| *offset >= start);
-        let alone = !conn.ahead.is_empty();
-        let same = |burst: &Burst| {
-            (burst.start, burst.filter, burst.form) == (start, filter, form)
-                && burst.until.is_none_or(|end| now_ms() < end)
+        conn.early_offsets.retain(|offset| *offset >= start_offset);
+        let needs_own_burst = !conn.early_offsets.is_empty();
+        let is_reusable = |burst: &Burst| {
+            (burst.start_offset, burst.filter_index, burst.encoding)
+                == (start_offset, filter_index, encoding)
+                && burst.expires_ms.is_none_or(|expires_ms| now_ms() < expires_ms)
         };
-        let known = if alone { None } else { self.bursts.iter().position(same) };
-        let made;
-        let burst = if let Some(known) = known {
-            &self.bursts[known]
+        let cached_index =
+            if needs_own_burst { None } else { self.bursts.iter().position(is_reusable) };
+        let own_burst;
+        let burst = if let Some(cached_index) = cached_index {
+            &self.bursts[cached_index]
         } else {
-            let burst = self.build_burst(start, filter, form, &conn.ahead);
-            if alone {
-                made = burst;
-                &made
+            let burst = self.build_burst(start_offset, filter_index, encoding, &conn.early_offsets);
+            if needs_own_burst {
+                own_burst = burst;
+                &own_burst
             } else {
                 if self.bursts.len() == 64 {
                     self.bursts.clear();
@@ -351,57 +361,57 @@ impl FeedHub {
                 burst
             }
         };
-        conn.cursor = burst.end;
-        let counts = &self.shared.counts;
+        conn.cursor = burst.end_offset;
+        let counters = &self.shared.counters;
         match &burst.frames[..] {
             [] => return Ok(()),
             [frame] => conn.send(frame)?,
-            several => conn.send_all(several)?,
+            frames => conn.send_all(frames)?,
         };
-        count(&counts.writes, 1);
-        count(&counts.deliveries, burst.events);
-        count(&counts.sent_bytes, burst.bytes);
+        count(&counters.writes, 1);
+        count(&counters.deliveries, burst.event_count);
+        count(&counters.sent_bytes, burst.bytes);
         Ok(())
     }
 
-    /// Builds the batch for one write from the events that `filter` accepts, beginning at the offset `start`. Skips expired events, and the
-    /// offsets in `ahead`, which were already sent out of order.
+    /// Builds the batch for one write from the events that `filter_index` accepts, beginning at the offset `start_offset`. Skips expired events, and the
+    /// offsets in `early_offsets`, which were already sent out of order.
     fn build_burst(
         &mut self,
-        start: u64,
-        filter: u32,
-        form: EventEncoding,
-        ahead: &[u64],
+        start_offset: u64,
+        filter_index: u32,
+        encoding: EventEncoding,
+        early_offsets: &[u64],
     ) -> Burst {
         let mut burst = Burst {
-            start,
-            filter,
-            form,
-            end: start,
+            start_offset,
+            filter_index,
+            encoding,
+            end_offset: start_offset,
             frames: Vec::new(),
-            events: 0,
+            event_count: 0,
             bytes: 0,
-            until: None,
+            expires_ms: None,
         };
         let now_ms = now_ms();
         let mut bytes = 0;
-        for slot in self.view.iter_from(start) {
-            let overtaken = ahead.contains(&slot.offset);
-            let expired = slot.expires_ms.is_some_and(|end| now_ms >= end);
-            if expired {
-                count(&self.shared.counts.expired, 1);
+        for slot in self.view.iter_from(start_offset) {
+            let was_sent_early = early_offsets.contains(&slot.offset);
+            let is_expired = slot.expires_ms.is_some_and(|expires_ms| now_ms >= expires_ms);
+            if is_expired {
+                count(&self.shared.counters.expired_events, 1);
             }
-            if !overtaken && !expired && self.filters.wants(filter, slot) {
-                let frame = slot.frame(form, &self.shared.forms);
-                if burst.events > 0 && bytes + frame.len() > BURST_BYTES {
+            if !was_sent_early && !is_expired && self.filters.wants(filter_index, slot) {
+                let frame = slot.frame(encoding, &self.shared.event_encoder);
+                if burst.event_count > 0 && bytes + frame.len() > BURST_BYTES {
                     break;
                 }
                 bytes += frame.len();
-                burst.until = [burst.until, slot.expires_ms].into_iter().flatten().min();
+                burst.expires_ms = [burst.expires_ms, slot.expires_ms].into_iter().flatten().min();
                 burst.frames.push(frame.clone());
-                burst.events += 1;
+                burst.event_count += 1;
             }
-            burst.end = slot.offset + 1;
+            burst.end_offset = slot.offset + 1;
             if burst.frames.len() == BURST_EVENTS {
                 break;
             }
@@ -413,39 +423,41 @@ impl FeedHub {
         burst
     }
 
-    fn flatten(&self, frames: &mut Vec<SharedPacket>, bytes: usize) {
+    fn flatten(&self, frames: &mut Vec<SharedPacket>, total_len: usize) {
         // If the pool has no buffer to merge the frames into, leave them separate. They can still be written that way.
-        let Ok(mut run) = self.shared.forms.encoder.pool().acquire(bytes) else { return };
+        let Ok(mut buffer) = self.shared.event_encoder.encoder.pool().acquire(total_len) else {
+            return;
+        };
         for frame in &*frames {
-            run.fill_from(frame, Reason::Gather);
+            buffer.fill_from(frame, Reason::Gather);
         }
-        *frames = vec![run.share()];
+        *frames = vec![buffer.share()];
     }
 
     /// Sends the node's latest statistics if the subscriber does not have them yet. Returns `false` if there was nothing to send.
     fn send_stats(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
-        if conn.stats_seen == version {
+        if conn.stats_version == version {
             return Ok(false);
         }
         let Some(slot) = self.shared.stats.lock().clone() else { return Ok(false) };
         if slot.offset > conn.cursor {
             // The subscriber must receive all earlier events before these statistics. Request another delivery round to send those events.
-            self.dirty = true;
+            self.has_new_events = true;
             return Ok(false);
         }
-        conn.stats_seen = version;
-        if !self.filters.wants_kind(conn.filter, Kind::Stats) {
+        conn.stats_version = version;
+        if !self.filters.wants_kind(conn.filter_index, Kind::Stats) {
             return Ok(false);
         }
-        if slot.expires_ms.is_some_and(|end| now_ms() >= end) {
-            count(&self.shared.counts.expired, 1);
+        if slot.expires_ms.is_some_and(|expires_ms| now_ms() >= expires_ms) {
+            count(&self.shared.counters.expired_events, 1);
             return Ok(false);
         }
-        let frame = slot.frame(conn.event_encoding(), &self.shared.forms);
-        count(&self.shared.counts.writes, 1);
-        count(&self.shared.counts.deliveries, 1);
-        count(&self.shared.counts.sent_bytes, frame.len() as u64);
+        let frame = slot.frame(conn.event_encoding(), &self.shared.event_encoder);
+        count(&self.shared.counters.writes, 1);
+        count(&self.shared.counters.deliveries, 1);
+        count(&self.shared.counters.sent_bytes, frame.len() as u64);
         conn.send(frame)?;
         Ok(true)
     }
@@ -453,12 +465,12 @@ impl FeedHub {
     /// Checks the time limits of all subscribers, once a second.
     fn sweep(&mut self) {
         let limits = self.shared.limits;
-        let seconds = |time: Duration| u16::try_from(time.as_secs().max(1)).unwrap_or(u16::MAX);
-        let heartbeat = seconds(limits.heartbeat);
-        let patience = seconds(limits.pong_timeout);
-        let full = self.max_command_budget();
-        let step = u16::try_from(limits.commands_per_second).unwrap_or(u16::MAX).max(1);
-        let head = self.view.next_offset();
+        let to_secs = |time: Duration| u16::try_from(time.as_secs().max(1)).unwrap_or(u16::MAX);
+        let heartbeat_secs = to_secs(limits.heartbeat);
+        let pong_timeout_secs = to_secs(limits.pong_timeout);
+        let max_budget = self.max_command_budget();
+        let budget_refill = u16::try_from(limits.commands_per_second).unwrap_or(u16::MAX).max(1);
+        let next_offset = self.view.next_offset();
         if self.is_empty() {
             // There are no subscribers, so release this thread's copy of the events and the cached batches.
             self.view = RingView::default();
@@ -466,28 +478,34 @@ impl FeedHub {
         }
         for index in 0..self.conns.len() {
             let Some(mut conn) = self.conns[index].take() else { continue };
-            conn.budget = conn.budget.saturating_add(step).min(full);
-            conn.silent_for = conn.silent_for.saturating_add(1);
-            conn.partial_for =
-                if conn.reader.is_under_way() { conn.partial_for.saturating_add(1) } else { 0 };
+            conn.command_budget = conn.command_budget.saturating_add(budget_refill).min(max_budget);
+            conn.idle_secs = conn.idle_secs.saturating_add(1);
+            conn.partial_message_secs = if conn.reader.is_under_way() {
+                conn.partial_message_secs.saturating_add(1)
+            } else {
+                0
+            };
             let outcome = if let Some(closing) = &mut conn.closing {
                 closing.sweeps_left = closing.sweeps_left.saturating_sub(1);
                 if closing.sweeps_left == 0 { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
             } else if conn.seat.permit.as_ref().is_some_and(FeedPermit::is_revoked) {
                 conn.close(CloseCode::Policy, "the token was withdrawn");
                 self.pump(&mut conn)
-            } else if conn.partial_for > MESSAGE_TIMEOUT_SWEEPS {
-                count(&self.shared.counts.violations, 1);
+            } else if conn.partial_message_secs > MESSAGE_TIMEOUT_SWEEPS {
+                count(&self.shared.counters.violations, 1);
                 conn.close(CloseCode::Policy, "the message took too long to arrive");
                 self.pump(&mut conn)
-            } else if conn.pinged && conn.silent_for >= heartbeat.saturating_add(patience) {
-                count(&self.shared.counts.silent, 1);
+            } else if conn.is_ping_sent
+                && conn.idle_secs >= heartbeat_secs.saturating_add(pong_timeout_secs)
+            {
+                count(&self.shared.counters.ping_timeouts, 1);
                 conn.close(CloseCode::Silent, "no answer to a ping");
                 self.pump(&mut conn)
-            } else if !conn.pinged && conn.silent_for >= heartbeat {
-                conn.pinged = true;
+            } else if !conn.is_ping_sent && conn.idle_secs >= heartbeat_secs {
+                conn.is_ping_sent = true;
                 // The ping carries the offset of the feed's next event, which subscribers may use or ignore.
-                conn.queue(Opcode::Ping, &head.to_le_bytes()).and_then(|()| self.pump(&mut conn))
+                conn.queue(Opcode::Ping, &next_offset.to_le_bytes())
+                    .and_then(|()| self.pump(&mut conn))
             } else {
                 Ok(())
             };
@@ -501,26 +519,29 @@ impl FeedHub {
 
     /// Closes all connections once the feed is stopped. Returns `true` when all have closed or the shutdown timeout has expired.
     fn is_drained(&mut self, now: Instant) -> bool {
-        if !self.shared.stopping.load(Ordering::Acquire) {
+        if !self.shared.is_stopping.load(Ordering::Acquire) {
             return false;
         }
-        let Some(by) = self.drained_by else {
-            self.drained_by = Some(now + DRAIN_TIMEOUT);
+        let Some(deadline) = self.drain_deadline else {
+            self.drain_deadline = Some(now + DRAIN_TIMEOUT);
             for index in 0..self.conns.len() {
                 let Some(mut conn) = self.conns[index].take() else { continue };
                 // Suggest a different reconnect delay to each subscriber, so that they do not all reconnect at once.
-                let wait = 500 + index * 37 % 5000;
-                conn.close(CloseCode::Restart, &format!("the node stops; come back in {wait} ms"));
+                let delay_ms = 500 + index * 37 % 5000;
+                conn.close(
+                    CloseCode::Restart,
+                    &format!("the node stops; come back in {delay_ms} ms"),
+                );
                 let outcome = self.pump(&mut conn);
                 self.put_back(index, conn, outcome);
             }
             return self.is_empty();
         };
-        now >= by || self.is_empty()
+        now >= deadline || self.is_empty()
     }
 
     fn is_empty(&self) -> bool {
-        self.free.len() == self.conns.len()
+        self.free_indexes.len() == self.conns.len()
     }
 }
 
@@ -528,6 +549,6 @@ impl FeedHub {
 /// arrive later.
 impl Drop for FeedHub {
     fn drop(&mut self) {
-        drop(self.shared.joining.lock().take());
+        drop(self.shared.join_queue.lock().take());
     }
 }

@@ -44,8 +44,8 @@ impl Observer for FeedObserver {
         self.0.publish(&event, OBJECT_PRIORITY, 0);
     }
 
-    fn removed(&self, key: &str, why: Removal) {
-        let kind = match why {
+    fn removed(&self, key: &str, reason: Removal) {
+        let kind = match reason {
             Removal::Removed => Kind::Removed,
             Removal::Expired => Kind::Expired,
             _ => Kind::Evicted,
@@ -53,8 +53,8 @@ impl Observer for FeedObserver {
         self.publish(&EventRef { kind, key, ..EventRef::default() });
     }
 
-    fn purged(&self, what: &Purge) {
-        let (key, scope) = match what {
+    fn purged(&self, purge: &Purge) {
+        let (key, scope) = match purge {
             Purge::Key(key) => (key.as_str(), Scope::Key),
             Purge::Prefix(prefix) => (prefix.as_str(), Scope::Prefix),
             Purge::Tag(tag) => (tag.as_str(), Scope::Tag),

@@ -45,14 +45,15 @@ impl RequestEvent {
     /// Redacts secrets in the request target, and truncates the client-supplied strings. This runs before filtering, so that a subscriber
     /// cannot discover a secret by testing which prefix filters match.
     pub(super) fn redact_and_truncate(mut self) -> Self {
-        let cut = |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
+        let truncate =
+            |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
         // Percent-encode everything except printable ASCII. JSON leaves some control characters unescaped, and a terminal that displays the
         // event might act on them.
         let target = utf8_percent_encode(&redacted(&self.target), CONTROLS).to_string();
-        self.target = cut(&target, MAX_TARGET_BYTES);
+        self.target = truncate(&target, MAX_TARGET_BYTES);
         for name in [Some(&mut self.method), self.host.as_mut()].into_iter().flatten() {
             if name.len() > MAX_NAME_BYTES {
-                *name = cut(name, MAX_NAME_BYTES);
+                *name = truncate(name, MAX_NAME_BYTES);
             }
         }
         self
@@ -105,13 +106,13 @@ impl RequestFilter {
         if statuses.len() > MAX_STATUSES {
             return Err(format!("more than {MAX_STATUSES} statuses; use a class such as 4xx"));
         }
-        let start = (!prefix.is_empty()).then_some(b'/');
+        let leading_slash = (!prefix.is_empty()).then_some(b'/');
         let mut results: Vec<_> =
             results.iter().map(|name| parse_result(name)).collect::<Result<_, _>>()?;
         results.sort_unstable();
         results.dedup();
         Ok(Self {
-            prefix: start.into_iter().chain(percent_decode_str(path)).collect(),
+            prefix: leading_slash.into_iter().chain(percent_decode_str(path)).collect(),
             statuses: statuses
                 .iter()
                 .map(|text| parse_status_range(text))
@@ -149,8 +150,8 @@ fn parse_status_range(text: &str) -> Result<RangeInclusive<u16>, String> {
 
 fn parse_result(name: &str) -> Result<&'static str, String> {
     let known = Served::ALL.map(Served::name);
-    let found = known.into_iter().find(|known| *known == name);
-    found.ok_or_else(|| format!("{name:?} is no result; choose from {}", known.join(", ")))
+    let result = known.into_iter().find(|known| *known == name);
+    result.ok_or_else(|| format!("{name:?} is no result; choose from {}", known.join(", ")))
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const MAX_LAG: u64 = 4096;
 impl Feed {
     /// Returns the companion feed for HTTP request events, and starts it on first use. Returns `Ok(None)` if the node is stopping.
     pub(crate) fn request_feed(&self) -> Result<Option<Arc<Self>>, FeedError> {
-        let _starting = self.starting.lock();
+        let _start_guard = self.start_lock.lock();
         if self.is_stopping() {
             return Ok(None);
         }

@@ -30,16 +30,16 @@ pub(crate) struct EventSlot {
     /// When the event expires, in milliseconds since the Unix epoch.
     pub(crate) expires_ms: Option<u64>,
     /// When the event was published, as the time since the feed's start.
-    pub(crate) at: Duration,
+    pub(crate) published_at: Duration,
     frame: SharedPacket,
     /// The length of the WebSocket header at the start of `frame`. The message follows that header.
-    head: usize,
+    header_len: usize,
     json: OnceLock<Text>,
     /// The compressed JSON for connections with permessage-deflate. `None` if compression does not help.
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
     /// A copy of this event with the `URGENT` flag, for sending ahead of a lagging subscriber's backlog. Built on first use.
-    ahead: OnceLock<Box<EventSlot>>,
+    urgent_copy: OnceLock<Box<EventSlot>>,
     weight: Weight,
 }
 
@@ -61,24 +61,24 @@ pub(super) struct FinishedRequest {
     pub(super) event: RequestEvent,
 }
 
-/// Tracks the memory used by one event's lazily built encodings, such as JSON. `of_slot` is this event's byte count, and `all` is the total
-/// for the feed. Dropping this value subtracts `of_slot` from `all`.
+/// Tracks the memory used by one event's lazily built encodings, such as JSON. `slot_bytes` is this event's byte count, and `feed_bytes` is the total
+/// for the feed. Dropping this value subtracts `slot_bytes` from `feed_bytes`.
 #[derive(Debug)]
 struct Weight {
-    all: Arc<AtomicUsize>,
-    of_slot: AtomicUsize,
+    feed_bytes: Arc<AtomicUsize>,
+    slot_bytes: AtomicUsize,
 }
 
 impl Weight {
     fn add(&self, bytes: usize) {
-        self.of_slot.fetch_add(bytes, Ordering::Relaxed);
-        self.all.fetch_add(bytes, Ordering::Relaxed);
+        self.slot_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.feed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
 impl Drop for Weight {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.of_slot.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.feed_bytes.fetch_sub(self.slot_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
@@ -86,7 +86,7 @@ impl Drop for Weight {
 #[derive(Debug, Clone, Default)]
 struct Text {
     frame: SharedPacket,
-    head: usize,
+    header_len: usize,
 }
 
 /// The encoding of an event for a subscriber.
@@ -102,17 +102,17 @@ pub(crate) enum EventEncoding {
 #[derive(Debug)]
 pub(crate) struct EventEncoder {
     pub(crate) encoder: Encoder,
-    pub(super) json: AtomicU64,
-    pub(super) deflated: AtomicU64,
-    pub(super) zstd: AtomicU64,
+    pub(super) json_count: AtomicU64,
+    pub(super) deflate_count: AtomicU64,
+    pub(super) zstd_count: AtomicU64,
     /// Total size in bytes of the lazily built event encodings that are still in memory.
-    weight: Arc<AtomicUsize>,
+    encoded_bytes: Arc<AtomicUsize>,
 }
 
 impl EventEncoder {
     pub(super) fn new(encoder: Encoder) -> Self {
-        let (json, deflated, zstd) = Default::default();
-        Self { encoder, json, deflated, zstd, weight: Arc::default() }
+        let (json_count, deflate_count, zstd_count) = Default::default();
+        Self { encoder, json_count, deflate_count, zstd_count, encoded_bytes: Arc::default() }
     }
 }
 
@@ -120,12 +120,12 @@ impl EventEncoder {
 const MIN_DEFLATE_BYTES: usize = 1024;
 
 impl EventSlot {
-    /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `at` is the time since the feed started.
+    /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `published_at` is the time since the feed started.
     pub(crate) fn new(
         message: PooledBuffer,
         kind: Kind,
-        at: Duration,
-        forms: &EventEncoder,
+        published_at: Duration,
+        event_encoder: &EventEncoder,
     ) -> Result<Self, CodecError> {
         let (header, _) = Header::parse(&message)?;
         let len = message.len();
@@ -134,9 +134,14 @@ impl EventSlot {
         Ok(Self {
             priority: header.priority,
             expires_ms: header.expires_ms(),
-            head: message.len() - len,
+            header_len: message.len() - len,
             frame: message.share(),
-            ..Self::unencoded(header.offset, SlotContent::Archive(kind), at, forms)
+            ..Self::unencoded(
+                header.offset,
+                SlotContent::Archive(kind),
+                published_at,
+                event_encoder,
+            )
         })
     }
 
@@ -144,22 +149,25 @@ impl EventSlot {
     pub(super) fn unencoded(
         offset: u64,
         content: SlotContent,
-        at: Duration,
-        forms: &EventEncoder,
+        published_at: Duration,
+        event_encoder: &EventEncoder,
     ) -> Self {
         Self {
             offset,
             content,
             priority: OBJECT_PRIORITY,
             expires_ms: None,
-            at,
-            head: 0,
+            published_at,
+            header_len: 0,
             frame: SharedPacket::default(),
             json: OnceLock::new(),
             deflated: OnceLock::new(),
             zstd: OnceLock::new(),
-            ahead: OnceLock::new(),
-            weight: Weight { all: forms.weight.clone(), of_slot: AtomicUsize::new(0) },
+            urgent_copy: OnceLock::new(),
+            weight: Weight {
+                feed_bytes: event_encoder.encoded_bytes.clone(),
+                slot_bytes: AtomicUsize::new(0),
+            },
         }
     }
 
@@ -182,7 +190,7 @@ impl EventSlot {
 
     /// Returns the rkyv-encoded message, without the WebSocket frame header.
     pub(crate) fn message(&self) -> &[u8] {
-        &self.frame[self.head..]
+        &self.frame[self.header_len..]
     }
 
     /// The event's rkyv archive, without the message header.
@@ -191,71 +199,85 @@ impl EventSlot {
     }
 
     /// Returns the event as JSON, without the WebSocket frame header.
-    pub(crate) fn text(&self, forms: &EventEncoder) -> SharedPacket {
-        let text = self.json.get_or_init(|| self.make_json(forms));
-        text.frame.slice(text.head..)
+    pub(crate) fn text(&self, event_encoder: &EventEncoder) -> SharedPacket {
+        let text = self.json.get_or_init(|| self.make_json(event_encoder));
+        text.frame.slice(text.header_len..)
     }
 
-    /// Returns the event's WebSocket frame in the encoding `form`. Falls back to the uncompressed frame if no compressed frame is
+    /// Returns the event's WebSocket frame in the encoding `encoding`. Falls back to the uncompressed frame if no compressed frame is
     /// available.
-    pub(crate) fn frame(&self, form: EventEncoding, forms: &EventEncoder) -> &SharedPacket {
-        match form {
+    pub(crate) fn frame(
+        &self,
+        encoding: EventEncoding,
+        event_encoder: &EventEncoder,
+    ) -> &SharedPacket {
+        match encoding {
             EventEncoding::Rkyv => &self.frame,
             EventEncoding::Zstd => {
-                let packed = self.zstd.get_or_init(|| self.make_zstd(forms).ok().flatten());
-                packed.as_ref().unwrap_or(&self.frame)
+                let compressed =
+                    self.zstd.get_or_init(|| self.make_zstd(event_encoder).ok().flatten());
+                compressed.as_ref().unwrap_or(&self.frame)
             }
-            EventEncoding::Json => &self.json.get_or_init(|| self.make_json(forms)).frame,
+            EventEncoding::Json => &self.json.get_or_init(|| self.make_json(event_encoder)).frame,
             EventEncoding::JsonDeflated => {
-                let packed = self.deflated.get_or_init(|| self.make_deflated(forms).ok().flatten());
-                packed.as_ref().unwrap_or_else(|| self.frame(EventEncoding::Json, forms))
+                let compressed =
+                    self.deflated.get_or_init(|| self.make_deflated(event_encoder).ok().flatten());
+                compressed
+                    .as_ref()
+                    .unwrap_or_else(|| self.frame(EventEncoding::Json, event_encoder))
             }
         }
     }
 
     /// Returns a copy of the event that is flagged for out-of-order delivery. The flag tells the subscriber not to advance its position to
     /// this offset.
-    pub(crate) fn out_of_order_copy(&self, forms: &EventEncoder) -> Result<&EventSlot, CodecError> {
+    pub(crate) fn out_of_order_copy(
+        &self,
+        event_encoder: &EventEncoder,
+    ) -> Result<&EventSlot, CodecError> {
         let SlotContent::Archive(kind) = self.content else { return Ok(self) };
-        if let Some(ahead) = self.ahead.get() {
-            return Ok(ahead);
+        if let Some(urgent_copy) = self.urgent_copy.get() {
+            return Ok(urgent_copy);
         }
-        let mut message = forms.encoder.pool().acquire(HEADROOM + self.message().len())?;
+        let mut message = event_encoder.encoder.pool().acquire(HEADROOM + self.message().len())?;
         message.set_headroom(HEADROOM)?;
         message.fill_from(self.message(), Reason::Gather);
         Header::set_flags(&mut message, Flags::URGENT);
         self.weight.add(message.capacity());
-        let slot = Self::new(message, kind, self.at, forms)?;
-        Ok(self.ahead.get_or_init(|| Box::new(slot)))
+        let slot = Self::new(message, kind, self.published_at, event_encoder)?;
+        Ok(self.urgent_copy.get_or_init(|| Box::new(slot)))
     }
 
-    fn make_zstd(&self, forms: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
-        count(&forms.zstd, 1);
-        let packed = forms.encoder.compress::<Event>(self.message())?;
-        let Some(mut packed) = packed else { return Ok(None) };
-        self.weight.add(packed.capacity());
-        put_head(&mut packed, Opcode::Binary)?;
-        Ok(Some(packed.share()))
+    fn make_zstd(&self, event_encoder: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
+        count(&event_encoder.zstd_count, 1);
+        let compressed = event_encoder.encoder.compress::<Event>(self.message())?;
+        let Some(mut compressed) = compressed else { return Ok(None) };
+        self.weight.add(compressed.capacity());
+        put_head(&mut compressed, Opcode::Binary)?;
+        Ok(Some(compressed.share()))
     }
 
-    fn make_deflated(&self, forms: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
-        let text = self.text(forms);
+    fn make_deflated(
+        &self,
+        event_encoder: &EventEncoder,
+    ) -> Result<Option<SharedPacket>, CodecError> {
+        let text = self.text(event_encoder);
         if text.len() < MIN_DEFLATE_BYTES {
             return Ok(None);
         }
-        count(&forms.deflated, 1);
-        let mut packed = forms.encoder.pool().acquire(MAX_HEAD_BYTES + text.len())?;
-        packed.set_headroom(MAX_HEAD_BYTES)?;
-        if !straightway_codec::ws::deflate(&text, &mut packed) {
+        count(&event_encoder.deflate_count, 1);
+        let mut compressed = event_encoder.encoder.pool().acquire(MAX_HEAD_BYTES + text.len())?;
+        compressed.set_headroom(MAX_HEAD_BYTES)?;
+        if !straightway_codec::ws::deflate(&text, &mut compressed) {
             return Ok(None);
         }
-        self.weight.add(packed.capacity());
-        put_head_deflated(&mut packed, Opcode::Text)?;
-        Ok(Some(packed.share()))
+        self.weight.add(compressed.capacity());
+        put_head_deflated(&mut compressed, Opcode::Text)?;
+        Ok(Some(compressed.share()))
     }
 
-    fn make_json(&self, forms: &EventEncoder) -> Text {
-        self.try_json(forms).unwrap_or_else(|error| {
+    fn make_json(&self, event_encoder: &EventEncoder) -> Text {
+        self.try_json(event_encoder).unwrap_or_else(|error| {
             tracing::warn!(%error, "an event could not be written as JSON");
             Text::default()
         })
@@ -283,32 +305,32 @@ impl EventSlot {
         }
     }
 
-    fn try_json(&self, forms: &EventEncoder) -> Result<Text, CodecError> {
-        count(&forms.json, 1);
-        let pool = forms.encoder.pool();
+    fn try_json(&self, event_encoder: &EventEncoder) -> Result<Text, CodecError> {
+        count(&event_encoder.json_count, 1);
+        let pool = event_encoder.encoder.pool();
         // Estimate the JSON to be slightly longer than the rkyv encoding. If escaping makes it longer still, the loop retries with a larger
         // buffer.
-        let mut len = self.len() + 160;
+        let mut capacity = self.len() + 160;
         let mut buffer = loop {
-            let mut buffer = pool.acquire(len)?;
+            let mut buffer = pool.acquire(capacity)?;
             buffer.set_headroom(MAX_HEAD_BYTES)?;
             match self.write_json(&mut buffer) {
-                Err(CodecError::Full { .. }) => len *= 4,
+                Err(CodecError::Full { .. }) => capacity *= 4,
                 Err(error) => return Err(error),
                 Ok(_) => break buffer,
             }
         };
-        let text = buffer.len();
-        if buffer.capacity() > 2 * text + 256 {
+        let json_len = buffer.len();
+        if buffer.capacity() > 2 * json_len + 256 {
             // Copy the JSON into a smaller buffer. The buffer lives as long as the event, so its spare capacity would waste memory.
-            let mut fitting = pool.acquire(MAX_HEAD_BYTES + text)?;
-            fitting.set_headroom(MAX_HEAD_BYTES)?;
-            fitting.fill_from(&buffer, Reason::Gather);
-            buffer = fitting;
+            let mut smaller_buffer = pool.acquire(MAX_HEAD_BYTES + json_len)?;
+            smaller_buffer.set_headroom(MAX_HEAD_BYTES)?;
+            smaller_buffer.fill_from(&buffer, Reason::Gather);
+            buffer = smaller_buffer;
         }
         self.weight.add(buffer.capacity());
         put_head(&mut buffer, Opcode::Text)?;
-        Ok(Text { head: buffer.len() - text, frame: buffer.share() })
+        Ok(Text { header_len: buffer.len() - json_len, frame: buffer.share() })
     }
 
     /// Returns the event's key, tags and purge scope, for matching against filters. Returns `None` for statistics, gap notices and HTTP
@@ -396,7 +418,7 @@ struct GapLine {
 #[derive(Debug)]
 pub(crate) struct EventRing {
     /// The offset (sequence number) that the next event will get.
-    next: u64,
+    next_offset: u64,
     slots: VecDeque<Arc<EventSlot>>,
     bytes: usize,
     max_bytes: usize,
@@ -407,7 +429,7 @@ pub(crate) struct EventRing {
 impl EventRing {
     pub(crate) fn new(max_bytes: usize, max_events: usize, max_age: Duration) -> Self {
         Self {
-            next: 1,
+            next_offset: 1,
             slots: VecDeque::new(),
             bytes: 0,
             max_bytes,
@@ -418,30 +440,34 @@ impl EventRing {
 
     /// Returns the offset (sequence number) that the next event will get.
     pub(crate) fn next_offset(&self) -> u64 {
-        self.next
+        self.next_offset
     }
 
     /// The offset of the oldest retained event. If the ring is empty, the offset that the next event will get.
     pub(crate) fn oldest_offset(&self) -> u64 {
-        self.next - self.slots.len() as u64
+        self.next_offset - self.slots.len() as u64
     }
 
     /// Appends an event, which must have the next offset, and drops old events that exceed a limit.
-    pub(crate) fn push(&mut self, slot: Arc<EventSlot>, forms: &EventEncoder) {
-        debug_assert_eq!(slot.offset, self.next, "offsets have no holes");
-        let now = slot.at;
+    pub(crate) fn push(&mut self, slot: Arc<EventSlot>, event_encoder: &EventEncoder) {
+        debug_assert_eq!(slot.offset, self.next_offset, "offsets have no holes");
+        let now = slot.published_at;
         // Encodings that were built on demand, such as JSON, also count towards `max_bytes`.
-        let mut made = forms.weight.load(Ordering::Relaxed);
+        let mut encoded_bytes = event_encoder.encoded_bytes.load(Ordering::Relaxed);
         self.bytes += slot.len();
-        self.next += 1;
+        self.next_offset += 1;
         self.slots.push_back(slot);
         while self.slots.len() > self.max_events
-            || self.bytes + made > self.max_bytes
-            || self.slots.front().is_some_and(|oldest| now.saturating_sub(oldest.at) > self.max_age)
+            || self.bytes + encoded_bytes > self.max_bytes
+            || self
+                .slots
+                .front()
+                .is_some_and(|oldest| now.saturating_sub(oldest.published_at) > self.max_age)
         {
             let Some(oldest) = self.slots.pop_front() else { break };
             self.bytes -= oldest.len();
-            made = made.saturating_sub(oldest.weight.of_slot.load(Ordering::Relaxed));
+            encoded_bytes =
+                encoded_bytes.saturating_sub(oldest.weight.slot_bytes.load(Ordering::Relaxed));
         }
     }
 

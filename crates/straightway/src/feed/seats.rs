@@ -15,7 +15,7 @@ use super::watchers::RequestWatcher;
 pub(super) struct SubscriberSeats {
     limit: usize,
     limit_per_address: usize,
-    taken: AtomicUsize,
+    in_use: AtomicUsize,
     by_address: Mutex<HashMap<IpAddr, usize>>,
     pub(super) accepted: AtomicU64,
     pub(super) refused: AtomicU64,
@@ -47,7 +47,7 @@ impl SubscriberSeats {
         Self {
             limit: limits.max_subscribers,
             limit_per_address: limits.max_per_address,
-            taken: AtomicUsize::new(0),
+            in_use: AtomicUsize::new(0),
             by_address: Mutex::default(),
             accepted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -56,13 +56,13 @@ impl SubscriberSeats {
 
     /// The number of subscribers.
     pub(super) fn in_use(&self) -> usize {
-        self.taken.load(Ordering::Relaxed)
+        self.in_use.load(Ordering::Relaxed)
     }
 
     /// Reserves capacity for a subscriber from `address`. Returns `None` if a subscriber limit is reached.
     pub(super) fn reserve(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
-        let take = |taken: usize| (taken < self.limit).then_some(taken + 1);
-        if self.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {
+        let try_increment = |in_use: usize| (in_use < self.limit).then_some(in_use + 1);
+        if self.in_use.fetch_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
             count(&self.refused, 1);
             return None;
         }
@@ -71,9 +71,9 @@ impl SubscriberSeats {
         let seat = SubscriberSeat { seats: self.clone(), address, watcher: None, permit: None };
         if let Some(address) = address {
             let mut by_address = self.by_address.lock();
-            let taken = by_address.entry(address).or_default();
-            *taken += 1;
-            if *taken > self.limit_per_address {
+            let in_use = by_address.entry(address).or_default();
+            *in_use += 1;
+            if *in_use > self.limit_per_address {
                 drop(by_address);
                 count(&self.refused, 1);
                 return None;
@@ -86,12 +86,12 @@ impl SubscriberSeats {
 
 impl Drop for SubscriberSeat {
     fn drop(&mut self) {
-        self.seats.taken.fetch_sub(1, Ordering::AcqRel);
+        self.seats.in_use.fetch_sub(1, Ordering::AcqRel);
         if let Some(address) = self.address {
             let mut by_address = self.seats.by_address.lock();
-            if let Some(taken) = by_address.get_mut(&address) {
-                *taken -= 1;
-                if *taken == 0 {
+            if let Some(in_use) = by_address.get_mut(&address) {
+                *in_use -= 1;
+                if *in_use == 0 {
                     by_address.remove(&address);
                 }
             }

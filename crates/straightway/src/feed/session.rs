@@ -26,7 +26,8 @@ const SEND_BUFFER_BYTES: usize = 128 * 1024;
 impl FeedHub {
     /// Adds new subscribers.
     pub(super) fn accept_subscribers(&mut self) {
-        let joining = self.shared.joining.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let joining =
+            self.shared.join_queue.lock().as_mut().map(std::mem::take).unwrap_or_default();
         if joining.is_empty() {
             return;
         }
@@ -38,43 +39,49 @@ impl FeedHub {
         }
     }
 
-    fn add_subscriber(&mut self, joining: JoiningSubscriber) -> io::Result<()> {
-        let JoiningSubscriber { subscriber, filter, since, seat } = joining;
-        let Subscriber { stream, unread, agreed, deflate, mut wanted } = subscriber;
-        if wanted.from.is_none() {
-            wanted.from = Some(since);
-            wanted.epoch = None;
+    fn add_subscriber(&mut self, new_subscriber: JoiningSubscriber) -> io::Result<()> {
+        let JoiningSubscriber { subscriber, filter, start_offset, seat } = new_subscriber;
+        let Subscriber {
+            stream,
+            unread: buffered_input,
+            agreed: negotiated,
+            deflate,
+            wanted: mut subscription,
+        } = subscriber;
+        if subscription.from.is_none() {
+            subscription.from = Some(start_offset);
+            subscription.epoch = None;
         }
         stream.set_nonblocking(true)?;
         // Disable Nagle's algorithm, which would delay a short reply until the previous one is acknowledged.
         stream.set_nodelay(true)?;
         set_socket_limits(&stream, &self.shared.limits)?;
         let mut socket = TcpStream::from_std(stream);
-        let index = self.free.pop().unwrap_or_else(|| {
+        let index = self.free_indexes.pop().unwrap_or_else(|| {
             self.conns.push(None);
             self.conns.len() - 1
         });
         let interest = Interest::READABLE | Interest::WRITABLE;
         if let Err(error) = self.poll.registry().register(&mut socket, Token(index), interest) {
-            self.free.push(index);
+            self.free_indexes.push(index);
             return Err(error);
         }
         let max_message = self.shared.limits.max_message;
         let mut conn = SubscriberConnection::new(
             socket,
             index,
-            agreed.encoding,
-            agreed.zstd,
+            negotiated.encoding,
+            negotiated.zstd,
             deflate,
             max_message,
             seat,
         );
-        conn.budget = self.max_command_budget();
-        conn.filter = self.filters.acquire(filter);
-        if self.drained_by.is_some() {
+        conn.command_budget = self.max_command_budget();
+        conn.filter_index = self.filters.acquire(filter);
+        if self.drain_deadline.is_some() {
             conn.close(CloseCode::Restart, "the node stops; come back in a second");
         }
-        let outcome = self.greet(&mut conn, &wanted, agreed.encoding, unread);
+        let outcome = self.greet(&mut conn, &subscription, negotiated.encoding, buffered_input);
         self.put_back(index, Box::new(conn), outcome);
         Ok(())
     }
@@ -82,48 +89,54 @@ impl FeedHub {
     fn greet(
         &mut self,
         conn: &mut SubscriberConnection,
-        wanted: &Subscribe,
+        subscription: &Subscribe,
         encoding: Encoding,
-        unread: Bytes,
+        buffered_input: Bytes,
     ) -> io::Result<()> {
         if encoding == Encoding::Rkyv {
-            let next = self.view.next_offset();
-            let head = wanted.from.map_or(next, |from| from.min(next));
-            let hello = self.encode_hello(head).map_err(io::Error::other)?;
+            let next_offset = self.view.next_offset();
+            let start_offset = subscription.from.map_or(next_offset, |from| from.min(next_offset));
+            let hello = self.encode_hello(start_offset).map_err(io::Error::other)?;
             conn.queue_frame(hello)?;
         }
-        self.seek_cursor(conn, wanted)?;
-        let mut unread = Vec::from(unread);
-        self.handle_input(conn, &mut unread);
+        self.seek_cursor(conn, subscription)?;
+        let mut buffered_input = Vec::from(buffered_input);
+        self.handle_input(conn, &mut buffered_input);
         self.pump(conn)
     }
 
     /// Moves the subscriber's cursor to its requested position. If events from that position are no longer available, notifies the
     /// subscriber and returns `false`.
-    fn seek_cursor(&self, conn: &mut SubscriberConnection, wanted: &Subscribe) -> io::Result<bool> {
-        conn.on_lag = wanted.on_lag;
-        conn.may_lag = self.shared.limits.max_lag;
-        let oldest = self.view.oldest_offset();
-        let next = self.view.next_offset();
-        let Some(from) = wanted.from else {
-            conn.cursor = next;
+    fn seek_cursor(
+        &self,
+        conn: &mut SubscriberConnection,
+        subscription: &Subscribe,
+    ) -> io::Result<bool> {
+        conn.on_lag = subscription.on_lag;
+        conn.max_lag = self.shared.limits.max_lag;
+        let oldest_offset = self.view.oldest_offset();
+        let next_offset = self.view.next_offset();
+        let Some(start_offset) = subscription.from else {
+            conn.cursor = next_offset;
             return Ok(true);
         };
-        conn.cursor = from;
+        conn.cursor = start_offset;
         // A different epoch, or an offset that the feed has not reached yet, means that the subscriber's position is from before a restart.
-        if wanted.epoch.is_some_and(|epoch| epoch != self.shared.epoch) || from > next {
-            self.send_gap(conn, oldest, GapReason::Restarted)?;
-            conn.may_lag += next - oldest;
+        if subscription.epoch.is_some_and(|epoch| epoch != self.shared.epoch)
+            || start_offset > next_offset
+        {
+            self.send_gap(conn, oldest_offset, GapReason::Restarted)?;
+            conn.max_lag += next_offset - oldest_offset;
             return Ok(false);
         }
-        if from < oldest {
-            self.send_gap(conn, oldest, GapReason::Expired)?;
-            conn.may_lag += next - oldest;
+        if start_offset < oldest_offset {
+            self.send_gap(conn, oldest_offset, GapReason::Expired)?;
+            conn.max_lag += next_offset - oldest_offset;
             return Ok(false);
         }
-        conn.cursor = from;
+        conn.cursor = start_offset;
         // Raise the lag limit by the number of events to replay, so that a resuming subscriber is not treated as too slow.
-        conn.may_lag += next - conn.cursor;
+        conn.max_lag += next_offset - conn.cursor;
         Ok(true)
     }
 
@@ -136,39 +149,39 @@ impl FeedHub {
                 version: info.version,
                 fingerprint: info.fingerprint,
             });
-            let millis = shared.limits.heartbeat.as_millis();
+            let heartbeat_ms = shared.limits.heartbeat.as_millis();
             let hello = Hello {
                 node: shared.node.clone(),
                 epoch: shared.epoch,
                 head,
                 oldest: self.view.oldest_offset(),
-                heartbeat_ms: u32::try_from(millis).unwrap_or(u32::MAX),
+                heartbeat_ms: u32::try_from(heartbeat_ms).unwrap_or(u32::MAX),
                 max_message: u32::try_from(shared.limits.max_message).unwrap_or(u32::MAX),
                 dictionary: straightway_codec::compress::EVENTS.number(),
                 types: types.collect(),
             };
             let stamp = Stamp { offset: hello.head, time_us: now_ms() * 1000, ..Stamp::default() };
-            let mut message = shared.forms.encoder.encode(stamp, &hello)?;
+            let mut message = shared.event_encoder.encoder.encode(stamp, &hello)?;
             put_head(&mut message, Opcode::Binary)?;
             Ok(message)
         };
         // Cache the encoded greeting, because it is the same for all subscribers that join before the next event.
-        shared.forms.encoder.cached::<Hello>(head, SWEEP_INTERVAL, encode)
+        shared.event_encoder.encoder.cached::<Hello>(head, SWEEP_INTERVAL, encode)
     }
 
     /// Reads messages from a subscriber.
     pub(super) fn read_messages(&mut self, index: usize) {
         let Some(mut conn) = self.conns.get_mut(index).and_then(Option::take) else { return };
-        conn.talkative = false;
+        conn.is_rescheduled = false;
         let mut scratch = std::mem::take(&mut self.scratch);
         let mut outcome = Ok(());
-        let mut reads = 0;
+        let mut read_count = 0;
         loop {
-            if reads == MAX_CONSECUTIVE_READS {
+            if read_count == MAX_CONSECUTIVE_READS {
                 self.reschedule(&mut conn);
                 break;
             }
-            reads += 1;
+            read_count += 1;
             match conn.socket.read(&mut scratch) {
                 // Treat EOF during the closing handshake as the peer's close frame, so that the queued frames are still sent.
                 Ok(0) if conn.closing.is_some() => {
@@ -181,8 +194,8 @@ impl FeedHub {
                 }
                 // Keep reading and discarding input while closing. Unread data would make the kernel reset the connection, and the peer
                 // might then miss the close frame with its reason.
-                Ok(_) if conn.closing.is_some_and(|closing| closing.deaf) => {}
-                Ok(read) => self.handle_input(&mut conn, &mut scratch[..read]),
+                Ok(_) if conn.closing.is_some_and(|closing| closing.discards_input) => {}
+                Ok(read_len) => self.handle_input(&mut conn, &mut scratch[..read_len]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -198,23 +211,23 @@ impl FeedHub {
 
     /// Parses and handles received bytes.
     fn handle_input(&mut self, conn: &mut SubscriberConnection, bytes: &mut [u8]) {
-        conn.silent_for = 0;
-        conn.pinged = false;
-        let mut at = 0;
-        while at < bytes.len() {
+        conn.idle_secs = 0;
+        conn.is_ping_sent = false;
+        let mut offset = 0;
+        while offset < bytes.len() {
             // Move the reader out of `conn` for now. The parsed message borrows from the reader, while `handle_message` needs `conn`
             // mutably.
             let mut reader = conn.reader.take();
-            let read = reader.read(&mut bytes[at..]);
-            let (taken, verdict) = match read {
-                Ok((taken, None)) => (taken, Ok(())),
-                Ok((taken, Some(incoming))) => (taken, self.handle_message(conn, &incoming)),
-                Err(violation) => (bytes.len() - at, Err(violation)),
+            let read_result = reader.read(&mut bytes[offset..]);
+            let (consumed, result) = match read_result {
+                Ok((consumed, None)) => (consumed, Ok(())),
+                Ok((consumed, Some(incoming))) => (consumed, self.handle_message(conn, &incoming)),
+                Err(violation) => (bytes.len() - offset, Err(violation)),
             };
             conn.reader = reader;
-            at += taken;
-            if let Err(violation) = verdict {
-                count(&self.shared.counts.violations, 1);
+            offset += consumed;
+            if let Err(violation) = result {
+                count(&self.shared.counters.violations, 1);
                 tracing::debug!(%violation, "a subscriber broke the protocol");
                 conn.close_and_ignore_input(violation.code, violation.what);
                 return;
@@ -230,16 +243,17 @@ impl FeedHub {
         if conn.closing.is_some() && !matches!(incoming, Incoming::Close(_)) {
             return Ok(());
         }
-        let (code, what) = match incoming {
+        let (code, limit_message) = match incoming {
             Incoming::Pong(_) => return Ok(()),
-            Incoming::Close(why) => {
-                conn.acknowledge_close(why.map(|(code, _)| code));
+            Incoming::Close(close_reason) => {
+                conn.acknowledge_close(close_reason.map(|(code, _)| code));
                 return Ok(());
             }
             Incoming::Ping(_) => (CloseCode::Policy, "too many pings"),
             _ => (CloseCode::TooMany, "too many commands"),
         };
-        conn.budget = conn.budget.checked_sub(1).ok_or(Violation { code, what })?;
+        conn.command_budget =
+            conn.command_budget.checked_sub(1).ok_or(Violation { code, what: limit_message })?;
         match incoming {
             Incoming::Ping(payload) => conn.queue(Opcode::Pong, payload),
             Incoming::Text(text) => self.handle_text_command(conn, text),
@@ -282,7 +296,7 @@ impl FeedHub {
         bytes: &[u8],
     ) -> io::Result<()> {
         let shared = self.shared.clone();
-        let pool = shared.forms.encoder.pool();
+        let pool = shared.event_encoder.encoder.pool();
         let limit = shared.limits.max_message;
         match Envelope::<Subscribe>::open(bytes, &shared.registry, pool, limit) {
             Ok(envelope) => {
@@ -291,9 +305,9 @@ impl FeedHub {
             }
             Err(error) => {
                 conn.peer.failed(&shared.fallback, FallbackReason::InvalidPayload);
-                let refused =
+                let rejection =
                     Subscribed { error: Some(error.to_string()), ..Subscribed::default() };
-                self.reply(conn, "", refused, Encoding::Json)
+                self.reply(conn, "", rejection, Encoding::Json)
             }
         }
     }
@@ -302,32 +316,32 @@ impl FeedHub {
         &mut self,
         conn: &mut SubscriberConnection,
         id: &str,
-        wanted: &Subscribe,
+        subscription: &Subscribe,
         encoding: Encoding,
     ) -> io::Result<()> {
         let filter = if conn.seat.watcher.is_some() {
             Err("the filter for requests cannot change; connect with another query".to_owned())
         } else {
-            Filter::of(wanted).map_err(|error| error.to_string())
+            Filter::of(subscription).map_err(|error| error.to_string())
         };
         let filter = match filter {
             Ok(filter) => filter,
             Err(error) => {
-                let refused = Subscribed { error: Some(error), ..Subscribed::default() };
-                return self.reply(conn, id, refused, encoding);
+                let rejection = Subscribed { error: Some(error), ..Subscribed::default() };
+                return self.reply(conn, id, rejection, encoding);
             }
         };
-        let entered = self.filters.acquire(filter);
-        self.filters.release(std::mem::replace(&mut conn.filter, entered));
-        conn.stats_seen = 0;
-        conn.ahead_to = 0;
-        let resumed = if wanted.from.is_none() {
+        let filter_index = self.filters.acquire(filter);
+        self.filters.release(std::mem::replace(&mut conn.filter_index, filter_index));
+        conn.stats_version = 0;
+        conn.last_urgent_offset = 0;
+        let resumed = if subscription.from.is_none() {
             // The subscriber gave no start offset, so leave its cursor in place. Changing the filter then skips no events.
-            conn.on_lag = wanted.on_lag;
+            conn.on_lag = subscription.on_lag;
             true
         } else {
-            conn.ahead.clear();
-            self.seek_cursor(conn, wanted)?
+            conn.early_offsets.clear();
+            self.seek_cursor(conn, subscription)?
         };
         let epoch = self.shared.epoch;
         self.reply(
@@ -345,7 +359,7 @@ impl FeedHub {
         reply: Subscribed,
         encoding: Encoding,
     ) -> io::Result<()> {
-        let pool = self.shared.forms.encoder.pool();
+        let pool = self.shared.event_encoder.encoder.pool();
         let frame = match encoding {
             Encoding::Rkyv => {
                 let envelope = Envelope::new(id, reply);

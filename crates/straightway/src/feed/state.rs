@@ -25,7 +25,7 @@ pub(super) struct FeedState {
     pub(super) node: String,
     pub(super) epoch: u64,
     pub(super) limits: FeedLimits,
-    pub(super) forms: EventEncoder,
+    pub(super) event_encoder: EventEncoder,
     pub(super) registry: TypeRegistry,
     pub(super) fallback: FallbackManager,
     pub(super) ring: RwLock<EventRing>,
@@ -35,19 +35,19 @@ pub(super) struct FeedState {
     /// Signals each new event to the server-sent event streams, which then read the ring buffer directly.
     pub(super) head: watch::Sender<u64>,
     pub(super) waker: mio::Waker,
-    pub(super) woken: AtomicBool,
-    pub(super) stopping: AtomicBool,
+    pub(super) is_wake_pending: AtomicBool,
+    pub(super) is_stopping: AtomicBool,
     /// New subscribers waiting for the feed's thread to add them. `None` once that thread has ended.
-    pub(super) joining: Mutex<Option<Vec<JoiningSubscriber>>>,
+    pub(super) join_queue: Mutex<Option<Vec<JoiningSubscriber>>>,
     pub(super) seats: Arc<SubscriberSeats>,
-    pub(super) counts: FeedCounters,
-    pub(super) started: Instant,
+    pub(super) counters: FeedCounters,
+    pub(super) started_at: Instant,
 }
 
 impl FeedState {
     /// Wakes the feed's thread, unless a wake-up is already pending.
     pub(super) fn wake(&self) {
-        if !self.woken.swap(true, Ordering::AcqRel)
+        if !self.is_wake_pending.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
         {
             tracing::warn!(%error, "the feed's thread could not be woken");
@@ -59,12 +59,13 @@ impl FeedState {
         let mut ring = self.ring.write();
         let offset = ring.next_offset();
         let stamp = Stamp { priority, ttl_ms, offset, time_us: now_us() };
-        let message = self.forms.encoder.encode_as::<Event, _>(stamp, event.size_hint(), event);
+        let message =
+            self.event_encoder.encoder.encode_as::<Event, _>(stamp, event.size_hint(), event);
         let slot = message.and_then(|message| {
-            EventSlot::new(message, event.kind, self.started.elapsed(), &self.forms)
+            EventSlot::new(message, event.kind, self.started_at.elapsed(), &self.event_encoder)
         });
         match slot {
-            Ok(slot) => ring.push(Arc::new(slot), &self.forms),
+            Ok(slot) => ring.push(Arc::new(slot), &self.event_encoder),
             Err(error) => {
                 let key = crate::shown::redacted_key(event.key);
                 return tracing::warn!(%error, key = &*key, "an event could not be published");
@@ -78,12 +79,17 @@ impl FeedState {
     pub(super) fn publish_request(&self, event: RequestEvent) {
         let request =
             Box::new(FinishedRequest { timestamp: now_ms(), node: self.node.clone(), event });
-        let at = self.started.elapsed();
+        let published_at = self.started_at.elapsed();
         let mut ring = self.ring.write();
         let offset = ring.next_offset();
         ring.push(
-            Arc::new(EventSlot::unencoded(offset, SlotContent::Request(request), at, &self.forms)),
-            &self.forms,
+            Arc::new(EventSlot::unencoded(
+                offset,
+                SlotContent::Request(request),
+                published_at,
+                &self.event_encoder,
+            )),
+            &self.event_encoder,
         );
         drop(ring);
         self.notify_readers(offset);
@@ -91,7 +97,7 @@ impl FeedState {
 
     /// Counts a new event, and wakes its readers.
     fn notify_readers(&self, offset: u64) {
-        count(&self.counts.events, 1);
+        count(&self.counters.events, 1);
         self.head.send_if_modified(|head| {
             *head = offset + 1;
             self.head.receiver_count() > 0
@@ -106,9 +112,9 @@ impl FeedState {
         // earlier events.
         let offset = self.ring.read().next_offset();
         let stamp = Stamp { priority: 0, ttl_ms: STATS_TTL_MS, offset, time_us: now_us() };
-        let message = self.forms.encoder.encode(stamp, stats);
+        let message = self.event_encoder.encoder.encode(stamp, stats);
         match message.and_then(|message| {
-            EventSlot::new(message, Kind::Stats, self.started.elapsed(), &self.forms)
+            EventSlot::new(message, Kind::Stats, self.started_at.elapsed(), &self.event_encoder)
         }) {
             Ok(slot) => *self.stats.lock() = Some(Arc::new(slot)),
             Err(error) => {
@@ -124,7 +130,7 @@ impl FeedState {
 
     pub(super) fn stats_now(&self) -> FeedStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let counts = &self.counts;
+        let counters = &self.counters;
         let (history_events, history_bytes, head) = {
             let ring = self.ring.read();
             (ring.len() as u64, ring.bytes() as u64, ring.next_offset())
@@ -132,25 +138,25 @@ impl FeedState {
         let fallback = self.fallback.stats();
         FeedStats {
             subscribers: self.seats.in_use() as u64,
-            streams: read(&counts.streams),
+            streams: read(&counters.open_streams),
             head,
-            events: read(&counts.events),
+            events: read(&counters.events),
             history_events,
             history_bytes,
             accepted: read(&self.seats.accepted),
-            refused: read(&self.seats.refused) + read(&counts.refused),
-            deliveries: read(&counts.deliveries),
-            sent_bytes: read(&counts.sent_bytes),
-            writes: read(&counts.writes),
-            gaps: read(&counts.gaps),
-            expired: read(&counts.expired),
-            overtaken: read(&counts.overtaken),
-            lagging_closed: read(&counts.lagging_closed),
-            violations: read(&counts.violations),
-            silent: read(&counts.silent),
-            json_encoded: read(&self.forms.json),
-            deflated: read(&self.forms.deflated),
-            zstd_encoded: read(&self.forms.zstd),
+            refused: read(&self.seats.refused) + read(&counters.refused_streams),
+            deliveries: read(&counters.deliveries),
+            sent_bytes: read(&counters.sent_bytes),
+            writes: read(&counters.writes),
+            gaps: read(&counters.gaps),
+            expired: read(&counters.expired_events),
+            overtaken: read(&counters.sent_out_of_order),
+            lagging_closed: read(&counters.lagging_closed),
+            violations: read(&counters.violations),
+            silent: read(&counters.ping_timeouts),
+            json_encoded: read(&self.event_encoder.json_count),
+            deflated: read(&self.event_encoder.deflate_count),
+            zstd_encoded: read(&self.event_encoder.zstd_count),
             fallbacks: fallback.no_offer + fallback.peer_lacks_rkyv + fallback.invalid_payload,
             fallbacks_recovered: fallback.recovered,
             ..FeedStats::default()

@@ -32,7 +32,7 @@ pub(super) struct JoiningSubscriber {
     pub(super) filter: Filter,
     /// The offset of the first event published after the subscriber was admitted. Delivery starts there, unless the subscriber requests
     /// another offset.
-    pub(super) since: u64,
+    pub(super) start_offset: u64,
     pub(super) seat: SubscriberSeat,
 }
 
@@ -40,14 +40,14 @@ pub(super) struct JoiningSubscriber {
 #[derive(Debug)]
 pub struct Reserved {
     pub(super) filter: Filter,
-    pub(super) since: u64,
+    pub(super) start_offset: u64,
     pub(super) seat: SubscriberSeat,
 }
 
 impl Reserved {
     /// The offset of the first event that the subscriber will get, unless it asks for earlier ones.
     pub(crate) fn start_offset(&self) -> u64 {
-        self.since
+        self.start_offset
     }
 
     /// Ties the subscriber to its token, so that the subscriber is disconnected when the token is revoked.

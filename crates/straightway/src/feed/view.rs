@@ -12,42 +12,42 @@ use super::ring::{EventRing, EventSlot, URGENT_PRIORITY};
 #[derive(Debug, Default)]
 pub(super) struct RingView {
     slots: VecDeque<Arc<EventSlot>>,
-    next: u64,
-    urgent: VecDeque<Arc<EventSlot>>,
+    next_offset: u64,
+    urgent_slots: VecDeque<Arc<EventSlot>>,
 }
 
 impl RingView {
     /// Updates this view to match `ring`. Returns whether anything changed.
     pub(super) fn catch_up(&mut self, ring: &EventRing) -> bool {
-        let oldest = ring.oldest_offset();
-        let next = ring.next_offset();
-        let changed = next != self.next || oldest != self.oldest_offset();
-        if changed {
-            for slot in ring.iter_from(self.next) {
+        let oldest_offset = ring.oldest_offset();
+        let next_offset = ring.next_offset();
+        let has_changed = next_offset != self.next_offset || oldest_offset != self.oldest_offset();
+        if has_changed {
+            for slot in ring.iter_from(self.next_offset) {
                 self.slots.push_back(slot.clone());
                 if slot.priority >= URGENT_PRIORITY {
-                    self.urgent.push_back(slot.clone());
+                    self.urgent_slots.push_back(slot.clone());
                 }
             }
-            self.next = next;
-            while self.slots.front().is_some_and(|slot| slot.offset < oldest) {
+            self.next_offset = next_offset;
+            while self.slots.front().is_some_and(|slot| slot.offset < oldest_offset) {
                 self.slots.pop_front();
             }
-            while self.urgent.front().is_some_and(|slot| slot.offset < oldest) {
-                self.urgent.pop_front();
+            while self.urgent_slots.front().is_some_and(|slot| slot.offset < oldest_offset) {
+                self.urgent_slots.pop_front();
             }
         }
-        changed
+        has_changed
     }
 
     /// The offset after the newest event.
     pub(super) fn next_offset(&self) -> u64 {
-        self.next
+        self.next_offset
     }
 
     /// The offset of the oldest event.
     pub(super) fn oldest_offset(&self) -> u64 {
-        self.next - self.slots.len() as u64
+        self.next_offset - self.slots.len() as u64
     }
 
     pub(super) fn iter_from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
@@ -57,52 +57,56 @@ impl RingView {
 
     /// Returns the first high-priority event, such as a purge, after `offset`.
     pub(super) fn urgent_after(&self, offset: u64) -> Option<&Arc<EventSlot>> {
-        let at = self.urgent.partition_point(|slot| slot.offset <= offset);
-        self.urgent.get(at)
+        let index = self.urgent_slots.partition_point(|slot| slot.offset <= offset);
+        self.urgent_slots.get(index)
     }
 }
 
 /// The filters in use. Subscribers with equal filters share one entry, which evaluates each event once.
 #[derive(Debug, Default)]
 pub(super) struct FilterTable {
-    by_value: HashMap<Filter, u32>,
+    id_by_filter: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
     /// The ID for the next new filter. IDs are never reused, because event batches are cached by filter ID. With a reused ID, a new filter
     /// could get a removed filter's batch.
-    next: u32,
+    next_id: u32,
 }
 
 #[derive(Debug)]
 struct SharedFilter {
     filter: Filter,
-    users: usize,
-    /// The offset of the first event whose filter result is cached in `verdicts`.
-    from: u64,
-    verdicts: VecDeque<bool>,
+    ref_count: usize,
+    /// The offset of the first event whose filter result is cached in `cached_results`.
+    first_offset: u64,
+    cached_results: VecDeque<bool>,
 }
 
 impl FilterTable {
     pub(super) fn acquire(&mut self, filter: Filter) -> u32 {
-        if let Some(id) = self.by_value.get(&filter) {
+        if let Some(id) = self.id_by_filter.get(&filter) {
             if let Some(entry) = self.entries.get_mut(id) {
-                entry.users += 1;
+                entry.ref_count += 1;
             }
             return *id;
         }
-        let id = self.next;
-        self.next = self.next.wrapping_add(1);
-        let entry =
-            SharedFilter { filter: filter.clone(), users: 1, from: 0, verdicts: VecDeque::new() };
+        let id = self.next_id;
+        self.next_id = self.next_id.wrapping_add(1);
+        let entry = SharedFilter {
+            filter: filter.clone(),
+            ref_count: 1,
+            first_offset: 0,
+            cached_results: VecDeque::new(),
+        };
         self.entries.insert(id, entry);
-        self.by_value.insert(filter, id);
+        self.id_by_filter.insert(filter, id);
         id
     }
 
     pub(super) fn release(&mut self, id: u32) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        entry.users -= 1;
-        if entry.users == 0 {
-            self.by_value.remove(&entry.filter);
+        entry.ref_count -= 1;
+        if entry.ref_count == 0 {
+            self.id_by_filter.remove(&entry.filter);
             self.entries.remove(&id);
         }
     }
@@ -114,34 +118,37 @@ impl FilterTable {
     /// Whether the filter accepts an event.
     pub(super) fn wants(&mut self, id: u32, slot: &EventSlot) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
-        if entry.users == 1 {
+        if entry.ref_count == 1 {
             return entry.filter.matches(slot);
         }
-        let end = entry.from + entry.verdicts.len() as u64;
-        if slot.offset > end || entry.verdicts.is_empty() {
-            entry.verdicts.clear();
-            entry.from = slot.offset;
+        let end_offset = entry.first_offset + entry.cached_results.len() as u64;
+        if slot.offset > end_offset || entry.cached_results.is_empty() {
+            entry.cached_results.clear();
+            entry.first_offset = slot.offset;
         }
-        let end = entry.from + entry.verdicts.len() as u64;
-        if slot.offset == end {
-            let verdict = entry.filter.matches(slot);
-            entry.verdicts.push_back(verdict);
-            return verdict;
+        let end_offset = entry.first_offset + entry.cached_results.len() as u64;
+        if slot.offset == end_offset {
+            let is_match = entry.filter.matches(slot);
+            entry.cached_results.push_back(is_match);
+            return is_match;
         }
-        let index = slot.offset.checked_sub(entry.from).and_then(|at| usize::try_from(at).ok());
-        match index.and_then(|index| entry.verdicts.get(index)) {
-            Some(verdict) => *verdict,
+        let index = slot
+            .offset
+            .checked_sub(entry.first_offset)
+            .and_then(|distance| usize::try_from(distance).ok());
+        match index.and_then(|index| entry.cached_results.get(index)) {
+            Some(is_match) => *is_match,
             // The event is older than the cached results, as happens when a subscriber resumes from an earlier offset. Evaluate the filter
             // directly.
             None => entry.filter.matches(slot),
         }
     }
 
-    /// Drops the cached filter results for events before the offset `oldest`.
-    pub(super) fn forget_before(&mut self, oldest: u64) {
-        for entry in self.entries.values_mut().filter(|entry| !entry.verdicts.is_empty()) {
-            while entry.from < oldest && entry.verdicts.pop_front().is_some() {
-                entry.from += 1;
+    /// Drops the cached filter results for events before the offset `oldest_offset`.
+    pub(super) fn forget_before(&mut self, oldest_offset: u64) {
+        for entry in self.entries.values_mut().filter(|entry| !entry.cached_results.is_empty()) {
+            while entry.first_offset < oldest_offset && entry.cached_results.pop_front().is_some() {
+                entry.first_offset += 1;
             }
         }
     }

@@ -49,8 +49,8 @@ impl RequestWatchers {
 impl Drop for RequestWatcher {
     fn drop(&mut self) {
         let mut filters = self.watchers.filters.write();
-        if let Some(at) = filters.iter().position(|filter| *filter == self.filter) {
-            filters.swap_remove(at);
+        if let Some(index) = filters.iter().position(|filter| *filter == self.filter) {
+            filters.swap_remove(index);
         }
         self.watchers.count.store(filters.len(), Ordering::Relaxed);
     }

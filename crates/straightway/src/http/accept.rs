@@ -11,8 +11,8 @@ pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> u16 {
 /// Whether the `Accept` header allows `media_type`, by name or by a wildcard. The most specific match decides. A request without the header
 /// allows every type.
 pub(crate) fn allows(headers: &HeaderMap, media_type: &str) -> bool {
-    let all_of_kind = format!("{}/*", media_type.split('/').next().unwrap_or_default());
-    let ranges = [media_type, &all_of_kind, "*/*"];
+    let type_wildcard = format!("{}/*", media_type.split('/').next().unwrap_or_default());
+    let ranges = [media_type, &type_wildcard, "*/*"];
     let quality = ranges.into_iter().find_map(|range| listed_quality(headers, range));
     quality.map_or(!headers.contains_key(ACCEPT), |quality| quality > 0)
 }
@@ -22,8 +22,8 @@ fn listed_quality(headers: &HeaderMap, range: &str) -> Option<u16> {
     let ranges = lines.flat_map(|line| line.split(','));
     let qualities = ranges.filter_map(|entry| {
         let mut parts = entry.split(';').map(str::trim);
-        let names_it = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(range));
-        names_it.then(|| parts.find_map(parse_quality).unwrap_or(1000))
+        let is_match = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(range));
+        is_match.then(|| parts.find_map(parse_quality).unwrap_or(1000))
     });
     qualities.max()
 }
@@ -33,11 +33,11 @@ fn parse_quality(parameter: &str) -> Option<u16> {
     if !name.trim().eq_ignore_ascii_case("q") {
         return None;
     }
-    let (whole, rest) = value.trim().split_once('.').unwrap_or((value.trim(), ""));
-    if whole != "0" {
+    let (integer_part, fraction) = value.trim().split_once('.').unwrap_or((value.trim(), ""));
+    if integer_part != "0" {
         return Some(1000);
     }
-    format!("{rest:0<3}").get(..3)?.parse().ok()
+    format!("{fraction:0<3}").get(..3)?.parse().ok()
 }
 
 #[cfg(test)]

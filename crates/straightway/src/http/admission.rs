@@ -21,8 +21,8 @@ use straightway_proxy::{FROM_MEMBER, Route};
 /// Runs before any handler of the data listeners. Write permissions are checked later, by the handler of each method.
 pub(super) fn check_request(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
-    let needs_client = !node.requests.trust_proxy.is_empty()
-        || node.rates.is_some()
+    let needs_client = !node.request_settings.trust_proxy.is_empty()
+        || node.rate_limiter.is_some()
         || node.client_lists.are_used();
     if needs_client {
         identify(exchange, parts);
@@ -43,7 +43,10 @@ pub(super) fn check_client(exchange: &Exchange, parts: &Parts) -> Option<Problem
 /// client is already identified, and this does nothing.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
-    if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
+    if node.cluster().is_some()
+        && node.request_settings.trust_proxy.is_empty()
+        && node.rate_limiter.is_none()
+    {
         identify(exchange, parts);
     }
 }
@@ -52,7 +55,7 @@ pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
 fn identify(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     let headers = &parts.headers;
-    let proxies = &node.requests.trust_proxy;
+    let proxies = &node.request_settings.trust_proxy;
     let Some(peer) = exchange.client.connection_ip() else { return };
     let is_member = is_member(headers, node.cluster());
     let client = if is_member {
@@ -69,14 +72,14 @@ fn identify(exchange: &Exchange, parts: &Parts) {
 /// Counts the request against the client's rate limit, and returns a 429 error if the limit is exceeded.
 fn check_rate_limit(exchange: &Exchange) -> Option<Problem> {
     let node = exchange.node();
-    let wait = node
-        .rates
+    let retry_after = node
+        .rate_limiter
         .as_ref()?
         .admit_request(exchange.client.rate_limit_ip()?, node.now_ns())
         .err()?;
     let detail =
         "this address sends more requests than the node allows; wait, and send fewer at a time";
-    let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+    let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
     Some(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with(RETRY_AFTER, seconds.into()))
 }
 
@@ -99,8 +102,8 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
     };
     let is_health = parts.uri.path() == health::PATH
         && matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
-        && node.proxy().is_none_or(|origins| {
-            proxied::find_route(node, origins, parts).is_ok_and(|route| route.is_none())
+        && node.proxy().is_none_or(|proxy| {
+            proxied::find_route(node, proxy, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
 }
@@ -136,7 +139,7 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
 fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
-    let routes = node.proxy().map(|origins| origins.routes.load());
+    let routes = node.proxy().map(|proxy| proxy.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
     match route.filter(|route| !route.settings.origins.is_empty()) {
         Some(route) => is_listed(exchange, route),
@@ -159,12 +162,12 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
     if !node.tokens.guard_reads() {
         return Ok(false);
     }
-    let redeemed = resolve_xet_request(node, parts);
-    let parts = redeemed.as_deref().unwrap_or(parts);
+    let plain_request = resolve_xet_request(node, parts);
+    let parts = plain_request.as_deref().unwrap_or(parts);
     let host = proxied::host_of(&parts.uri, &parts.headers);
     let path = parts.uri.path();
     authorize(node, &parts.headers, GuardedAction::Read(path))?;
-    let routes = node.proxy().map(|origins| origins.routes.load());
+    let routes = node.proxy().map(|proxy| proxy.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);
     let mut aliases = route.map(|route| route.aliases(&parts.uri)).unwrap_or_default();
     if route.is_some_and(|route| route.ignores_case()) {
@@ -178,12 +181,14 @@ fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem
 /// client has exchanged an access token for a Xet token, and the plain request carries that original access token. Returns `None` for other
 /// requests.
 fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
-    let origins = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
-    let route = proxied::find_route(node, origins, parts).ok()??;
-    let mut redeemed = Request::new(()).into_parts().0;
-    (redeemed.uri, redeemed.headers) = origins.redeem(&route, parts)?;
-    redeemed.headers.insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);
-    Some(Box::new(redeemed))
+    let proxy = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
+    let route = proxied::find_route(node, proxy, parts).ok()??;
+    let mut plain_request = Request::new(()).into_parts().0;
+    (plain_request.uri, plain_request.headers) = proxy.redeem(&route, parts)?;
+    plain_request
+        .headers
+        .insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);
+    Some(Box::new(plain_request))
 }
 
 /// Whether the headers carry valid proof that another cluster member sent the request. The source address is no proof, because clients can

@@ -21,15 +21,15 @@ use crate::objects::{
 /// A response body that is streamed from an origin, another cluster member or the cache, and can switch sources midway.
 pub struct ArrivingBody {
     exchange: Arc<Exchange>,
-    first: Option<Bytes>,
-    way: Way,
+    first_chunk: Option<Bytes>,
+    state: Way,
     /// The range of the object that is still to be sent. Ends with [`u64::MAX`] if the length is unknown.
-    rest: Range<u64>,
+    remaining_range: Range<u64>,
     /// The offset at which the body last switched to another source.
-    resumed: Option<u64>,
+    resumed_at_offset: Option<u64>,
     fallback: Option<FallbackSource>,
     /// Tracks how long the current disk read has been pending, so that the body can switch to `fallback` if the disk stalls.
-    wait: DiskWait,
+    disk_wait: DiskWait,
 }
 
 /// Creates a replacement source when reading from the cache fails mid-response. The argument is the number of bytes already sent.
@@ -45,23 +45,27 @@ enum Way {
 
 impl fmt::Debug for ArrivingBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArrivingBody").field("rest", &self.rest).finish_non_exhaustive()
+        f.debug_struct("ArrivingBody").field("rest", &self.remaining_range).finish_non_exhaustive()
     }
 }
 
 impl ArrivingBody {
     /// Creates a body for `range` from a transfer whose first chunk has already arrived.
-    pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Self {
-        let first = Some(begun.first);
-        let way = Way::Arriving(begun.source);
+    pub(crate) fn new(
+        exchange: Arc<Exchange>,
+        range: Range<u64>,
+        transfer: ArrivingObject,
+    ) -> Self {
+        let first_chunk = Some(transfer.first_chunk);
+        let state = Way::Arriving(transfer.source);
         Self {
             exchange,
-            first,
-            way,
-            rest: range,
-            resumed: None,
+            first_chunk,
+            state,
+            remaining_range: range,
+            resumed_at_offset: None,
             fallback: None,
-            wait: DiskWait::default(),
+            disk_wait: DiskWait::default(),
         }
     }
 
@@ -72,15 +76,15 @@ impl ArrivingBody {
         end: Option<u64>,
         source: Box<dyn BodySource>,
     ) -> Self {
-        let rest = start..end.unwrap_or(u64::MAX);
+        let remaining_range = start..end.unwrap_or(u64::MAX);
         Self {
             exchange,
-            first: None,
-            way: Way::Arriving(source),
-            rest,
-            resumed: None,
+            first_chunk: None,
+            state: Way::Arriving(source),
+            remaining_range,
+            resumed_at_offset: None,
             fallback: None,
-            wait: DiskWait::default(),
+            disk_wait: DiskWait::default(),
         }
     }
 
@@ -90,85 +94,93 @@ impl ArrivingBody {
         body: Box<ObjectBody>,
         fallback: FallbackSource,
     ) -> Self {
-        let rest = 0..body.remaining;
-        let way = Way::Here(body);
+        let remaining_range = 0..body.remaining;
+        let state = Way::Here(body);
         Self {
             exchange,
-            first: None,
-            way,
-            rest,
-            resumed: None,
+            first_chunk: None,
+            state,
+            remaining_range,
+            resumed_at_offset: None,
             fallback: Some(fallback),
-            wait: DiskWait::default(),
+            disk_wait: DiskWait::default(),
         }
     }
 
     /// Number of bytes still to be sent, if that is known.
     pub(super) fn remaining(&self) -> Option<u64> {
-        (self.rest.end != u64::MAX).then(|| self.rest.end - self.rest.start)
+        (self.remaining_range.end != u64::MAX)
+            .then(|| self.remaining_range.end - self.remaining_range.start)
     }
 
     pub(super) fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, BodyError>>> {
-        if self.rest.is_empty() {
+        if self.remaining_range.is_empty() {
             return Poll::Ready(None);
         }
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(self.consume_chunk(first)));
+        if let Some(first_chunk) = self.first_chunk.take() {
+            return Poll::Ready(Some(self.consume_chunk(first_chunk)));
         }
         loop {
-            match &mut self.way {
-                Way::Arriving(arriving) => match ready!(arriving.poll_next(cx)) {
+            match &mut self.state {
+                Way::Arriving(transfer) => match ready!(transfer.poll_next(cx)) {
                     Ok(SourceStep::Bytes(chunk)) => {
                         return Poll::Ready(Some(self.consume_chunk(chunk)));
                     }
                     Ok(SourceStep::End) if self.remaining().is_none() => {
-                        self.rest.end = self.rest.start;
+                        self.remaining_range.end = self.remaining_range.start;
                         return Poll::Ready(None);
                     }
                     Ok(SourceStep::End) => return self.fail(None),
                     Err(error) => return self.fail(Some(error)),
                     // `Elsewhere` means that the client fell behind this source and needs another one. Give up if the body has already
                     // switched sources at this offset.
-                    Ok(SourceStep::Elsewhere) if self.resumed == Some(self.rest.start) => {
+                    Ok(SourceStep::Elsewhere)
+                        if self.resumed_at_offset == Some(self.remaining_range.start) =>
+                    {
                         return self.fail(None);
                     }
                     Ok(SourceStep::Elsewhere) => self.resume(),
                 },
-                Way::Resuming(job) => match ready!(job.as_mut().poll(cx)) {
-                    Ok(RestLocation::Arriving(arriving)) => self.way = Way::Arriving(arriving),
+                Way::Resuming(search) => match ready!(search.as_mut().poll(cx)) {
+                    Ok(RestLocation::Arriving(transfer)) => self.state = Way::Arriving(transfer),
                     Ok(RestLocation::Here(object)) => {
-                        self.rest.end = self.rest.end.min(object.len());
+                        self.remaining_range.end = self.remaining_range.end.min(object.len());
                         let exchange = self.exchange.clone();
-                        let rest = self.rest.clone();
-                        let body =
-                            ObjectBody::single_range(exchange, object, BodyForm::Copied, rest);
-                        self.way = Way::Here(Box::new(body));
+                        let remaining_range = self.remaining_range.clone();
+                        let body = ObjectBody::single_range(
+                            exchange,
+                            object,
+                            BodyForm::Copied,
+                            remaining_range,
+                        );
+                        self.state = Way::Here(Box::new(body));
                     }
                     Err(error) => return self.fail(Some(error)),
                 },
                 Way::Here(body) => {
-                    let piece = match body.poll_piece(cx) {
-                        Poll::Ready(piece) => piece,
+                    let next_chunk = match body.poll_piece(cx) {
+                        Poll::Ready(next_chunk) => next_chunk,
                         Poll::Pending if self.fallback.is_none() => return Poll::Pending,
                         Poll::Pending => {
                             let watch = self.exchange.node().storage.disk_watch();
-                            ready!(watch.poll_stalled(&mut self.wait, DISK_TIMEOUT, cx));
+                            ready!(watch.poll_stalled(&mut self.disk_wait, DISK_TIMEOUT, cx));
                             Some(Err(BodyError::Cache(CacheError::Stalled)))
                         }
                     };
-                    self.wait = DiskWait::default();
-                    if let Some(Ok(bytes)) = &piece {
-                        self.rest.start += bytes.len() as u64;
+                    self.disk_wait = DiskWait::default();
+                    if let Some(Ok(bytes)) = &next_chunk {
+                        self.remaining_range.start += bytes.len() as u64;
                     }
-                    let fallback = self.fallback.take_if(|_| matches!(piece, Some(Err(_))));
-                    let Some(source) = fallback.and_then(|fallback| fallback(self.rest.start))
+                    let fallback = self.fallback.take_if(|_| matches!(next_chunk, Some(Err(_))));
+                    let Some(source) =
+                        fallback.and_then(|fallback| fallback(self.remaining_range.start))
                     else {
-                        return Poll::Ready(piece);
+                        return Poll::Ready(next_chunk);
                     };
-                    self.way = Way::Arriving(source);
+                    self.state = Way::Arriving(source);
                     self.exchange.detach_object();
                 }
                 Way::Over => return self.fail(None),
@@ -178,26 +190,26 @@ impl ArrivingBody {
 
     fn consume_chunk(&mut self, chunk: Bytes) -> Result<Bytes, BodyError> {
         let len = chunk.len() as u64;
-        if len > self.rest.end - self.rest.start {
+        if len > self.remaining_range.end - self.remaining_range.start {
             return Err(BodyError::Lost(None));
         }
-        self.rest.start += len;
+        self.remaining_range.start += len;
         Ok(chunk)
     }
 
-    fn fail(&mut self, why: Option<ObjectError>) -> Poll<Option<Result<Bytes, BodyError>>> {
-        self.way = Way::Over;
-        let why = match why {
+    fn fail(&mut self, cause: Option<ObjectError>) -> Poll<Option<Result<Bytes, BodyError>>> {
+        self.state = Way::Over;
+        let cause = match cause {
             Some(ObjectError::Cluster(error)) => Some(error),
             _ => None,
         };
-        Poll::Ready(Some(Err(BodyError::Lost(why))))
+        Poll::Ready(Some(Err(BodyError::Lost(cause))))
     }
 
     fn resume(&mut self) {
-        if let Way::Arriving(arriving) = std::mem::replace(&mut self.way, Way::Over) {
-            self.resumed = Some(self.rest.start);
-            self.way = Way::Resuming(arriving.rest(self.rest.clone()));
+        if let Way::Arriving(transfer) = std::mem::replace(&mut self.state, Way::Over) {
+            self.resumed_at_offset = Some(self.remaining_range.start);
+            self.state = Way::Resuming(transfer.rest(self.remaining_range.clone()));
         }
     }
 }

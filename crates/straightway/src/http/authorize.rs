@@ -12,21 +12,21 @@ use super::{forwarded, host, key};
 use crate::auth::{GuardedAction, TokenRefusal};
 use crate::state::NodeState;
 
-/// Checks that the request has a token that allows `act`, if `act` needs one. A node without tokens instead rejects writes that a browser
+/// Checks that the request has a token that allows `action`, if `action` needs one. A node without tokens instead rejects writes that a browser
 /// sends from an untrusted site.
 pub(crate) fn authorize(
     node: &NodeState,
     headers: &HeaderMap,
-    act: GuardedAction<'_>,
+    action: GuardedAction<'_>,
 ) -> Result<(), Problem> {
-    if matches!(act, GuardedAction::Write(_))
+    if matches!(action, GuardedAction::Write(_))
         && is_untrusted_web_origin(node, headers)
         && !node.tokens.has_any()
     {
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
-    check_token(node, headers, act).map_err(|refused| token_error(node, refused, act))
+    check_token(node, headers, action).map_err(|refusal| token_error(node, refusal, action))
 }
 
 /// Returns the request's token name and client address, which the change history records.
@@ -45,23 +45,24 @@ pub(crate) fn admin_requester(
     headers: &HeaderMap,
     peer: Option<IpAddr>,
 ) -> Requester {
-    let client = peer.map(|peer| forwarded::client(headers, peer, &node.requests.trust_proxy));
+    let client =
+        peer.map(|peer| forwarded::client(headers, peer, &node.request_settings.trust_proxy));
     requester(node, headers, client)
 }
 
-/// Checks access to a resource that is reachable under several `paths`. If any path is private, the token must allow `act` on at least one
+/// Checks access to a resource that is reachable under several `paths`. If any path is private, the token must allow `action` on at least one
 /// of the paths.
 pub(super) fn authorize_aliases<'a>(
     node: &NodeState,
     headers: &HeaderMap,
     paths: &'a [String],
-    act: fn(&'a str) -> GuardedAction<'a>,
+    action: fn(&'a str) -> GuardedAction<'a>,
 ) -> Result<(), Problem> {
-    let Some(private) = paths.iter().find(|path| node.tokens.is_private(path)) else {
+    let Some(private_path) = paths.iter().find(|path| node.tokens.is_private(path)) else {
         return Ok(());
     };
-    let judged = node.tokens.authorize_any(headers, paths.iter().map(|path| act(path)));
-    judged.map_err(|refused| token_error(node, refused, act(private)))
+    let result = node.tokens.authorize_any(headers, paths.iter().map(|path| action(path)));
+    result.map_err(|refusal| token_error(node, refusal, action(private_path)))
 }
 
 /// Whether the client is in the route's `allow_clients` list, or `None` if the route has no list. Other cluster members always count as
@@ -85,13 +86,13 @@ pub(super) fn authorize_purge(
     route.aliases(target).iter().map(|path| may_write(path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn token_error(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> Problem {
-    match (refused, act) {
+fn token_error(node: &NodeState, refusal: TokenRefusal, action: GuardedAction<'_>) -> Problem {
+    match (refusal, action) {
         // Send container clients only a `Basic` challenge. They would treat the realm of a `Bearer` challenge as the URL of a token
         // service.
         (TokenRefusal::Unknown, GuardedAction::Read(path))
             if path.starts_with("/v2/")
-                && node.proxy().is_some_and(|origins| origins.routes.load().has_mirror()) =>
+                && node.proxy().is_some_and(|proxy| proxy.routes.load().has_mirror()) =>
         {
             Problem::basic_login_required()
         }
@@ -147,22 +148,26 @@ pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(),
 fn is_untrusted_web_origin(node: &NodeState, headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let Ok(origin) = origin.to_str() else { return true };
-    let named = headers.get(HOST).and_then(|named| named.to_str().ok());
-    let is_own = host::is_same_origin(origin, named)
-        && named.is_some_and(|named| host::is_trusted(named, &node.requests.hosts));
-    let is_listed = |page: &String| page != "*" && page == origin;
-    !is_own && !node.cors_origins().is_some_and(|pages| pages.iter().any(is_listed))
+    let request_host = headers.get(HOST).and_then(|request_host| request_host.to_str().ok());
+    let is_same_origin = host::is_same_origin(origin, request_host)
+        && request_host.is_some_and(|request_host| {
+            host::is_trusted(request_host, &node.request_settings.hosts)
+        });
+    let is_listed = |allowed_origin: &String| allowed_origin != "*" && allowed_origin == origin;
+    !is_same_origin
+        && !node.cors_origins().is_some_and(|cors_origins| cors_origins.iter().any(is_listed))
 }
 
-/// Checks that the request's token allows `act`, both on the literal path and on its normalized form ([`key::normalize`]). Both matter
+/// Checks that the request's token allows `action`, both on the literal path and on its normalized form ([`key::normalize`]). Both matter
 /// because the node tries the normalized path if the literal one has no object.
 fn check_token(
     node: &NodeState,
     headers: &HeaderMap,
-    act: GuardedAction<'_>,
+    action: GuardedAction<'_>,
 ) -> Result<(), TokenRefusal> {
-    node.tokens.authorize(headers, act)?;
-    let (GuardedAction::Read(path) | GuardedAction::Write(path) | GuardedAction::List(path)) = act
+    node.tokens.authorize(headers, action)?;
+    let (GuardedAction::Read(path) | GuardedAction::Write(path) | GuardedAction::List(path)) =
+        action
     else {
         return Ok(());
     };
@@ -172,14 +177,14 @@ fn check_token(
         return Ok(());
     }
     let key = key::from_target(path, None).ok().filter(|key| key.contains('?'));
-    let Some(resolved) = key.and_then(|key| key::normalize(&key)) else { return Ok(()) };
-    let path = path_of(resolved.split_inclusive('?').next().unwrap_or_default());
-    let act = match act {
+    let Some(normalized_key) = key.and_then(|key| key::normalize(&key)) else { return Ok(()) };
+    let path = path_of(normalized_key.split_inclusive('?').next().unwrap_or_default());
+    let action = match action {
         GuardedAction::Write(_) => GuardedAction::Write(&path),
         GuardedAction::List(_) => GuardedAction::List(&path),
         _ => GuardedAction::Read(&path),
     };
-    node.tokens.authorize(headers, act)
+    node.tokens.authorize(headers, action)
 }
 
 /// Converts a key to a request path: prepends `/`, and percent-encodes `%` and `?`.

@@ -47,8 +47,8 @@ impl http_body::Body for Body {
             Self::Object(object) => {
                 object.poll_piece(cx).map(|piece| piece.map(|result| result.map(Frame::data)))
             }
-            Self::Arriving(arriving) => {
-                arriving.poll_chunk(cx).map(|chunk| chunk.map(|result| result.map(Frame::data)))
+            Self::Arriving(body) => {
+                body.poll_chunk(cx).map(|chunk| chunk.map(|result| result.map(Frame::data)))
             }
         }
     }
@@ -58,7 +58,7 @@ impl http_body::Body for Body {
             Self::Empty => true,
             Self::Once(_) => false,
             Self::Object(object) => object.remaining == 0,
-            Self::Arriving(arriving) => arriving.remaining() == Some(0),
+            Self::Arriving(body) => body.remaining() == Some(0),
         }
     }
 
@@ -67,8 +67,8 @@ impl http_body::Body for Body {
             Self::Empty => SizeHint::with_exact(0),
             Self::Once(bytes) => SizeHint::with_exact(bytes.len() as u64),
             Self::Object(object) => SizeHint::with_exact(object.remaining),
-            Self::Arriving(arriving) => {
-                arriving.remaining().map_or_else(SizeHint::default, SizeHint::with_exact)
+            Self::Arriving(body) => {
+                body.remaining().map_or_else(SizeHint::default, SizeHint::with_exact)
             }
         }
     }

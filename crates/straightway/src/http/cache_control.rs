@@ -50,14 +50,14 @@ fn cdn_cache_control_ttl(headers: &HeaderMap) -> Option<u64> {
 /// Returns the TTL in seconds from `Cache-Control`: `s-maxage`, or else `max-age`, or else 0.
 fn cache_control_ttl(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     let lines = headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes);
-    let Ages { shared, private } = Ages::read(lines)?;
-    Ok(shared.or(private).unwrap_or(0))
+    let Ages { s_maxage, max_age } = Ages::read(lines)?;
+    Ok(s_maxage.or(max_age).unwrap_or(0))
 }
 
 /// Returns the freshness lifetime that these `Cache-Control` values give downstream caches: `max-age`, or else `s-maxage`.
 pub(crate) fn downstream_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Duration> {
     let ages = Ages::read(lines).ok()?;
-    let seconds = ages.private.or(ages.shared)?;
+    let seconds = ages.max_age.or(ages.s_maxage)?;
     Some(Duration::from_secs(seconds.min(MAX_TTL_SECS)))
 }
 
@@ -76,9 +76,9 @@ pub(crate) fn has_lifetime_directive(line: &[u8]) -> bool {
 #[derive(Default)]
 struct Ages {
     /// The value of `s-maxage`, in seconds.
-    shared: Option<u64>,
+    s_maxage: Option<u64>,
     /// The value of `max-age`, in seconds.
-    private: Option<u64>,
+    max_age: Option<u64>,
 }
 
 impl Ages {
@@ -86,13 +86,13 @@ impl Ages {
         let mut ages = Self::default();
         for directive in lines.flat_map(structured::members) {
             let (name, argument) = match directive.iter().position(|byte| *byte == b'=') {
-                Some(at) => (&directive[..at], &directive[at + 1..]),
+                Some(index) => (&directive[..index], &directive[index + 1..]),
                 None => (directive, &[][..]),
             };
             if name.eq_ignore_ascii_case(b"s-maxage") {
-                ages.shared = Some(delta_seconds(argument)?);
+                ages.s_maxage = Some(delta_seconds(argument)?);
             } else if name.eq_ignore_ascii_case(b"max-age") {
-                ages.private = Some(delta_seconds(argument)?);
+                ages.max_age = Some(delta_seconds(argument)?);
             }
         }
         Ok(ages)

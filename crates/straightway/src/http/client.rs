@@ -17,9 +17,9 @@ pub(crate) struct ConnectionClient {
 #[derive(Debug, Default)]
 struct ReportedClient {
     /// The client address from the connection's PROXY protocol header, if any.
-    connection: Option<SocketAddr>,
+    connection_address: Option<SocketAddr>,
     /// The client address from the current request's forwarding headers, if it differs from the connection's client address.
-    request: Option<IpAddr>,
+    forwarded_ip: Option<IpAddr>,
     /// Whether the original client used HTTPS, according to the forwarding headers. `None` if they do not say.
     is_https: Option<bool>,
     /// Whether another cluster member sent the request. That member has already applied the rate limits to its client.
@@ -45,7 +45,7 @@ impl ConnectionClient {
     /// Creates the client state for a new HTTP/2 stream, which inherits the addresses of `connection`.
     pub(super) fn for_stream(connection: &Self) -> Self {
         let reported = ReportedClient {
-            connection: connection.reported.lock().connection,
+            connection_address: connection.reported.lock().connection_address,
             ..ReportedClient::default()
         };
         Self { peer: connection.peer, reported: Mutex::new(reported) }
@@ -58,27 +58,28 @@ impl ConnectionClient {
 
     /// Records the client address from the connection's PROXY protocol header.
     pub(crate) fn set_proxy_protocol_client(&self, client: SocketAddr) {
-        self.reported.lock().connection = Some(client);
+        self.reported.lock().connection_address = Some(client);
     }
 
     /// The client's address. The port is 0 if the address comes from a forwarding header.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         let reported = self.reported.lock();
-        let request = reported.request.map(|address| SocketAddr::new(address, 0));
-        request.or(reported.connection).or(self.peer)
+        let forwarded_address = reported.forwarded_ip.map(|address| SocketAddr::new(address, 0));
+        forwarded_address.or(reported.connection_address).or(self.peer)
     }
 
     /// Returns the client address from the PROXY protocol header, or else the socket's remote address. Ignores HTTP forwarding headers.
     pub(super) fn connection_ip(&self) -> Option<IpAddr> {
-        self.reported.lock().connection.or(self.peer).map(|peer| peer.ip())
+        self.reported.lock().connection_address.or(self.peer).map(|peer| peer.ip())
     }
 
     /// Records the client of the current request. `forwarded` must be `None` unless a trusted proxy or a cluster member sent the request.
     pub(super) fn identify(&self, forwarded: Option<ForwardedClient>, is_member: bool) {
         let mut reported = self.reported.lock();
-        let connected = reported.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
+        let connection_ip =
+            reported.connection_address.or(self.peer).map(|peer| peer.ip().to_canonical());
         let client = forwarded.as_ref().map(|forwarded| forwarded.client);
-        reported.request = client.filter(|client| Some(*client) != connected);
+        reported.forwarded_ip = client.filter(|client| Some(*client) != connection_ip);
         reported.is_shared = is_member || forwarded.is_some();
         reported.is_https = forwarded.and_then(|forwarded| forwarded.is_https);
         reported.is_member = is_member;

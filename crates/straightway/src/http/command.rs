@@ -45,49 +45,54 @@ pub(crate) const RETRY_HOST_HEADER: &str = "straightway-host";
 /// The response header that tells the CLI which path and query to use when it retries a read.
 pub(crate) const RETRY_TARGET_HEADER: &str = "straightway-target";
 
-/// Builds the 204 response to the CLI's `OPTIONS` request. `put_goes` says where a `PUT` to the path would go (`cache` or `origin`), and is
+/// Builds the 204 response to the CLI's `OPTIONS` request. `put_destination` says where a `PUT` to the path would go (`cache` or `origin`), and is
 /// sent in [`PUT_DESTINATION_HEADER`].
-pub(super) fn options_response(put_goes: &'static str) -> Response<Body> {
+pub(super) fn options_response(put_destination: &'static str) -> Response<Body> {
     let mut response = empty_response(StatusCode::NO_CONTENT);
     response.headers_mut().insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
-    response.headers_mut().insert(PUT_DESTINATION_HEADER, HeaderValue::from_static(put_goes));
+    response
+        .headers_mut()
+        .insert(PUT_DESTINATION_HEADER, HeaderValue::from_static(put_destination));
     response
 }
 
 /// Handles a request that has the [`COMMAND_HEADER`] header. Returns `None` if the caller should handle it as an ordinary request.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Proxy>,
+    proxy: &Arc<Proxy>,
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
     let is_preview = parts.method == Method::OPTIONS
-        && parts.headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_PREVIEW);
+        && parts.headers.get(COMMAND_HEADER).is_some_and(|command| command == COMMAND_PREVIEW);
     match parts.method {
-        Method::OPTIONS if parts.headers.get(QUESTION.0).is_some_and(|kind| kind == QUESTION.1) => {
+        Method::OPTIONS
+            if parts.headers.get(QUESTION.0).is_some_and(|command| command == QUESTION.1) =>
+        {
             return Ok(Some(
-                explain(exchange, origins, parts)
-                    .await
-                    .unwrap_or_else(|| options_response(TO_CACHE)),
+                explain(exchange, proxy, parts).await.unwrap_or_else(|| options_response(TO_CACHE)),
             ));
         }
         Method::OPTIONS if !is_preview => {
-            if let Some(response) = warming::answer(exchange, origins, parts).await? {
+            if let Some(response) = warming::answer(exchange, proxy, parts).await? {
                 return Ok(Some(response));
             }
             let is_routed =
-                matches!(proxied::find_route(exchange.node(), origins, parts), Ok(Some(_)));
+                matches!(proxied::find_route(exchange.node(), proxy, parts), Ok(Some(_)));
             return Ok(Some(options_response(if is_routed { TO_ORIGIN } else { TO_CACHE })));
         }
         // This `PUT` is part of another cluster member's bundle import or export. Let it through to the proxy, which handles it and never
         // forwards it to the origin.
         Method::PUT if parts.headers.contains_key(BUNDLE_CALL) => {
-            let route = proxied::find_route(exchange.node(), origins, parts)?;
+            let route = proxied::find_route(exchange.node(), proxy, parts)?;
             return route.map(|_| None).ok_or_else(Problem::not_found);
         }
         Method::PUT | Method::HEAD
-            if parts.headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_UPLOADED) =>
+            if parts
+                .headers
+                .get(COMMAND_HEADER)
+                .is_some_and(|command| command == COMMAND_UPLOADED) =>
         {
-            return match proxied::find_route(exchange.node(), origins, parts)? {
+            return match proxied::find_route(exchange.node(), proxy, parts)? {
                 Some(_) => Err(Problem::new(StatusCode::CONFLICT, ROUTED_KEY_MESSAGE)),
                 None => Ok(None),
             };
@@ -99,39 +104,43 @@ pub(super) async fn answer(
     let headers = &parts.headers;
     let path = parts.uri.path();
     let is_delete = is_preview || parts.method == Method::DELETE;
-    let is_typed =
-        is_preview || headers.get(COMMAND_HEADER).is_some_and(|kind| kind == COMMAND_NAME);
+    let is_user_input =
+        is_preview || headers.get(COMMAND_HEADER).is_some_and(|command| command == COMMAND_NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
     let host = proxied::host_of(&parts.uri, headers);
-    let routes = origins.routes.load_full();
-    if let Some(found) = is_typed.then(|| routes.resolve(&name, host)).flatten() {
+    let routes = proxy.routes.load_full();
+    if let Some(resolved_key) = is_user_input.then(|| routes.resolve(&name, host)).flatten() {
         if !is_delete {
-            return retry_response(&found).map(Some);
+            return retry_response(&resolved_key).map(Some);
         }
-        let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
-        let route = routes.choose(&found.host, target.path()).ok().flatten();
+        let target: Uri = resolved_key.target.parse().map_err(|_| Problem::not_found())?;
+        let route = routes.choose(&resolved_key.host, target.path()).ok().flatten();
         authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
-        return remove(exchange, headers, found.spelled_key, is_preview).await.map(Some);
+        return remove(exchange, headers, resolved_key.spelled_key, is_preview).await.map(Some);
     }
     // A URL that no route resolves may still be a cache key, for example of a file that a mirror stores by digest, or of a response whose
     // route was removed.
-    let may_be_key = is_typed && is_url(&name);
-    let is_own = match proxied::find_route(node, origins, parts) {
+    let may_be_key = is_user_input && is_url(&name);
+    let is_own_object = match proxied::find_route(node, proxy, parts) {
         Ok(route) => route.is_none(),
         Err(_) if may_be_key => false,
         Err(problem) => return Err(problem),
     };
     if !is_delete {
         let detail = "no route leads to this URL; give the path that clients use";
-        let is_lost = may_be_key && !is_own;
-        return if is_lost { Err(Problem::new(StatusCode::NOT_FOUND, detail)) } else { Ok(None) };
+        let is_unroutable = may_be_key && !is_own_object;
+        return if is_unroutable {
+            Err(Problem::new(StatusCode::NOT_FOUND, detail))
+        } else {
+            Ok(None)
+        };
     }
-    if !is_own || is_preview {
+    if !is_own_object || is_preview {
         authorize(node, headers, GuardedAction::Write(path))?;
     } else if may_be_key {
         match delete::answer(exchange, parts.clone()).await {
             Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
-            answer => return answer.map(Some),
+            result => return result.map(Some),
         }
     } else {
         return Ok(None);
@@ -145,26 +154,24 @@ pub(super) async fn answer(
 
 /// Reports to another cluster member, as JSON, how this node would serve a `GET` for the same URL. Returns `None` if the sender is not a
 /// member or no route matches.
-async fn explain(
-    exchange: &Exchange,
-    origins: &Arc<Proxy>,
-    parts: &Parts,
-) -> Option<Response<Body>> {
+async fn explain(exchange: &Exchange, proxy: &Arc<Proxy>, parts: &Parts) -> Option<Response<Body>> {
     admission::identify_member(exchange, parts);
-    let route = proxied::find_route(exchange.node(), origins, parts).ok()?;
+    let route = proxied::find_route(exchange.node(), proxy, parts).ok()?;
     let route = route.filter(|_| exchange.client.is_member())?;
-    let mut get = parts.clone();
-    get.method = Method::GET;
-    get.headers.remove(COMMAND_HEADER);
-    let finding = origins.explain(&proxied::build_request(exchange, route, get)).await;
-    Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
+    let mut get_request = parts.clone();
+    get_request.method = Method::GET;
+    get_request.headers.remove(COMMAND_HEADER);
+    let explanation = proxy.explain(&proxied::build_request(exchange, route, get_request)).await;
+    Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&explanation).ok()?))))
 }
 
-/// Builds a 421 response that tells the CLI to retry its read with the host and target in `found`. Serving that URL directly would hide it
+/// Builds a 421 response that tells the CLI to retry its read with the host and target in `resolved_key`. Serving that URL directly would hide it
 /// from any reverse proxy in front of the node, and so bypass that proxy's access rules.
-fn retry_response(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
+fn retry_response(resolved_key: &ResolvedKey) -> Result<Response<Body>, Problem> {
     let mut response = empty_response(StatusCode::MISDIRECTED_REQUEST);
-    for (name, text) in [(RETRY_HOST_HEADER, &found.host), (RETRY_TARGET_HEADER, &found.target)] {
+    for (name, text) in
+        [(RETRY_HOST_HEADER, &resolved_key.host), (RETRY_TARGET_HEADER, &resolved_key.target)]
+    {
         let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;
         response.headers_mut().insert(name, value);
     }
@@ -181,16 +188,16 @@ async fn remove(
 ) -> Result<Response<Body>, Problem> {
     let node = exchange.node();
     if is_preview {
-        let kept = purge::preview(node, Purge::Key(key)).await?;
-        return Ok(purge::json_response(&purge::preview_document(&kept)));
+        let kept_names = purge::preview(node, Purge::Key(key)).await?;
+        return Ok(purge::json_response(&purge::preview_document(&kept_names)));
     }
-    let answer =
+    let report =
         purge::purge(node, Purge::Key(key), requester(node, headers, exchange.client_ip())).await?;
     // Report success for an incomplete purge even if nothing was removed, because an unreachable cluster member may have had the object.
-    if answer["purged"] != 0 || answer["complete"] == false {
-        let has_kept = answer.get("kept").is_some();
+    if report["purged"] != 0 || report["complete"] == false {
+        let has_kept = report.get("kept").is_some();
         Ok(if has_kept {
-            purge::json_response(&answer)
+            purge::json_response(&report)
         } else {
             empty_response(StatusCode::NO_CONTENT)
         })

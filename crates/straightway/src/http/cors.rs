@@ -30,10 +30,10 @@ const ANY: HeaderValue = HeaderValue::from_static("*");
 #[derive(Debug)]
 pub(super) struct CorsContext {
     /// The `Access-Control-Allow-Origin` value, or `None` if the request's origin is not allowed.
-    allowed: Option<HeaderValue>,
+    allow_origin: Option<HeaderValue>,
     /// Whether the response depends on the `Origin` header, and so needs `Vary: origin`.
-    varies: bool,
-    question: Option<Preflight>,
+    varies_by_origin: bool,
+    preflight: Option<Preflight>,
 }
 
 /// A preflight request, by which a browser asks whether it may send a request.
@@ -48,24 +48,28 @@ impl CorsContext {
     /// `None` if no origins are configured.
     pub(super) fn for_request(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
         // Box the context, so that it does not enlarge every request's future on nodes without CORS.
-        node.cors_origins().map(|allowed| Box::new(Self::from_allowed_origins(&allowed, parts)))
+        node.cors_origins()
+            .map(|cors_origins| Box::new(Self::from_allowed_origins(&cors_origins, parts)))
     }
 
-    fn from_allowed_origins(allowed: &[String], parts: &Parts) -> Self {
-        let is_named = |origin: &&HeaderValue| {
-            allowed.iter().any(|page| page != "*" && page.as_bytes() == origin.as_bytes())
+    fn from_allowed_origins(cors_origins: &[String], parts: &Parts) -> Self {
+        let is_listed = |origin: &&HeaderValue| {
+            cors_origins.iter().any(|allowed_origin| {
+                allowed_origin != "*" && allowed_origin.as_bytes() == origin.as_bytes()
+            })
         };
-        let named = parts.headers.get(ORIGIN).filter(is_named).cloned();
-        let question = || {
+        let listed_origin = parts.headers.get(ORIGIN).filter(is_listed).cloned();
+        let preflight = || {
             let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
-            let method = if named.is_some() { method.clone() } else { READ_METHODS };
+            let method = if listed_origin.is_some() { method.clone() } else { READ_METHODS };
             let headers = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS).cloned();
             Some(Preflight { method, headers })
         };
-        let question = if parts.method == Method::OPTIONS { question() } else { None };
-        let open = allowed.iter().any(|page| page == "*").then_some(ANY);
-        let varies = allowed.iter().any(|page| page != "*");
-        Self { allowed: named.or(open), varies, question }
+        let preflight = if parts.method == Method::OPTIONS { preflight() } else { None };
+        let wildcard =
+            cors_origins.iter().any(|allowed_origin| allowed_origin == "*").then_some(ANY);
+        let varies_by_origin = cors_origins.iter().any(|allowed_origin| allowed_origin != "*");
+        Self { allow_origin: listed_origin.or(wildcard), varies_by_origin, preflight }
     }
 
     /// Adds the CORS headers to `response`, unless the upstream server has already set its own.
@@ -73,25 +77,25 @@ impl CorsContext {
         if response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
             return;
         }
-        if let (Some(question), Some(_)) = (&self.question, &self.allowed) {
+        if let (Some(preflight), Some(_)) = (&self.preflight, &self.allow_origin) {
             // Replace the handler's response with a 204. A preflight asks about a later request, so the outcome of the `OPTIONS` request
             // itself is irrelevant.
             *response = Response::new(Body::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
             let headers = response.headers_mut();
-            headers.insert(ACCESS_CONTROL_ALLOW_METHODS, question.method.clone());
-            if let Some(asked) = &question.headers {
-                headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, asked.clone());
+            headers.insert(ACCESS_CONTROL_ALLOW_METHODS, preflight.method.clone());
+            if let Some(requested_headers) = &preflight.headers {
+                headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, requested_headers.clone());
             }
             headers.insert(ACCESS_CONTROL_MAX_AGE, MAX_AGE);
         }
         let headers = response.headers_mut();
-        if self.varies {
+        if self.varies_by_origin {
             add_vary_origin(headers);
         }
-        if let Some(allowed) = self.allowed {
-            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
-            if self.question.is_none() {
+        if let Some(allow_origin) = self.allow_origin {
+            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allow_origin);
+            if self.preflight.is_none() {
                 headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
             }
         }

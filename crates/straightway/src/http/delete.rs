@@ -29,7 +29,7 @@ pub(crate) async fn answer(
                 "this is a folder that has objects; delete each of them, or purge the prefix";
             return Err(Problem::new(StatusCode::CONFLICT, detail));
         }
-        removed => removed?,
+        result => result?,
     }
     let mut response = Response::new(Body::Empty);
     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -20,8 +20,8 @@ pub(super) struct UploadDescription {
     pub(super) ttl: Option<Duration>,
     pub(super) tags: Vec<String>,
     /// Additional headers to store with the object and return when it is read.
-    pub(super) fields: StoredFields,
-    pub(super) announced: AnnouncedDigests,
+    pub(super) stored_headers: StoredFields,
+    pub(super) expected_digests: AnnouncedDigests,
 }
 
 impl UploadDescription {
@@ -38,7 +38,7 @@ impl UploadDescription {
                 "the content coding aws-chunked is not decoded here; send the object without it";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
         }
-        let announced = AnnouncedDigests {
+        let expected_digests = AnnouncedDigests {
             sha256: digest::announced(headers).map_err(|error| bad_request(error.to_string()))?,
             md5: digest::announced_md5(headers).map_err(|error| bad_request(error.to_string()))?,
         };
@@ -46,15 +46,15 @@ impl UploadDescription {
         // Assume the worst case for the size check below: the `shared_second` flag takes space when set, and its real value is not known
         // until the object is stored.
         let list = kept::headers_to_store(headers, &settings.keep_headers);
-        let fields = StoredFields { list, shared_second: true };
+        let stored_headers = StoredFields { headers: list, shared_second: true };
         // Refuse headers that are too long before the client sends the body.
-        fields.encode().map_err(|error| bad_request(error.to_string()))?;
+        stored_headers.encode().map_err(|error| bad_request(error.to_string()))?;
         Ok(Self {
             content_type: content_type(headers)?,
             ttl: ttl.map_err(|error| bad_request(error.to_string()))?,
             tags: tags(headers)?,
-            fields,
-            announced,
+            stored_headers,
+            expected_digests,
         })
     }
 }

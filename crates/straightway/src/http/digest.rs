@@ -45,24 +45,25 @@ pub fn format(digest: &[u8; 32]) -> String {
 /// Returns all SHA-256 values in the `Repr-Digest`, `Content-Digest` and `Digest` headers. Other algorithms are ignored, as RFC 9530 §2 and
 /// §3 allow.
 pub fn announced(headers: &HeaderMap) -> Result<Vec<[u8; 32]>, MalformedDigest> {
-    let mut found = Vec::new();
+    let mut digests = Vec::new();
     for value in headers.get_all(REPR_DIGEST).iter().chain(headers.get_all(CONTENT_DIGEST)) {
         for member in members(value.as_bytes()) {
             if let Some(encoded) = member.strip_prefix(b"sha-256=") {
-                found.push(between_colons(encoded).and_then(decode).ok_or(MalformedDigest)?);
+                digests.push(between_colons(encoded).and_then(decode).ok_or(MalformedDigest)?);
             }
         }
     }
     for encoded in legacy_digest_values(headers, b"sha-256") {
-        found.push(decode(encoded).ok_or(MalformedDigest)?);
+        digests.push(decode(encoded).ok_or(MalformedDigest)?);
     }
-    Ok(found)
+    Ok(digests)
 }
 
 /// Returns all MD5 values in the `Content-MD5` and `Digest` headers.
 pub(crate) fn announced_md5(headers: &HeaderMap) -> Result<Vec<[u8; 16]>, MalformedMd5> {
-    let whole = headers.get_all(CONTENT_MD5).iter().map(|value| value.as_bytes().trim_ascii());
-    let encoded = whole.chain(legacy_digest_values(headers, b"md5"));
+    let content_md5 =
+        headers.get_all(CONTENT_MD5).iter().map(|value| value.as_bytes().trim_ascii());
+    let encoded = content_md5.chain(legacy_digest_values(headers, b"md5"));
     encoded.map(|encoded| decode(encoded).ok_or(MalformedMd5)).collect()
 }
 
@@ -73,10 +74,10 @@ fn legacy_digest_values<'a>(
 ) -> impl Iterator<Item = &'a [u8]> {
     let values = headers.get_all(DIGEST).iter();
     values.flat_map(|value| members(value.as_bytes())).filter_map(|member| {
-        let at = member.iter().position(|byte| *byte == b'=')?;
-        let encoded = &member[at + 1..];
+        let index = member.iter().position(|byte| *byte == b'=')?;
+        let encoded = &member[index + 1..];
         // Also accept the `:BASE64:` syntax of `Repr-Digest`, which some clients use in the legacy `Digest` header.
-        member[..at]
+        member[..index]
             .eq_ignore_ascii_case(algorithm)
             .then(|| between_colons(encoded).unwrap_or(encoded))
     })
@@ -84,9 +85,10 @@ fn legacy_digest_values<'a>(
 
 /// Extracts the text between the colons of a structured-field byte sequence, dropping any parameters.
 fn between_colons(text: &[u8]) -> Option<&[u8]> {
-    let inside = text.strip_prefix(b":")?;
-    let end = inside.iter().position(|byte| *byte == b':')?;
-    matches!(inside[end + 1..].trim_ascii_start(), [] | [b';', ..]).then_some(&inside[..end])
+    let after_colon = text.strip_prefix(b":")?;
+    let end = after_colon.iter().position(|byte| *byte == b':')?;
+    matches!(after_colon[end + 1..].trim_ascii_start(), [] | [b';', ..])
+        .then_some(&after_colon[..end])
 }
 
 fn decode<const LEN: usize>(encoded: &[u8]) -> Option<[u8; LEN]> {
@@ -115,9 +117,9 @@ impl AnnouncedDigests {
     pub(crate) fn verify(&self, hasher: BodyHasher) -> Option<[u8; 32]> {
         let sha256: [u8; 32] = hasher.sha256.finalize().into();
         let md5: Option<[u8; 16]> = hasher.md5.map(|md5| md5.finalize().into());
-        let right = self.sha256.iter().all(|expected| *expected == sha256)
+        let is_match = self.sha256.iter().all(|expected| *expected == sha256)
             && self.md5.iter().all(|expected| Some(*expected) == md5);
-        right.then_some(sha256)
+        is_match.then_some(sha256)
     }
 }
 

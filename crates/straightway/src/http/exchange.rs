@@ -101,7 +101,7 @@ pub(crate) struct Exchange {
     worker: usize,
     /// The network thread's coarse clock in milliseconds, updated at each periodic timeout check.
     clock_ms: Arc<AtomicU64>,
-    encrypted: bool,
+    is_encrypted: bool,
     /// Whether this `Exchange` belongs to a single HTTP/2 stream rather than a whole connection.
     is_stream: bool,
     /// The state of the current S3 request. `None` unless the connection belongs to the S3 listener.
@@ -109,42 +109,42 @@ pub(crate) struct Exchange {
     /// The client of the connection.
     pub(crate) client: ConnectionClient,
     phase: AtomicU8,
-    since_ms: AtomicU64,
+    phase_since_ms: AtomicU64,
     /// The `clock_ms` time at which writes to the socket began to block, or 0 if they are not blocked.
-    stalled_ms: AtomicU64,
+    stalled_since_ms: AtomicU64,
     /// When the latest request began, in nanoseconds since the node started, or 0 before the first request.
     started_ns: AtomicU64,
-    way: AtomicU8,
-    last_way: AtomicU8,
+    read_path: AtomicU8,
+    last_read_path: AtomicU8,
     body_len: AtomicU64,
-    sent: AtomicU64,
+    sent_bytes: AtomicU64,
     cost_ns: AtomicU64,
-    measured: AtomicBool,
-    turns: AtomicU64,
-    linger: AtomicBool,
+    is_measured: AtomicBool,
+    body_count: AtomicU64,
+    should_linger: AtomicBool,
     /// Whether the current body has no stated length, and ends with the connection.
     pub(crate) ends_with_close: AtomicBool,
     /// Whether part of the current body had to be read from the disk.
-    cold: AtomicBool,
-    sending: Mutex<Option<Object>>,
+    is_cold: AtomicBool,
+    pinned_object: Mutex<Option<Object>>,
     /// Whether this stalled response should unpin its cached object, because the cache needs the space.
-    unpin: AtomicBool,
+    should_unpin: AtomicBool,
     /// The request's access log record, which is published once the response has been sent.
     record: Mutex<Option<Box<RequestRecord>>>,
     /// Whether `record` is set, so that most requests need not take its lock.
     has_record: AtomicBool,
-    route: ServedNote,
+    route_outcome: ServedNote,
     /// The current body's progress, if the request was sampled for the hottest-URL statistics.
     transfer: Mutex<Option<SampledTransfer>>,
     /// Whether `transfer` is set, so that most requests need not take its lock.
     has_transfer: AtomicBool,
     /// The origin's 1xx responses that are queued for the client.
-    pub(crate) interim: InterimResponses,
-    pub(crate) presence: SilenceWatch,
+    pub(crate) interim_queue: InterimResponses,
+    pub(crate) silence_watch: SilenceWatch,
     pub(crate) parking: ParkingState,
     /// The upgraded origin connection, if this connection becomes a WebSocket tunnel after the current response.
     tunnel: Mutex<Option<OnUpgrade>>,
-    cut: AtomicU8,
+    cut_reason: AtomicU8,
     waker: Mutex<Option<Waker>>,
 }
 
@@ -156,7 +156,7 @@ impl Exchange {
         node: Arc<NodeState>,
         worker: usize,
         clock_ms: Arc<AtomicU64>,
-        encrypted: bool,
+        is_encrypted: bool,
         peer: Option<SocketAddr>,
     ) -> Self {
         let now_ms = clock_ms.load(Ordering::Relaxed);
@@ -164,45 +164,45 @@ impl Exchange {
             node,
             worker,
             clock_ms,
-            encrypted,
+            is_encrypted,
             is_stream: false,
             s3: None,
             client: ConnectionClient::new(peer),
             phase: AtomicU8::new(Phase::Head as u8),
-            since_ms: AtomicU64::new(now_ms),
-            stalled_ms: AtomicU64::new(0),
+            phase_since_ms: AtomicU64::new(now_ms),
+            stalled_since_ms: AtomicU64::new(0),
             started_ns: AtomicU64::new(0),
-            way: AtomicU8::new(NO_READ_PATH),
-            last_way: AtomicU8::new(NO_READ_PATH),
+            read_path: AtomicU8::new(NO_READ_PATH),
+            last_read_path: AtomicU8::new(NO_READ_PATH),
             body_len: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
             cost_ns: AtomicU64::new(0),
-            measured: AtomicBool::new(false),
-            turns: AtomicU64::new(0),
-            linger: AtomicBool::new(false),
+            is_measured: AtomicBool::new(false),
+            body_count: AtomicU64::new(0),
+            should_linger: AtomicBool::new(false),
             ends_with_close: AtomicBool::new(false),
-            cold: AtomicBool::new(false),
-            sending: Mutex::new(None),
-            unpin: AtomicBool::new(false),
+            is_cold: AtomicBool::new(false),
+            pinned_object: Mutex::new(None),
+            should_unpin: AtomicBool::new(false),
             record: Mutex::new(None),
             has_record: AtomicBool::new(false),
-            route: ServedNote::default(),
+            route_outcome: ServedNote::default(),
             transfer: Mutex::new(None),
             has_transfer: AtomicBool::new(false),
-            interim: InterimResponses::default(),
-            presence: SilenceWatch::default(),
+            interim_queue: InterimResponses::default(),
+            silence_watch: SilenceWatch::default(),
             parking: ParkingState::default(),
             tunnel: Mutex::new(None),
-            cut: AtomicU8::new(NOT_CUT),
+            cut_reason: AtomicU8::new(NOT_CUT),
             waker: Mutex::new(None),
         }
     }
 
     /// Creates the `Exchange` for a new HTTP/2 stream of `connection`.
     pub(crate) fn for_stream(connection: &Self) -> Self {
-        let Self { node, worker, clock_ms, encrypted, client, .. } = connection;
+        let Self { node, worker, clock_ms, is_encrypted, client, .. } = connection;
         let mut stream =
-            Self::new(node.clone(), *worker, clock_ms.clone(), *encrypted, client.peer());
+            Self::new(node.clone(), *worker, clock_ms.clone(), *is_encrypted, client.peer());
         stream.client = ConnectionClient::for_stream(client);
         stream.is_stream = true;
         // Record the request's start on the connection too, and give the stream the previous start time. This matches HTTP/1.1, where one
@@ -233,12 +233,12 @@ impl Exchange {
     /// Whether bodies must be copied out of the cache, because TLS or HTTP/2 framing reads them in user space. If so, memory-mapped slices
     /// must not be sent.
     pub(crate) fn must_copy(&self) -> bool {
-        self.encrypted || self.is_stream
+        self.is_encrypted || self.is_stream
     }
 
     /// Whether the connection is encrypted.
     pub(crate) fn is_encrypted(&self) -> bool {
-        self.encrypted
+        self.is_encrypted
     }
 
     /// The address of the client, which may be behind proxies.
@@ -248,7 +248,7 @@ impl Exchange {
 
     /// Whether the client connected with HTTPS, either directly or to a trusted proxy or cluster member in front of this node.
     pub(crate) fn is_https(&self) -> bool {
-        self.client.is_https().unwrap_or(self.encrypted)
+        self.client.is_https().unwrap_or(self.is_encrypted)
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -257,7 +257,7 @@ impl Exchange {
 
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
-        self.since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.phase_since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Records that bytes came in from the client.
@@ -273,7 +273,7 @@ impl Exchange {
     /// Records that a request head is complete.
     pub(crate) fn start_request(&self) {
         self.enter(Phase::Handling);
-        self.linger.store(false, Ordering::Relaxed);
+        self.should_linger.store(false, Ordering::Relaxed);
         self.started_ns.store(self.node.now_ns().max(1), Ordering::Relaxed);
     }
 
@@ -289,7 +289,7 @@ impl Exchange {
 
     fn time_in_phase(&self) -> Duration {
         let now_ms = self.clock_ms.load(Ordering::Relaxed);
-        Duration::from_millis(now_ms.saturating_sub(self.since_ms.load(Ordering::Relaxed)))
+        Duration::from_millis(now_ms.saturating_sub(self.phase_since_ms.load(Ordering::Relaxed)))
     }
 
     /// Whether the connection is idle and should be parked now, which frees its buffers until the next request.
@@ -298,46 +298,49 @@ impl Exchange {
     }
 
     /// Records that a parked connection (idle, with its buffers freed) is active again. After a pause shorter than [`MAX_BUSY_GAP`], it
-    /// retains its buffers between requests. If too many connections hold buffers, pass `false` for `may_keep` to prevent that.
-    pub(crate) fn on_unparked(&self, may_keep: bool) {
-        self.parking
-            .set_busy(may_keep && self.had_request() && self.time_in_phase() < MAX_BUSY_GAP);
+    /// retains its buffers between requests. If too many connections hold buffers, pass `false` for `may_keep_buffers` to prevent that.
+    pub(crate) fn on_unparked(&self, may_keep_buffers: bool) {
+        self.parking.set_busy(
+            may_keep_buffers && self.had_request() && self.time_in_phase() < MAX_BUSY_GAP,
+        );
     }
 
     /// Returns extensions for an upstream request, with a callback that forwards the origin's 1xx responses to this client.
     pub(crate) fn interim_responses(self: &Arc<Self>) -> Extensions {
-        self.interim.open();
+        self.interim_queue.open();
         let exchange = Arc::downgrade(self);
         let started_ns = self.started_ns.load(Ordering::Relaxed);
-        self.presence.watch(started_ns);
-        let mut carrier = Request::new(());
-        hyper::ext::on_informational(&mut carrier, move |response| {
+        self.silence_watch.watch(started_ns);
+        let mut dummy_request = Request::new(());
+        hyper::ext::on_informational(&mut dummy_request, move |response| {
             let Some(exchange) = exchange.upgrade() else { return };
-            let is_this = exchange.started_ns.load(Ordering::Relaxed) == started_ns;
-            if is_this && exchange.phase() == Phase::Handling {
-                exchange.interim.push(response.status(), response.headers());
+            let is_same_request = exchange.started_ns.load(Ordering::Relaxed) == started_ns;
+            if is_same_request && exchange.phase() == Phase::Handling {
+                exchange.interim_queue.push(response.status(), response.headers());
                 exchange.wake();
             }
         });
-        carrier.into_parts().0.extensions
+        dummy_request.into_parts().0.extensions
     }
 
-    /// Records the start of a body of `len` bytes, sent by the method `way`. `object` stays pinned until the last byte is sent, unless the
+    /// Records the start of a body of `len` bytes, sent by the method `read_path`. `object` stays pinned until the last byte is sent, unless the
     /// cache needs its space earlier.
-    pub(crate) fn start_body(&self, way: ReadPath, len: u64, object: Option<Object>) {
-        let code = way as u8 + 1;
-        let turn = self.turns.load(Ordering::Relaxed);
-        self.turns.store(turn.wrapping_add(1), Ordering::Relaxed);
-        let changed = self.last_way.load(Ordering::Relaxed) != code;
-        self.last_way.store(code, Ordering::Relaxed);
-        self.way.store(code, Ordering::Relaxed);
+    pub(crate) fn start_body(&self, read_path: ReadPath, len: u64, object: Option<Object>) {
+        let path_code = read_path as u8 + 1;
+        let body_count = self.body_count.load(Ordering::Relaxed);
+        self.body_count.store(body_count.wrapping_add(1), Ordering::Relaxed);
+        let has_path_changed = self.last_read_path.load(Ordering::Relaxed) != path_code;
+        self.last_read_path.store(path_code, Ordering::Relaxed);
+        self.read_path.store(path_code, Ordering::Relaxed);
         self.body_len.store(len, Ordering::Relaxed);
-        self.sent.store(0, Ordering::Relaxed);
+        self.sent_bytes.store(0, Ordering::Relaxed);
         self.cost_ns.store(0, Ordering::Relaxed);
-        let measured = way != ReadPath::Pread
-            && (changed || len >= ALWAYS_MEASURED_BYTES || turn.is_multiple_of(SAMPLE_EVERY));
-        self.measured.store(measured, Ordering::Relaxed);
-        self.cold.store(false, Ordering::Relaxed);
+        let is_measured = read_path != ReadPath::Pread
+            && (has_path_changed
+                || len >= ALWAYS_MEASURED_BYTES
+                || body_count.is_multiple_of(SAMPLE_EVERY));
+        self.is_measured.store(is_measured, Ordering::Relaxed);
+        self.is_cold.store(false, Ordering::Relaxed);
         if object.is_some() {
             self.set_object(object);
         }
@@ -346,13 +349,13 @@ impl Exchange {
     /// Marks the current body as copied rather than zero-copy. Does nothing if `bytes` points into the in-memory body cache.
     pub(crate) fn mark_copied_unless_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
-            self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
+            self.read_path.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
         }
     }
 
     /// Returns the method used to send the current body, such as `sendfile`, or `None` if no body is being sent.
     pub(crate) fn read_path(&self) -> Option<ReadPath> {
-        match self.way.load(Ordering::Relaxed) {
+        match self.read_path.load(Ordering::Relaxed) {
             1 => Some(ReadPath::Pread),
             2 => Some(ReadPath::Mapped),
             3 => Some(ReadPath::Sendfile),
@@ -367,45 +370,46 @@ impl Exchange {
 
     /// Whether more of the current body is certain to follow the bytes that were sent.
     pub(crate) fn has_more_to_send(&self) -> bool {
-        self.phase() == Phase::Handling && self.sent.load(Ordering::Relaxed) < self.body_len()
+        self.phase() == Phase::Handling && self.sent_bytes.load(Ordering::Relaxed) < self.body_len()
     }
 
     /// Whether the caller should time its writes and pass the duration to [`Self::on_sent`].
     pub(crate) fn is_measured(&self) -> bool {
-        self.measured.load(Ordering::Relaxed)
+        self.is_measured.load(Ordering::Relaxed)
     }
 
     /// Records a socket write of `bytes` bytes and resets the send timeout. `cost_ns` is the write's duration, or 0 if it was not timed.
     pub(crate) fn on_sent(&self, bytes: usize, cost_ns: u64) {
-        bump(&self.sent, bytes as u64);
+        bump(&self.sent_bytes, bytes as u64);
         if cost_ns > 0 {
             bump(&self.cost_ns, cost_ns);
         }
-        if self.stalled_ms.load(Ordering::Relaxed) != 0 {
-            self.stalled_ms.store(0, Ordering::Relaxed);
+        if self.stalled_since_ms.load(Ordering::Relaxed) != 0 {
+            self.stalled_since_ms.store(0, Ordering::Relaxed);
         }
     }
 
     /// Records that a socket write would block. Starts the send timeout unless it is already running.
     pub(crate) fn on_write_blocked(&self) {
-        if self.stalled_ms.load(Ordering::Relaxed) == 0 {
-            self.stalled_ms.store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
+        if self.stalled_since_ms.load(Ordering::Relaxed) == 0 {
+            self.stalled_since_ms
+                .store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
         }
     }
 
     /// Resets the send timeout. Called for delays that are not the client's fault, such as a disk read.
     pub(crate) fn reset_send_timeout(&self) {
-        self.stalled_ms.store(0, Ordering::Relaxed);
+        self.stalled_since_ms.store(0, Ordering::Relaxed);
     }
 
     /// Records that part of the current body has to be read from the disk.
     pub(crate) fn mark_cold(&self) {
-        self.cold.store(true, Ordering::Relaxed);
+        self.is_cold.store(true, Ordering::Relaxed);
     }
 
     /// Whether part of the current body had to be read from the disk. The rest of it is then worth reading ahead.
     pub(crate) fn is_cold(&self) -> bool {
-        self.cold.load(Ordering::Relaxed)
+        self.is_cold.load(Ordering::Relaxed)
     }
 
     /// Records that the write buffers are empty. If the response is complete, logs the request and marks the connection idle.
@@ -415,9 +419,9 @@ impl Exchange {
             Phase::Tunnelling => return self.enter(Phase::Tunnelling),
             Phase::Waiting => {
                 // A large flush may carry the end of a response, so it restarts the idle timeout. Small ones, like ping replies, do not.
-                let sent = self.sent.load(Ordering::Relaxed);
+                let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
                 self.count_sent_and_unpin();
-                if sent > MAX_CONTROL_FLUSH_BYTES {
+                if sent_bytes > MAX_CONTROL_FLUSH_BYTES {
                     self.enter(Phase::Waiting);
                 }
                 return;
@@ -441,40 +445,40 @@ impl Exchange {
     /// Adds the sent bytes to the statistics, and unpins the cached object that was being sent.
     fn count_sent_and_unpin(&self) {
         self.count_progress(true);
-        let sent = self.sent.load(Ordering::Relaxed);
-        self.sent.store(0, Ordering::Relaxed);
+        let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
+        self.sent_bytes.store(0, Ordering::Relaxed);
         if !self.is_stream {
             // Skip HTTP/2 streams, because their connection already counts the same bytes.
-            bump(&self.counters().sent_bytes, sent);
+            bump(&self.counters().sent_bytes, sent_bytes);
         }
-        if let Some(outcome) = self.route.outcome() {
-            self.route.clear();
-            self.counters().count_served_bytes(outcome, sent);
+        if let Some(outcome) = self.route_outcome.outcome() {
+            self.route_outcome.clear();
+            self.counters().count_served_bytes(outcome, sent_bytes);
         }
-        let Some(way) = self.read_path() else { return };
-        self.way.store(NO_READ_PATH, Ordering::Relaxed);
-        let object = self.sending.lock().take();
-        if way == ReadPath::Pread {
+        let Some(read_path) = self.read_path() else { return };
+        self.read_path.store(NO_READ_PATH, Ordering::Relaxed);
+        let object = self.pinned_object.lock().take();
+        if read_path == ReadPath::Pread {
             return;
         }
         let len = self.body_len.load(Ordering::Relaxed);
         let manager = self.node.storage.zero_copy(object.as_ref());
-        manager.record(way, sent.min(len));
+        manager.record(read_path, sent_bytes.min(len));
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // Skip bodies that needed a disk read. Another thread sent those bytes, so `cost_ns` lacks their cost.
-        if cost_ns > 0 && sent >= len && !self.is_cold() {
-            manager.observe(way, len, whole_cost_ns(way, len, cost_ns));
+        if cost_ns > 0 && sent_bytes >= len && !self.is_cold() {
+            manager.observe(read_path, len, whole_cost_ns(read_path, len, cost_ns));
         }
     }
 
     /// Requests a lingering close: after the response, the rest of the request body is read and discarded.
     pub(crate) fn linger(&self) {
-        self.linger.store(true, Ordering::Relaxed);
+        self.should_linger.store(true, Ordering::Relaxed);
     }
 
     /// Whether the rest of the request body must be read and discarded before the connection is closed.
     pub(crate) fn should_linger(&self) -> bool {
-        self.linger.load(Ordering::Relaxed)
+        self.should_linger.load(Ordering::Relaxed)
     }
 
     /// Turns the connection into a tunnel to `origin` once the current response has been sent.
@@ -501,7 +505,7 @@ impl Exchange {
 
     /// Returns the reason to close the connection now, or `None` if it may stay open.
     pub(crate) fn cut_reason(&self) -> Option<CutReason> {
-        match self.cut.load(Ordering::Relaxed) {
+        match self.cut_reason.load(Ordering::Relaxed) {
             NOT_CUT => None,
             1 => Some(CutReason::Idle),
             2 => Some(CutReason::Header),
@@ -518,40 +522,46 @@ impl Exchange {
         }
         self.count_progress(false);
         let limits = self.node.limits();
-        let lasts = |since_ms: u64, limit: Duration| {
-            let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-            now_ms.saturating_sub(since_ms) >= limit_ms.saturating_add(slack_ms)
+        let has_elapsed = |since_ms: u64, timeout: Duration| {
+            let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+            now_ms.saturating_sub(since_ms) >= timeout_ms.saturating_add(slack_ms)
         };
-        let since_ms = self.since_ms.load(Ordering::Relaxed);
-        let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
-        let cut = match self.phase() {
-            Phase::Head if lasts(since_ms, limits.header_timeout) => CutReason::Header,
+        let since_ms = self.phase_since_ms.load(Ordering::Relaxed);
+        let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
+        let reason = match self.phase() {
+            Phase::Head if has_elapsed(since_ms, limits.header_timeout) => CutReason::Header,
             // The node is shutting down. Wake the connection's task, so that it can close the connection.
-            Phase::Head if self.node.is_draining() && lasts(since_ms, NEW_CONNECTION_GRACE) => {
+            Phase::Head
+                if self.node.is_draining() && has_elapsed(since_ms, NEW_CONNECTION_GRACE) =>
+            {
                 return self.wake();
             }
-            Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => CutReason::Idle,
+            Phase::Idle | Phase::Waiting if has_elapsed(since_ms, limits.idle_timeout) => {
+                CutReason::Idle
+            }
             Phase::Idle if self.node.is_draining() => return self.wake(),
             // The connection is no longer busy. Wake its task, which frees the buffers until the next request.
-            Phase::Idle if lasts(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
+            Phase::Idle if has_elapsed(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
                 return self.wake();
             }
-            Phase::Receiving if lasts(since_ms, limits.send_timeout) => CutReason::Stalled,
-            Phase::Lingering if lasts(since_ms, LINGER_TIMEOUT) => CutReason::Idle,
-            Phase::Tunnelling if lasts(since_ms, TUNNEL_IDLE_TIMEOUT) => CutReason::Idle,
+            Phase::Receiving if has_elapsed(since_ms, limits.send_timeout) => CutReason::Stalled,
+            Phase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => CutReason::Idle,
+            Phase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => CutReason::Idle,
             Phase::Handling | Phase::Flushing | Phase::Tunnelling
-                if stalled_ms != 0 && lasts(stalled_ms, limits.send_timeout) =>
+                if stalled_since_ms != 0 && has_elapsed(stalled_since_ms, limits.send_timeout) =>
             {
                 CutReason::Stalled
             }
             Phase::Handling | Phase::Flushing if self.is_revoked() => CutReason::Revoked,
             Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
             // The origin has been silent for a while. Wake the connection's task to check whether the client has disconnected.
-            Phase::Handling if stalled_ms == 0 && self.is_silent(now_ms) => return self.wake(),
+            Phase::Handling if stalled_since_ms == 0 && self.is_silent(now_ms) => {
+                return self.wake();
+            }
             _ => return,
         };
-        self.cut.store(cut as u8 + 1, Ordering::Relaxed);
-        self.counters().count_cut(cut);
+        self.cut_reason.store(reason as u8 + 1, Ordering::Relaxed);
+        self.counters().count_cut(reason);
         self.wake();
     }
 
@@ -559,8 +569,9 @@ impl Exchange {
     /// or for more of a body of unknown length.
     fn is_silent(&self, now_ms: u64) -> bool {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
-        let is_open_ended = self.interim.is_open() || load(&self.body_len) == 0;
-        is_open_ended && self.presence.is_silent(load(&self.started_ns), load(&self.sent), now_ms)
+        let is_open_ended = self.interim_queue.is_open() || load(&self.body_len) == 0;
+        is_open_ended
+            && self.silence_watch.is_silent(load(&self.started_ns), load(&self.sent_bytes), now_ms)
     }
 }
 
@@ -574,10 +585,10 @@ impl Drop for Exchange {
     }
 }
 
-/// Estimates the total nanoseconds spent on sending `len` bytes: the system call time `calls_ns` plus the deferred cost of copying.
-fn whole_cost_ns(way: ReadPath, len: u64, calls_ns: u64) -> u64 {
-    let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_PER_NS };
-    calls_ns + later_ns
+/// Estimates the total nanoseconds spent on sending `len` bytes: the system call time `syscall_ns` plus the deferred cost of copying.
+fn whole_cost_ns(read_path: ReadPath, len: u64, syscall_ns: u64) -> u64 {
+    let deferred_ns = if read_path == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_PER_NS };
+    syscall_ns + deferred_ns
 }
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto
 /// Returns the original client's address for a request received from `peer`.
 ///
 /// Each proxy appends its own peer's address to the forwarding header. This walks the list backwards from `peer`, and stops at the first
-/// address that is not in `trusted`. Earlier entries could be forged by the client.
-pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> IpAddr {
-    let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
+/// address that is not in `trusted_proxies`. Earlier entries could be forged by the client.
+pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted_proxies: &[Network]) -> IpAddr {
+    let is_trusted = |address| trusted_proxies.iter().any(|network| network.contains(address));
     let mut client = peer.to_canonical();
     let mut addresses = listed_addresses(headers);
     while is_trusted(client)
@@ -35,9 +35,9 @@ pub(super) fn client_of_member(headers: &HeaderMap) -> Option<IpAddr> {
 /// Whether the client used HTTPS, according to `X-Forwarded-Proto` or `Forwarded`. Returns `None` if neither says. Call this only for a
 /// trusted peer.
 pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
-    let first = |name| headers.get(name).and_then(|line| members(line.as_bytes()).next());
-    let scheme = first(X_FORWARDED_PROTO)
-        .or_else(|| first(FORWARDED).and_then(|element| parameter(element, b"proto")));
+    let first_element = |name| headers.get(name).and_then(|line| members(line.as_bytes()).next());
+    let scheme = first_element(X_FORWARDED_PROTO)
+        .or_else(|| first_element(FORWARDED).and_then(|element| parameter(element, b"proto")));
     scheme.map(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
@@ -46,14 +46,14 @@ pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
 /// `X-Forwarded-For` takes precedence over `Forwarded`. Most proxies set only `X-Forwarded-For` and pass `Forwarded` on unchanged, so a
 /// client could forge the latter.
 fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
-    let all = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    let values_of = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     if headers.contains_key(X_FORWARDED_FOR) {
-        return all(X_FORWARDED_FOR)
+        return values_of(X_FORWARDED_FOR)
             .flat_map(|line| line.split(|byte| *byte == b','))
             .map(parse_address)
             .collect();
     }
-    all(FORWARDED)
+    values_of(FORWARDED)
         .flat_map(members)
         .map(|element| parse_address(parameter(element, b"for")?))
         .collect()
@@ -62,8 +62,8 @@ fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
 /// Returns the value of the parameter `name` in one `Forwarded` element, such as `for=192.0.2.1;proto=https`.
 fn parameter<'a>(element: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     split(element, b';').find_map(|pair| {
-        let at = pair.iter().position(|byte| *byte == b'=')?;
-        pair[..at].trim_ascii().eq_ignore_ascii_case(name).then(|| &pair[at + 1..])
+        let index = pair.iter().position(|byte| *byte == b'=')?;
+        pair[..index].trim_ascii().eq_ignore_ascii_case(name).then(|| &pair[index + 1..])
     })
 }
 
@@ -71,9 +71,10 @@ fn parameter<'a>(element: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 fn parse_address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let text = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let unbracketed =
+        text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let with_port = || text.parse::<SocketAddr>().map(|address| address.ip());
-    bare.parse().or_else(|_| with_port()).ok().map(|address| address.to_canonical())
+    unbracketed.parse().or_else(|_| with_port()).ok().map(|address| address.to_canonical())
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub(crate) async fn answer(
     {
         return health::answer(exchange.node());
     }
-    let missing = match key::from_target(uri.path(), uri.query()) {
+    let problem = match key::from_target(uri.path(), uri.query()) {
         Ok(key) => match object::serve_key(exchange, method, headers, key).await? {
             Some(response) => return Ok(response),
             None if uri.path() == health::PATH => return health::answer(exchange.node()),
@@ -38,14 +38,14 @@ pub(crate) async fn answer(
     };
     // No object was found. A protocol may still respond, for example with a directory listing under `--web`.
     match protocols::handle_not_found(exchange, method, uri, headers) {
-        Some(answer) => answer.await,
-        None => Err(missing),
+        Some(fallback) => fallback.await,
+        None => Err(problem),
     }
 }
 
 /// Adds a read of an uploaded (not proxied) object to the hottest-URL statistics.
-pub(super) fn count_url(exchange: &Exchange, uri: &Uri, answer: &Result<Response<Body>, Problem>) {
-    let (status, len) = match answer {
+pub(super) fn count_url(exchange: &Exchange, uri: &Uri, result: &Result<Response<Body>, Problem>) {
+    let (status, len) = match result {
         Ok(response) => (response.status(), response.body().size_hint().exact()),
         Err(problem) => (problem.status(), Some(0)),
     };

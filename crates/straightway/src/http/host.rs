@@ -14,12 +14,12 @@ use super::problem::Problem;
 use crate::config::settings::ServedHost;
 
 /// Whether the request target is addressed to this node. True if it is not an absolute URL, or if its host is this machine or is listed in
-/// `further`.
-pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
+/// `extra_hosts`.
+pub(crate) fn is_served(target: &Uri, extra_hosts: &[ServedHost]) -> bool {
     // Only a target with both a scheme and a host is an absolute URL. A CONNECT target has only a host and names no resource, so it is not
     // checked.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
-    is_named(host, further, &machine_name()) || parse_ip(host).is_some_and(is_local_address)
+    is_named(host, extra_hosts, &machine_name()) || parse_ip(host).is_some_and(is_local_address)
 }
 
 /// Whether the request has exactly one `Host`, or needs none because it is not HTTP/1.1 (RFC 9112 §3.2).
@@ -49,23 +49,24 @@ pub(crate) fn is_same_origin(origin: &str, host: Option<&str>) -> bool {
     }
 }
 
-/// Whether `host` is safe from DNS rebinding: it is an IP address, `localhost`, the machine's name or one of the names in `further`.
-pub(super) fn is_trusted(host: &str, further: &[ServedHost]) -> bool {
+/// Whether `host` is safe from DNS rebinding: it is an IP address, `localhost`, the machine's name or one of the names in `extra_hosts`.
+pub(super) fn is_trusted(host: &str, extra_hosts: &[ServedHost]) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
-        parse_ip(authority.host()).is_some() || is_named(authority.host(), further, &machine_name())
+        parse_ip(authority.host()).is_some()
+            || is_named(authority.host(), extra_hosts, &machine_name())
     })
 }
 
-fn is_named(host: &str, further: &[ServedHost], machine: &str) -> bool {
+fn is_named(host: &str, extra_hosts: &[ServedHost], hostname: &str) -> bool {
     let host = host.trim_end_matches('.');
     is_localhost(host)
-        || !machine.is_empty() && host.eq_ignore_ascii_case(machine)
-        || further.iter().any(|name| host.eq_ignore_ascii_case(name.as_str()))
+        || !hostname.is_empty() && host.eq_ignore_ascii_case(hostname)
+        || extra_hosts.iter().any(|name| host.eq_ignore_ascii_case(name.as_str()))
 }
 
 fn is_localhost(host: &str) -> bool {
-    let end = host.rsplit('.').next().unwrap_or_default();
-    end.eq_ignore_ascii_case("localhost")
+    let last_label = host.rsplit('.').next().unwrap_or_default();
+    last_label.eq_ignore_ascii_case("localhost")
 }
 
 fn parse_ip(host: &str) -> Option<IpAddr> {
@@ -76,12 +77,12 @@ fn parse_ip(host: &str) -> Option<IpAddr> {
 /// `net.ipv4.ip_nonlocal_bind` is set. Nothing is sent.
 fn is_local_address(address: IpAddr) -> bool {
     let address = address.to_canonical();
-    let shared = match address {
+    let is_group_address = match address {
         IpAddr::V4(v4) => v4.is_broadcast() || v4.is_multicast(),
         IpAddr::V6(v6) => v6.is_multicast(),
     };
     address.is_loopback()
-        || !shared
+        || !is_group_address
             && UdpSocket::bind((address, 0))
                 .map_or_else(|error| is_out_of_resources(&error), |_| true)
 }
@@ -89,8 +90,8 @@ fn is_local_address(address: IpAddr) -> bool {
 /// Whether `bind` failed for lack of file descriptors or memory. Such an error does not reveal whether the address is local.
 fn is_out_of_resources(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
-    Errno::from_io_error(error).is_some_and(|errno| scarce.contains(&errno))
+    let resource_errors = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
+    Errno::from_io_error(error).is_some_and(|errno| resource_errors.contains(&errno))
 }
 
 fn machine_name() -> String {

@@ -15,7 +15,7 @@ const MAX_BYTES: usize = 16 * 1024;
 /// A queue of 1xx responses from the origin, waiting to be written to the client's socket.
 #[derive(Debug, Default)]
 pub(crate) struct InterimResponses {
-    waits: AtomicBool,
+    has_pending: AtomicBool,
     /// Whether 1xx responses are accepted, which is the case until the final response begins.
     is_open: AtomicBool,
     queue: Mutex<Queue>,
@@ -23,9 +23,9 @@ pub(crate) struct InterimResponses {
 
 #[derive(Debug, Default)]
 struct Queue {
-    heads: Vec<u8>,
-    written: usize,
-    service: Option<Waker>,
+    buffer: Vec<u8>,
+    written_len: usize,
+    service_waker: Option<Waker>,
 }
 
 impl InterimResponses {
@@ -55,15 +55,15 @@ impl InterimResponses {
         }
         head.extend_from_slice(b"\r\n");
         let mut queue = self.queue.lock();
-        if queue.heads.len() + head.len() <= MAX_BYTES {
-            queue.heads.append(&mut head);
-            self.waits.store(true, Ordering::Release);
+        if queue.buffer.len() + head.len() <= MAX_BYTES {
+            queue.buffer.append(&mut head);
+            self.has_pending.store(true, Ordering::Release);
         }
     }
 
     /// Whether any 1xx response is waiting to be written.
     pub(crate) fn has_pending(&self) -> bool {
-        self.waits.load(Ordering::Acquire)
+        self.has_pending.load(Ordering::Acquire)
     }
 
     /// Flushes the queued bytes through `write`, which returns how many bytes it has written.
@@ -72,18 +72,18 @@ impl InterimResponses {
         mut write: impl FnMut(&[u8]) -> Poll<Result<usize, E>>,
     ) -> Poll<Result<(), E>> {
         let mut queue = self.queue.lock();
-        while queue.written < queue.heads.len() {
-            match write(&queue.heads[queue.written..]) {
-                Poll::Ready(Ok(taken)) if taken > 0 => queue.written += taken,
+        while queue.written_len < queue.buffer.len() {
+            match write(&queue.buffer[queue.written_len..]) {
+                Poll::Ready(Ok(len)) if len > 0 => queue.written_len += len,
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 _ => return Poll::Pending,
             }
         }
-        let service = std::mem::take(&mut *queue).service;
-        self.waits.store(false, Ordering::Release);
+        let service_waker = std::mem::take(&mut *queue).service_waker;
+        self.has_pending.store(false, Ordering::Release);
         drop(queue);
-        if let Some(service) = service {
-            service.wake();
+        if let Some(service_waker) = service_waker {
+            service_waker.wake();
         }
         Poll::Ready(Ok(()))
     }
@@ -95,7 +95,7 @@ impl InterimResponses {
             if !self.has_pending() {
                 return Poll::Ready(());
             }
-            self.queue.lock().service = Some(cx.waker().clone());
+            self.queue.lock().service_waker = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;

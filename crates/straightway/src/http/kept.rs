@@ -29,28 +29,30 @@ const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 /// The `Content-Encoding` with which S3 clients mark a chunked upload. It describes the transfer, not the stored object.
 const AWS_CHUNKED: &[u8] = b"aws-chunked";
 
-/// Returns the request headers to store with the object, in their original order. `further` names the headers configured in addition to the
+/// Returns the request headers to store with the object, in their original order. `extra_headers` names the headers configured in addition to the
 /// standard set.
 pub(crate) fn headers_to_store(
     headers: &HeaderMap,
-    further: &KeptHeaders,
+    extra_headers: &KeptHeaders,
 ) -> Vec<(HeaderName, HeaderValue)> {
     // Headers listed in `Connection` are hop-by-hop (RFC 9110 §7.6.1).
-    let of_connection = |name: &HeaderName| {
+    let is_hop_by_hop = |name: &HeaderName| {
         let lines = headers.get_all(CONNECTION).iter();
         lines
             .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
             .any(|option| option.trim_ascii().eq_ignore_ascii_case(name.as_str().as_bytes()))
     };
-    let is_kept = |name: &HeaderName| {
-        let wanted = ALWAYS_STORED_HEADERS.contains(name)
+    let should_store = |name: &HeaderName| {
+        let is_listed = ALWAYS_STORED_HEADERS.contains(name)
             || name.as_str().starts_with(USER_METADATA_PREFIX)
-            || further.contains(name);
-        wanted && !of_connection(name)
+            || extra_headers.contains(name);
+        is_listed && !is_hop_by_hop(name)
     };
     headers
         .iter()
-        .filter(|(name, value)| is_kept(name) && !(*name == CONTENT_ENCODING && is_identity(value)))
+        .filter(|(name, value)| {
+            should_store(name) && !(*name == CONTENT_ENCODING && is_identity(value))
+        })
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

@@ -67,17 +67,18 @@ pub fn from_target<'a>(path: &'a str, query: Option<&str>) -> Result<Cow<'a, str
 /// Normalizes `key` by resolving dot segments (RFC 3986 §5.2.4) and merging repeated slashes. The result is tried when `key` itself has no
 /// object. Returns `None` if `key` is already normalized, or if the result has an empty path or is a reserved key.
 pub(crate) fn normalize(key: &str) -> Option<String> {
-    resolve_dot_segments(key)
-        .filter(|other| !other.is_empty() && !other.starts_with('?') && !is_object_key(other))
+    resolve_dot_segments(key).filter(|normalized| {
+        !normalized.is_empty() && !normalized.starts_with('?') && !is_object_key(normalized)
+    })
 }
 
 /// Resolves dot segments and merges repeated slashes. Returns an empty string for the root, and `None` if the path is already normalized.
 fn resolve_dot_segments(key: &str) -> Option<String> {
-    let (path, query) = key.find('?').map_or((key, ""), |at| key.split_at(at));
-    let end = path.split('/').count() - 1;
-    let is_resolved = path.split('/').enumerate().all(|(at, segment)| match segment {
+    let (path, query) = key.find('?').map_or((key, ""), |index| key.split_at(index));
+    let last_index = path.split('/').count() - 1;
+    let is_resolved = path.split('/').enumerate().all(|(index, segment)| match segment {
         // An empty segment is allowed only at the end, where it stands for a trailing slash.
-        "" => at == end,
+        "" => index == last_index,
         "." | ".." => false,
         _ => true,
     });
@@ -102,15 +103,20 @@ fn resolve_dot_segments(key: &str) -> Option<String> {
 pub(crate) fn normalize_prefix(prefix: &str) -> Option<String> {
     let (folder, rest) = prefix.split_at(prefix.rfind('/')? + 1);
     Some(resolve_dot_segments(folder)? + rest)
-        .filter(|other| !other.is_empty() && !is_object_key(other))
+        .filter(|normalized| !normalized.is_empty() && !is_object_key(normalized))
 }
 
 fn decode(encoded: &str) -> Result<Cow<'_, str>, KeyError> {
     let bytes = encoded.as_bytes();
-    let whole = |at: usize| {
-        bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit))
+    let is_valid_escape = |index: usize| {
+        bytes.get(index + 1..index + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit))
     };
-    if !bytes.iter().enumerate().filter(|(_, byte)| **byte == b'%').all(|(at, _)| whole(at)) {
+    if !bytes
+        .iter()
+        .enumerate()
+        .filter(|(_, byte)| **byte == b'%')
+        .all(|(index, _)| is_valid_escape(index))
+    {
         return Err(KeyError::Escape);
     }
     percent_decode_str(encoded).decode_utf8().map_err(|_| KeyError::NotUtf8)

@@ -36,16 +36,18 @@ pub(super) async fn serve_key(
     let objects = &exchange.node().objects;
     for _ in 0..MAX_LOOKUPS {
         // Repeat the protocol's check in every iteration, because the previous one may have replaced `key` with its normalized form.
-        if let Some(answer) = may_serve(exchange, &key)
-            && !answer.await?
+        if let Some(future) = may_serve(exchange, &key)
+            && !future.await?
         {
             return Err(Problem::not_found());
         }
         match objects.find(&key, headers).await? {
             ObjectLocation::Here(object, description) => {
-                let known = (&object, description.as_ref());
-                let plan = plan(method, headers, known);
-                match serve_local(exchange, known, plan, method == Method::HEAD, headers).await {
+                let described_object = (&object, description.as_ref());
+                let plan = plan(method, headers, described_object);
+                match serve_local(exchange, described_object, plan, method == Method::HEAD, headers)
+                    .await
+                {
                     Ok(mut response) => {
                         if object.meta().content_type.is_none() {
                             set_content_type(exchange.node(), &key, &mut response);
@@ -57,8 +59,8 @@ pub(super) async fn serve_key(
             }
             ObjectLocation::Elsewhere(remote) => {
                 // Box this future, so that its state does not enlarge the future of every local cache hit.
-                let answer = Box::pin(serve_remote(exchange, &remote, method, headers));
-                if let Some(mut response) = answer.await? {
+                let future = Box::pin(serve_remote(exchange, &remote, method, headers));
+                if let Some(mut response) = future.await? {
                     if remote.description().meta().content_type.is_none() {
                         set_content_type(exchange.node(), &key, &mut response);
                     }
@@ -66,8 +68,8 @@ pub(super) async fn serve_key(
                 }
             }
             ObjectLocation::Nothing => {
-                let Some(resolved) = key::normalize(&key) else { return Ok(None) };
-                key = Cow::Owned(resolved);
+                let Some(normalized_key) = key::normalize(&key) else { return Ok(None) };
+                key = Cow::Owned(normalized_key);
             }
         }
     }
@@ -89,8 +91,8 @@ async fn serve_remote(
     let mut plan = plan::evaluate(method, headers, len, &head, now_ms());
     let body = match &plan {
         ReadPlan::Whole if method != Method::HEAD && len > 0 => {
-            let Some(begun) = remote.fetch_whole().await? else { return Ok(None) };
-            arriving_body(exchange, 0..len, begun)
+            let Some(transfer) = remote.fetch_whole().await? else { return Ok(None) };
+            arriving_body(exchange, 0..len, transfer)
         }
         ReadPlan::Single(range) => {
             arriving_body(exchange, range.clone(), remote.fetch_range(range.clone()).await?)
@@ -111,17 +113,17 @@ async fn serve_remote(
     Ok(Some(respond(&mut head, &plan, len, body, headers, now_ms())))
 }
 
-fn arriving_body(exchange: &Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Body {
+fn arriving_body(exchange: &Arc<Exchange>, range: Range<u64>, transfer: ArrivingObject) -> Body {
     exchange.start_body(ReadPath::Pread, range.end - range.start, None);
-    Body::Arriving(Box::new(ArrivingBody::new(exchange.clone(), range, begun)))
+    Body::Arriving(Box::new(ArrivingBody::new(exchange.clone(), range, transfer)))
 }
 
-fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> ReadPlan {
+fn plan(method: &Method, headers: &HeaderMap, described_object: DescribedObject<'_>) -> ReadPlan {
     if plan::is_unconditional_full_read(headers) {
         return ReadPlan::Whole;
     }
-    object_headers::with_cached(known, |head| {
-        plan::evaluate(method, headers, known.0.len(), head, now_ms())
+    object_headers::with_cached(described_object, |head| {
+        plan::evaluate(method, headers, described_object.0.len(), head, now_ms())
     })
 }
 
@@ -129,32 +131,32 @@ fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> Rea
 /// response. On an error, `headers` is unchanged.
 async fn serve_local(
     exchange: &Arc<Exchange>,
-    known: DescribedObject<'_>,
+    described_object: DescribedObject<'_>,
     mut plan: ReadPlan,
-    head_only: bool,
+    is_head: bool,
     headers: &mut HeaderMap,
 ) -> Result<Response<Body>, CacheError> {
-    let object = known.0;
+    let object = described_object.0;
     let len = object.len();
     let body = match &mut plan {
-        ReadPlan::Whole if !head_only && len > 0 => {
+        ReadPlan::Whole if !is_head && len > 0 => {
             single_range_body(exchange, object, 0..len).await?
         }
         ReadPlan::Single(range) => single_range_body(exchange, object, range.clone()).await?,
         ReadPlan::Multi(ranges, boundary) => {
             *boundary = exchange.node().next_boundary();
             let content_type =
-                object_headers::with_cached(known, |head| head.content_type().clone());
+                object_headers::with_cached(described_object, |head| head.content_type().clone());
             multipart_body(exchange, object, ranges, boundary, &content_type)
         }
         _ => Body::Empty,
     };
     let now_ms = now_ms();
-    Ok(object_headers::with_cached(known, |head| {
+    Ok(object_headers::with_cached(described_object, |head| {
         let is_whole = matches!(plan, ReadPlan::Whole) && !matches!(body, Body::Empty);
-        if is_whole && let Some(ready) = head.cached_hit_headers(now_ms) {
+        if is_whole && let Some(cached_headers) = head.cached_hit_headers(now_ms) {
             let mut response = Response::new(body);
-            *response.headers_mut() = ready.clone();
+            *response.headers_mut() = cached_headers.clone();
             return response;
         }
         headers.clear();
@@ -217,11 +219,11 @@ pub(super) async fn single_range_body(
     range: Range<u64>,
 ) -> Result<Body, CacheError> {
     let len = range.end - range.start;
-    let (way, form) = choose_read_path(exchange, object, len);
+    let (read_path, form) = choose_read_path(exchange, object, len);
     // Read the first bytes before sending the response headers, so that a damaged object can still be treated as a cache miss.
-    let (first, is_cold) = match &form {
+    let (first_chunk, is_cold) = match &form {
         BodyForm::Copied => {
-            exchange.start_body(way, len, None);
+            exchange.start_body(read_path, len, None);
             if len <= COPY_BYTES {
                 return Ok(Body::Once(object.read(range, exchange.copy_reason()).await?));
             }
@@ -229,35 +231,35 @@ pub(super) async fn single_range_body(
             return Ok(Body::Object(Box::new(body)));
         }
         BodyForm::Framed => match object.next_bytes_now(&range) {
-            Some(first) => (Some(first), false),
+            Some(first_chunk) => (Some(first_chunk), false),
             None => (Some(Box::pin(object.next_bytes(range.clone())).await?), true),
         },
         BodyForm::Mapped(slices) => {
-            let first = range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES));
-            let is_cold = !object.is_ready(first.clone());
+            let first_chunk = range.start..range.end.min(range.start.saturating_add(WINDOW_BYTES));
+            let is_cold = !object.is_ready(first_chunk.clone());
             if is_cold {
-                object.prepare(first).await?;
+                object.prepare(first_chunk).await?;
             }
-            let together = range.end <= object.window_at(range.start).end;
-            (together.then(|| slices.slice(range.clone())).flatten(), is_cold)
+            let fits_one_window = range.end <= object.window_at(range.start).end;
+            (fits_one_window.then(|| slices.slice(range.clone())).flatten(), is_cold)
         }
     };
-    let is_whole = first.as_ref().is_some_and(|first| first.len() as u64 == len);
+    let is_whole = first_chunk.as_ref().is_some_and(|first_chunk| first_chunk.len() as u64 == len);
     let needs_pin = !is_whole || matches!(form, BodyForm::Mapped(_));
-    exchange.start_body(way, len, needs_pin.then(|| object.clone()));
+    exchange.start_body(read_path, len, needs_pin.then(|| object.clone()));
     if is_cold {
         exchange.mark_cold();
     }
-    Ok(match first {
-        Some(whole) if is_whole => {
+    Ok(match first_chunk {
+        Some(bytes) if is_whole => {
             if matches!(form, BodyForm::Framed) {
-                exchange.mark_copied_unless_framed(&whole);
+                exchange.mark_copied_unless_framed(&bytes);
             }
-            Body::Once(whole)
+            Body::Once(bytes)
         }
-        first => {
+        first_chunk => {
             let body = ObjectBody::single_range(exchange.clone(), object.clone(), form, range);
-            Body::Object(Box::new(body.starting_with(first)))
+            Body::Object(Box::new(body.starting_with(first_chunk)))
         }
     })
 }
@@ -278,21 +280,23 @@ fn multipart_body(
     }
     pieces.push_back(BodyPiece::Framing(framing.end()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
-    let (way, form) = choose_read_path(exchange, object, len);
-    exchange.start_body(way, len, Some(object.clone()));
+    let (read_path, form) = choose_read_path(exchange, object, len);
+    exchange.start_body(read_path, len, Some(object.clone()));
     Body::Object(Box::new(ObjectBody::multipart(exchange.clone(), object.clone(), form, pieces)))
 }
 
 /// Chooses how to send `len` bytes of `object`, preferring a zero-copy method.
 fn choose_read_path(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath, BodyForm) {
-    let copied = (ReadPath::Pread, BodyForm::Copied);
+    let copy_fallback = (ReadPath::Pread, BodyForm::Copied);
     if exchange.must_copy() || object.is_better_copied() {
-        return copied;
+        return copy_fallback;
     }
     match object.way_to_send(len, false) {
         ReadPath::Pread if object.is_framed() => (ReadPath::Mapped, BodyForm::Framed),
-        ReadPath::Pread => copied,
-        way if object.is_framed() => (way, BodyForm::Framed),
-        way => object.slices().map_or(copied, |slices| (way, BodyForm::Mapped(slices))),
+        ReadPath::Pread => copy_fallback,
+        read_path if object.is_framed() => (read_path, BodyForm::Framed),
+        read_path => {
+            object.slices().map_or(copy_fallback, |slices| (read_path, BodyForm::Mapped(slices)))
+        }
     }
 }

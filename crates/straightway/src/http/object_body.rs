@@ -87,13 +87,13 @@ pub struct ObjectBody {
     exchange: Arc<Exchange>,
     object: Object,
     form: BodyForm,
-    span: Range<u64>,
-    rest: VecDeque<BodyPiece>,
+    current_range: Range<u64>,
+    pending_pieces: VecDeque<BodyPiece>,
     pub(super) remaining: u64,
     /// The pending read of the next chunk to send.
-    job: Option<Job>,
+    pending_read: Option<Job>,
     /// The offset up to which the cache was asked to read ahead.
-    ahead: u64,
+    read_ahead_offset: u64,
 }
 
 impl fmt::Debug for ObjectBody {
@@ -121,17 +121,18 @@ impl ObjectBody {
             exchange,
             object,
             form,
-            span: range,
-            rest: VecDeque::new(),
+            current_range: range,
+            pending_pieces: VecDeque::new(),
             remaining,
-            job: None,
-            ahead: 0,
+            pending_read: None,
+            read_ahead_offset: 0,
         }
     }
 
-    /// Uses `first`, if given, as the body's first chunk, so that it is not read again.
-    pub(crate) fn starting_with(mut self, first: Option<Bytes>) -> Self {
-        self.job = first.map(|first| Box::pin(std::future::ready(Ok(first))) as Job);
+    /// Uses `first_chunk`, if given, as the body's first chunk, so that it is not read again.
+    pub(crate) fn starting_with(mut self, first_chunk: Option<Bytes>) -> Self {
+        self.pending_read =
+            first_chunk.map(|first_chunk| Box::pin(std::future::ready(Ok(first_chunk))) as Job);
         self
     }
 
@@ -143,7 +144,16 @@ impl ObjectBody {
         pieces: VecDeque<BodyPiece>,
     ) -> Self {
         let remaining = pieces.iter().map(BodyPiece::len).sum();
-        Self { exchange, object, form, span: 0..0, rest: pieces, remaining, job: None, ahead: 0 }
+        Self {
+            exchange,
+            object,
+            form,
+            current_range: 0..0,
+            pending_pieces: pieces,
+            remaining,
+            pending_read: None,
+            read_ahead_offset: 0,
+        }
     }
 
     pub(super) fn poll_piece(
@@ -153,17 +163,17 @@ impl ObjectBody {
         if self.object.is_revoked() {
             return Poll::Ready(Some(Err(BodyError::Revoked)));
         }
-        while self.span.is_empty() {
-            match self.rest.pop_front() {
+        while self.current_range.is_empty() {
+            match self.pending_pieces.pop_front() {
                 Some(BodyPiece::Framing(bytes)) => {
                     self.remaining -= bytes.len() as u64;
                     return Poll::Ready(Some(Ok(bytes)));
                 }
-                Some(BodyPiece::Span(range)) => self.span = range,
+                Some(BodyPiece::Span(range)) => self.current_range = range,
                 None => return Poll::Ready(None),
             }
         }
-        let window = self.next_window(&self.span);
+        let window = self.next_window(&self.current_range);
         let bytes = match ready!(self.poll_window(cx, &window)) {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -174,7 +184,7 @@ impl ObjectBody {
         if matches!(self.form, BodyForm::Framed) {
             self.exchange.mark_copied_unless_framed(&bytes);
         }
-        self.span.start += bytes.len() as u64;
+        self.current_range.start += bytes.len() as u64;
         self.remaining -= bytes.len() as u64;
         self.read_ahead();
         Poll::Ready(Some(Ok(bytes)))
@@ -187,25 +197,26 @@ impl ObjectBody {
         cx: &mut Context<'_>,
         window: &Range<u64>,
     ) -> Poll<Result<Bytes, CacheError>> {
-        if self.job.is_none() {
-            let ready = match &self.form {
+        if self.pending_read.is_none() {
+            let ready_bytes = match &self.form {
                 BodyForm::Framed => self.object.next_bytes_now(window),
                 BodyForm::Mapped(slices) => {
                     slices.slice(window.clone()).filter(|_| self.object.is_ready(window.clone()))
                 }
                 BodyForm::Copied => None,
             };
-            match ready {
+            match ready_bytes {
                 Some(bytes) => return Poll::Ready(Ok(bytes)),
                 // Assume that these bytes come from the disk. That includes every copied read, which does not report whether it used the
                 // disk.
                 None => self.exchange.mark_cold(),
             }
         }
-        let mut job = self.job.take().unwrap_or_else(|| self.start_read(window.clone()));
-        let result = job.as_mut().poll(cx);
+        let mut pending_read =
+            self.pending_read.take().unwrap_or_else(|| self.start_read(window.clone()));
+        let result = pending_read.as_mut().poll(cx);
         if result.is_pending() {
-            self.job = Some(job);
+            self.pending_read = Some(pending_read);
         }
         result
     }
@@ -213,12 +224,12 @@ impl ObjectBody {
     fn start_read(&self, window: Range<u64>) -> Job {
         let object = self.object.clone();
         let reason = self.exchange.copy_reason();
-        let mapped = match &self.form {
+        let mapped_bytes = match &self.form {
             BodyForm::Framed => return Box::pin(async move { object.next_bytes(window).await }),
             BodyForm::Mapped(slices) => slices.slice(window.clone()),
             BodyForm::Copied => None,
         };
-        match mapped {
+        match mapped_bytes {
             Some(bytes) => Box::pin(async move { object.prepare(window).await.map(|()| bytes) }),
             None => Box::pin(async move { object.read(window, reason).await }),
         }
@@ -226,20 +237,24 @@ impl ObjectBody {
 
     /// Starts reading and verifying the next chunks in the background while the current chunk is sent.
     fn read_ahead(&mut self) {
-        self.ahead = self.object.read_ahead(&self.span, self.ahead, self.exchange.is_cold());
+        self.read_ahead_offset = self.object.read_ahead(
+            &self.current_range,
+            self.read_ahead_offset,
+            self.exchange.is_cold(),
+        );
     }
 
-    /// Returns the prefix of `span` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body at
+    /// Returns the prefix of `range` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body at
     /// the next multiple of [`COPY_BYTES`].
-    fn next_window(&self, span: &Range<u64>) -> Range<u64> {
+    fn next_window(&self, range: &Range<u64>) -> Range<u64> {
         let end = match self.form {
-            BodyForm::Framed => span.end,
-            BodyForm::Mapped(_) => self.object.window_at(span.start).end,
+            BodyForm::Framed => range.end,
+            BodyForm::Mapped(_) => self.object.window_at(range.start).end,
             BodyForm::Copied => {
-                (span.start / COPY_BYTES).saturating_add(1).saturating_mul(COPY_BYTES)
+                (range.start / COPY_BYTES).saturating_add(1).saturating_mul(COPY_BYTES)
             }
         };
-        span.start..end.min(span.end)
+        range.start..end.min(range.end)
     }
 }
 

@@ -34,28 +34,28 @@ thread_local! {
 /// A locally cached object, paired with its cluster-wide metadata if it is a cluster object.
 pub(crate) type DescribedObject<'a> = (&'a Object, Option<&'a ObjectDescription>);
 
-/// Calls `with` on the object's formatted response headers, which come from a thread-local cache if possible.
+/// Calls `f` on the object's formatted response headers, which come from a thread-local cache if possible.
 pub(crate) fn with_cached<R>(
     (object, description): DescribedObject<'_>,
-    with: impl FnOnce(&mut ObjectHeaders) -> R,
+    f: impl FnOnce(&mut ObjectHeaders) -> R,
 ) -> R {
     let version = object.version();
     let attributes = description.map_or(object.attributes(), ObjectDescription::attributes);
     // Prefer the cluster-wide metadata, because each member's copy of an object has different timestamps.
-    let new = |version| match description {
+    let build_headers = |version| match description {
         Some(description) => ObjectHeaders::new(version, &description.meta(), description.fields()),
         None => ObjectHeaders::new(version, object.meta(), StoredFields::decode(attributes)),
     };
     // Bypass the header cache if the stored headers are too large, or came from another member's copy. The cache is keyed by the local
     // copy's version, which does not identify another copy's headers.
     if attributes.len() > MAX_ATTRIBUTES_BYTES || attributes.len() != object.attributes().len() {
-        return with(&mut new(None));
+        return f(&mut build_headers(None));
     }
-    HEADS.with_borrow_mut(|heads| {
-        let slot = &mut heads[slot_of(version)];
+    HEADS.with_borrow_mut(|header_cache| {
+        let slot = &mut header_cache[slot_of(version)];
         match slot {
-            Some(head) if head.version == Some(version) => with(head),
-            _ => with(slot.insert(new(Some(version)))),
+            Some(head) if head.version == Some(version) => f(head),
+            _ => f(slot.insert(build_headers(Some(version)))),
         }
     })
 }
@@ -68,42 +68,43 @@ pub(crate) struct ObjectHeaders {
     last_modified: HeaderValue,
     content_type: HeaderValue,
     repr_digest: Option<HeaderValue>,
-    length: HeaderValue,
+    content_length: HeaderValue,
     /// A `Cache-Control: max-age` value with the object's full TTL. Clients subtract `Age` to get the remaining time (RFC 9111 §4.2).
-    lifetime: Option<HeaderValue>,
+    cache_control: Option<HeaderValue>,
     /// The headers stored with the object. The ones that a 304 response must include come first.
-    kept: Vec<(HeaderName, HeaderValue)>,
-    /// How many headers at the start of `kept` are also sent in a 304 response.
-    repeated: usize,
-    shared_second: bool,
+    stored_headers: Vec<(HeaderName, HeaderValue)>,
+    /// How many headers at the start of `stored_headers` are also sent in a 304 response.
+    not_modified_count: usize,
+    has_weak_date: bool,
     /// Whether the `Age` header reports the time since the object was stored. If false, `Age` is always 0. That applies to an object
     /// uploaded with caching headers whose lifetime differs from its TTL. Each response then gives clients the full lifetime from those
     /// headers.
-    ages: bool,
+    reports_age: bool,
     stored_ms: u64,
     last_modified_ms: u64,
-    /// The Unix time in seconds for which `age` and `hit` were computed.
-    second: u64,
+    /// The Unix time in seconds for which `age` and `hit_headers` were computed.
+    cached_second: u64,
     age: HeaderValue,
     /// The cached header map for a 200 response with the full body.
-    hit: Option<Box<HeaderMap>>,
+    hit_headers: Option<Box<HeaderMap>>,
 }
 
 impl ObjectHeaders {
     fn new(version: Option<Version>, meta: &ObjectMeta, fields: StoredFields) -> Self {
         let stored_ms = meta.stored_ms;
-        let is_repeated =
+        let is_sent_in_304 =
             |(name, _): &(HeaderName, HeaderValue)| NOT_MODIFIED_HEADERS.contains(name);
-        let (mut kept, others): (Vec<_>, Vec<_>) = fields.list.into_iter().partition(is_repeated);
-        let repeated = kept.len();
-        let says_lifetime = kept.iter().any(|(name, value)| {
+        let (mut stored_headers, other_headers): (Vec<_>, Vec<_>) =
+            fields.headers.into_iter().partition(is_sent_in_304);
+        let not_modified_count = stored_headers.len();
+        let has_own_lifetime = stored_headers.iter().any(|(name, value)| {
             [CDN_CACHE_CONTROL, EXPIRES].contains(name)
                 || *name == CACHE_CONTROL && cache_control::has_lifetime_directive(value.as_bytes())
         });
-        kept.extend(others);
+        stored_headers.extend(other_headers);
         let lifetime_ms = meta.expires_ms.map(|end_ms| end_ms.saturating_sub(stored_ms));
-        let cache_lines = kept.iter().filter(|(name, _)| *name == CACHE_CONTROL);
-        let reader_lifetime =
+        let cache_lines = stored_headers.iter().filter(|(name, _)| *name == CACHE_CONTROL);
+        let downstream_lifetime =
             cache_control::downstream_lifetime(cache_lines.map(|(_, value)| value.as_bytes()));
         Self {
             version,
@@ -112,25 +113,26 @@ impl ObjectHeaders {
             content_type: meta
                 .content_type
                 .as_deref()
-                .map_or(OCTET_STREAM, |kind| to_header_value(kind.to_owned())),
+                .map_or(OCTET_STREAM, |media_type| to_header_value(media_type.to_owned())),
             repr_digest: meta.digest.as_ref().map(|bytes| to_header_value(digest::format(bytes))),
-            length: HeaderValue::from(meta.len),
+            content_length: HeaderValue::from(meta.len),
             // Generate `max-age` from the TTL only if the upload's caching headers set no lifetime. Those headers take precedence, because
             // they can carry other directives too.
-            lifetime: lifetime_ms
-                .filter(|_| !says_lifetime)
+            cache_control: lifetime_ms
+                .filter(|_| !has_own_lifetime)
                 .map(|lifetime_ms| to_header_value(format!("max-age={}", lifetime_ms / 1000))),
-            ages: !says_lifetime
-                || reader_lifetime
-                    .is_some_and(|stated| lifetime_ms == u64::try_from(stated.as_millis()).ok()),
-            kept,
-            repeated,
-            shared_second: fields.shared_second,
+            reports_age: !has_own_lifetime
+                || downstream_lifetime.is_some_and(|stated_lifetime| {
+                    lifetime_ms == u64::try_from(stated_lifetime.as_millis()).ok()
+                }),
+            stored_headers,
+            not_modified_count,
+            has_weak_date: fields.shared_second,
             stored_ms,
             last_modified_ms: meta.last_modified_ms,
-            second: u64::MAX,
+            cached_second: u64::MAX,
             age: ZERO,
-            hit: None,
+            hit_headers: None,
         }
     }
 
@@ -147,12 +149,12 @@ impl ObjectHeaders {
     /// Whether `Last-Modified` is a strong validator, because no other version of the object was stored in the same second (RFC 9110
     /// §8.8.2.2).
     pub(crate) fn has_strong_date(&self) -> bool {
-        !self.shared_second
+        !self.has_weak_date
     }
 
     /// Whether the object was stored with a `Content-Encoding` header.
     pub(crate) fn is_encoded(&self) -> bool {
-        self.kept.iter().any(|(name, _)| *name == CONTENT_ENCODING)
+        self.stored_headers.iter().any(|(name, _)| *name == CONTENT_ENCODING)
     }
 
     /// The object's `Content-Type`.
@@ -166,14 +168,14 @@ impl ObjectHeaders {
         let date = date::value(now_ms);
         headers.insert(ETAG, self.etag.clone());
         // `Last-Modified` must not be later than `Date` (RFC 9110 §8.8.2.1). Clamp it, in case the system clock was set back.
-        let is_over = self.last_modified_ms / 1000 <= now_ms / 1000;
-        headers.insert(LAST_MODIFIED, if is_over { &self.last_modified } else { &date }.clone());
+        let is_in_past = self.last_modified_ms / 1000 <= now_ms / 1000;
+        headers.insert(LAST_MODIFIED, if is_in_past { &self.last_modified } else { &date }.clone());
         headers.insert(DATE, date);
         headers.insert(AGE, self.age.clone());
-        if let Some(lifetime) = &self.lifetime {
-            headers.insert(CACHE_CONTROL, lifetime.clone());
+        if let Some(max_age) = &self.cache_control {
+            headers.insert(CACHE_CONTROL, max_age.clone());
         }
-        append(headers, &self.kept[..self.repeated]);
+        append(headers, &self.stored_headers[..self.not_modified_count]);
     }
 
     /// Adds the headers that 200 and 206 have in common.
@@ -184,12 +186,12 @@ impl ObjectHeaders {
         if let Some(digest) = &self.repr_digest {
             headers.insert(digest::REPR_DIGEST, digest.clone());
         }
-        append(headers, &self.kept[self.repeated..]);
+        append(headers, &self.stored_headers[self.not_modified_count..]);
     }
 
     /// Sets `Content-Length` to the size of the whole object.
     pub(crate) fn set_full_length(&self, headers: &mut HeaderMap) {
-        headers.insert(CONTENT_LENGTH, self.length.clone());
+        headers.insert(CONTENT_LENGTH, self.content_length.clone());
     }
 
     /// Returns the cached headers for a 200 response. They are valid for one clock second. Returns `None` for the object's first request in
@@ -198,25 +200,25 @@ impl ObjectHeaders {
     /// Cloning a header map is three times as fast as building it. The map is cached only for a repeated request, so that a rarely read
     /// object does not pay for both building and cloning.
     pub(crate) fn cached_hit_headers(&mut self, now_ms: u64) -> Option<&HeaderMap> {
-        if now_ms / 1000 != self.second {
+        if now_ms / 1000 != self.cached_second {
             return None;
         }
-        if self.hit.is_none() {
+        if self.hit_headers.is_none() {
             let mut headers = HeaderMap::from_iter([(CACHE_STATUS, HIT)]);
             self.add_representation(&mut headers, now_ms);
-            self.hit = Some(Box::new(headers));
+            self.hit_headers = Some(Box::new(headers));
         }
-        self.hit.as_deref()
+        self.hit_headers.as_deref()
     }
 
     fn advance_clock(&mut self, now_ms: u64) {
         let second = now_ms / 1000;
-        if second == self.second {
+        if second == self.cached_second {
             return;
         }
-        self.second = second;
-        self.hit = None;
-        if self.ages {
+        self.cached_second = second;
+        self.hit_headers = None;
+        if self.reports_age {
             self.age = HeaderValue::from(now_ms.saturating_sub(self.stored_ms) / 1000);
         }
     }
@@ -226,8 +228,8 @@ impl ObjectHeaders {
 static NOT_MODIFIED_HEADERS: [HeaderName; 5] =
     [CACHE_CONTROL, CDN_CACHE_CONTROL, EXPIRES, VARY, CONTENT_LOCATION];
 
-fn append(headers: &mut HeaderMap, fields: &[(HeaderName, HeaderValue)]) {
-    for (name, value) in fields {
+fn append(headers: &mut HeaderMap, extra_headers: &[(HeaderName, HeaderValue)]) {
+    for (name, value) in extra_headers {
         headers.append(name.clone(), value.clone());
     }
 }
@@ -289,8 +291,11 @@ mod tests {
     fn a_repeated_hit_has_the_headers_of_the_first_hit_of_its_second() {
         for kept in ["public", "no-cache"] {
             let list = vec![(CACHE_CONTROL, HeaderValue::from_static(kept))];
-            let mut head =
-                ObjectHeaders::new(None, &meta(), StoredFields { list, ..StoredFields::default() });
+            let mut head = ObjectHeaders::new(
+                None,
+                &meta(),
+                StoredFields { headers: list, ..StoredFields::default() },
+            );
             // At the end, the clock is set back to before the object was stored.
             for now_ms in [1_300_000, 1_301_000, 999_000] {
                 assert_eq!(head.cached_hit_headers(now_ms), None);
@@ -313,7 +318,7 @@ mod tests {
         ] {
             let list = kept.map(|value| (CACHE_CONTROL, HeaderValue::from_static(value)));
             let fields =
-                StoredFields { list: list.into_iter().collect(), ..StoredFields::default() };
+                StoredFields { headers: list.into_iter().collect(), ..StoredFields::default() };
             let mut headers = HeaderMap::new();
             ObjectHeaders::new(None, &meta(), fields).add_validators(&mut headers, 1_300_999);
             assert_eq!(headers[AGE], age, "{expected}");

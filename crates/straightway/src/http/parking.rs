@@ -15,11 +15,11 @@ pub(super) const MAX_BUSY_GAP: Duration = Duration::from_millis(500);
 pub(crate) struct ParkingState {
     is_busy: AtomicBool,
     /// Whether the last socket operation was a read that would block.
-    is_starved: AtomicBool,
+    is_read_blocked: AtomicBool,
     /// Counts the requests with a body. The count serves as the latest body's sequence number.
-    bodies: AtomicU64,
+    body_count: AtomicU64,
     /// The sequence number of the request body that is still being read, or 0 if there is none.
-    open_body: AtomicU64,
+    open_body_number: AtomicU64,
 }
 
 impl ParkingState {
@@ -28,25 +28,25 @@ impl ParkingState {
         self.is_busy.swap(is_busy, Relaxed)
     }
 
-    pub(crate) fn set_starved(&self, is_starved: bool) {
-        self.is_starved.store(is_starved, Relaxed);
+    pub(crate) fn set_starved(&self, is_read_blocked: bool) {
+        self.is_read_blocked.store(is_read_blocked, Relaxed);
     }
 
     /// Records a request without a body, which implies that hyper has finished reading all earlier bodies.
     pub(super) fn on_bodyless_request(&self) {
-        self.open_body.store(0, Relaxed);
+        self.open_body_number.store(0, Relaxed);
     }
 
     /// Records the start of a request body. Returns its sequence number, which the caller passes to [`Self::body_ended`].
     pub(super) fn body_began(&self) -> u64 {
-        let number = self.bodies.fetch_add(1, Relaxed) + 1;
-        self.open_body.store(number, Relaxed);
-        number
+        let body_number = self.body_count.fetch_add(1, Relaxed) + 1;
+        self.open_body_number.store(body_number, Relaxed);
+        body_number
     }
 
     /// Records that the body with this sequence number has ended. Has no effect if the next request has already begun.
-    pub(super) fn body_ended(&self, number: u64) {
-        if self.open_body.load(Relaxed) == number {
+    pub(super) fn body_ended(&self, body_number: u64) {
+        if self.open_body_number.load(Relaxed) == body_number {
             self.on_bodyless_request();
         }
     }
@@ -55,8 +55,8 @@ impl ParkingState {
     /// new parser would mistake the rest of a body for a request.
     pub(super) fn may_park(&self) -> bool {
         !self.is_busy.load(Relaxed)
-            && self.is_starved.load(Relaxed)
-            && self.open_body.load(Relaxed) == 0
+            && self.is_read_blocked.load(Relaxed)
+            && self.open_body_number.load(Relaxed) == 0
     }
 }
 

@@ -12,20 +12,20 @@ pub(crate) fn evaluate(
     method: &Method,
     headers: &HeaderMap,
     len: u64,
-    head: &ObjectHeaders,
+    object_headers: &ObjectHeaders,
     now_ms: u64,
 ) -> ReadPlan {
     match ReadPlan::of(
         method,
         headers,
-        head.current_validators(),
-        head.has_strong_date(),
+        object_headers.current_validators(),
+        object_headers.has_strong_date(),
         len,
         now_ms,
     ) {
         // Send the whole object if it has a `Content-Encoding`, because clients would try to decode the entire multipart body, including
         // its framing. RFC 9110 §14.2 allows ignoring ranges.
-        ReadPlan::Multi(..) if head.is_encoded() => ReadPlan::Whole,
+        ReadPlan::Multi(..) if object_headers.is_encoded() => ReadPlan::Whole,
         plan => plan,
     }
 }

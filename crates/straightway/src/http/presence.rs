@@ -11,40 +11,42 @@ const SILENCE_MS: u64 = 1500;
 #[derive(Debug, Default)]
 pub(crate) struct SilenceWatch {
     /// Identifies the watched request by its start time.
-    request: AtomicU64,
+    request_start: AtomicU64,
     /// The number of response bytes that had been sent at the last periodic check.
-    sent: AtomicU64,
-    /// When a periodic check last saw `sent` change, in milliseconds, or 0 before the first check.
-    since_ms: AtomicU64,
-    is_due: AtomicBool,
+    sent_bytes: AtomicU64,
+    /// When a periodic check last saw `sent_bytes` change, in milliseconds, or 0 before the first check.
+    silent_since_ms: AtomicU64,
+    is_check_due: AtomicBool,
     is_probed: AtomicBool,
 }
 
 impl SilenceWatch {
-    /// Starts watching a request, which is identified by its start time `request`.
-    pub(super) fn watch(&self, request: u64) {
-        self.request.store(request, Relaxed);
-        self.since_ms.store(0, Relaxed);
+    /// Starts watching a request, which is identified by its start time `request_start`.
+    pub(super) fn watch(&self, request_start: u64) {
+        self.request_start.store(request_start, Relaxed);
+        self.silent_since_ms.store(0, Relaxed);
         self.is_probed.store(false, Relaxed);
     }
 
     /// Whether nothing has been sent for the watched request for [`SILENCE_MS`]. If so, also schedules a check for a client disconnect.
-    /// `sent` is the number of bytes sent so far. Returns `false` if `request` is not the watched request.
-    pub(super) fn is_silent(&self, request: u64, sent: u64, now_ms: u64) -> bool {
-        if self.request.load(Relaxed) != request {
+    /// `sent_bytes` is the number of bytes sent so far. Returns `false` if `request_start` is not the watched request.
+    pub(super) fn is_silent(&self, request_start: u64, sent_bytes: u64, now_ms: u64) -> bool {
+        if self.request_start.load(Relaxed) != request_start {
             return false;
         }
-        if self.sent.swap(sent, Relaxed) != sent || self.since_ms.load(Relaxed) == 0 {
-            self.since_ms.store(now_ms, Relaxed);
+        if self.sent_bytes.swap(sent_bytes, Relaxed) != sent_bytes
+            || self.silent_since_ms.load(Relaxed) == 0
+        {
+            self.silent_since_ms.store(now_ms, Relaxed);
         }
-        let is_silent = now_ms.saturating_sub(self.since_ms.load(Relaxed)) >= SILENCE_MS;
-        self.is_due.store(is_silent, Relaxed);
+        let is_silent = now_ms.saturating_sub(self.silent_since_ms.load(Relaxed)) >= SILENCE_MS;
+        self.is_check_due.store(is_silent, Relaxed);
         is_silent
     }
 
     /// Returns whether it is time to check the socket for a disconnect, and clears that flag.
     pub(crate) fn take_due(&self) -> bool {
-        self.is_due.load(Relaxed) && self.is_due.swap(false, Relaxed)
+        self.is_check_due.load(Relaxed) && self.is_check_due.swap(false, Relaxed)
     }
 
     /// Whether the client should be sent a probe, to see if it still reads. Returns `true` only once for each request.

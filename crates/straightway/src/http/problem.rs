@@ -24,7 +24,7 @@ const MAX_MESSAGE_CHARS: usize = 1024;
 pub struct Problem {
     status: StatusCode,
     detail: String,
-    extra: Vec<(HeaderName, HeaderValue)>,
+    extra_headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 #[derive(Serialize)]
@@ -38,7 +38,7 @@ struct Document<'a> {
 impl Problem {
     /// Creates an error with the given status and message.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into(), extra: Vec::new() }
+        Self { status, detail: detail.into(), extra_headers: Vec::new() }
     }
 
     /// Appends `fact` to the error message.
@@ -144,7 +144,7 @@ impl Problem {
     /// Adds one header.
     #[must_use]
     pub fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
-        self.extra.push((name, value));
+        self.extra_headers.push((name, value));
         self
     }
 
@@ -168,7 +168,10 @@ impl Problem {
 
     /// The value of the response's `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<HeaderValue> {
-        self.extra.iter().find(|(name, _)| name == RETRY_AFTER).map(|(_, value)| value.clone())
+        self.extra_headers
+            .iter()
+            .find(|(name, _)| name == RETRY_AFTER)
+            .map(|(_, value)| value.clone())
     }
 
     /// Returns the error message.
@@ -199,7 +202,7 @@ impl Problem {
         headers.insert(CONTENT_TYPE, PROBLEM_JSON);
         // Errors may be temporary, so forbid downstream caches to store them.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        for (name, value) in self.extra {
+        for (name, value) in self.extra_headers {
             // Send each challenge as a separate `WWW-Authenticate` header, because browsers miss challenges that share a line.
             if name == WWW_AUTHENTICATE {
                 headers.append(name, value);
@@ -240,10 +243,10 @@ impl From<KeyError> for Problem {
 impl From<KeepError> for Problem {
     fn from(error: KeepError) -> Self {
         match error {
-            KeepError::Invalid(why) => Self::new(StatusCode::BAD_REQUEST, why),
-            KeepError::NotFound(why) => Self::new(StatusCode::NOT_FOUND, why),
-            KeepError::Conflict(why) => Self::new(StatusCode::CONFLICT, why),
-            KeepError::NoRoom(why) => Self::new(StatusCode::INSUFFICIENT_STORAGE, why),
+            KeepError::Invalid(reason) => Self::new(StatusCode::BAD_REQUEST, reason),
+            KeepError::NotFound(reason) => Self::new(StatusCode::NOT_FOUND, reason),
+            KeepError::Conflict(reason) => Self::new(StatusCode::CONFLICT, reason),
+            KeepError::NoRoom(reason) => Self::new(StatusCode::INSUFFICIENT_STORAGE, reason),
             KeepError::Cache(error) => ObjectError::from(error).into(),
             KeepError::Cluster(error) => ObjectError::from(error).into(),
             KeepError::Transfer(error) => Self::new(error.status(), error.to_string()),

@@ -36,7 +36,7 @@ const MAX_CACHE_ATTEMPTS: usize = 3;
 /// Handles a request that matches `route`, from the cache or the origin.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Proxy>,
+    proxy: &Arc<Proxy>,
     route: Arc<Route>,
     parts: Parts,
     body: RequestBody,
@@ -79,19 +79,19 @@ pub(super) async fn answer(
         && route.preset().is_some()
         && parts.headers.contains_key(CACHE_CONTROL)
     {
-        Box::pin(require_stored(exchange, origins, &route, &parts)).await?;
+        Box::pin(require_stored(exchange, proxy, &route, &parts)).await?;
     }
     let request = build_request(exchange, route, parts);
     // Read the applied Raft log index before the cache lookup, so that the response is at least as recent as the index reported to the
     // member.
-    let applied = if exchange.client.is_member() { origins.applied() } else { None };
+    let applied_header = if exchange.client.is_member() { proxy.applied() } else { None };
     let mut response = if is_forwarded {
         // Box the forwarding future, so that its size does not add to the future of every `GET`.
-        Box::pin(forward(exchange, origins, &request, version, body, may_write)).await?
+        Box::pin(forward(exchange, proxy, &request, version, body, may_write)).await?
     } else {
-        get(exchange, origins, &request, version).await?
+        get(exchange, proxy, &request, version).await?
     };
-    if let Some((name, value)) = applied {
+    if let Some((name, value)) = applied_header {
         response.headers_mut().insert(name, value);
     }
     if is_websocket {
@@ -104,16 +104,16 @@ pub(super) async fn answer(
 /// check, a mirror would respond from cached metadata, which can outlive the file.
 async fn require_stored(
     exchange: &Exchange,
-    origins: &Proxy,
+    proxy: &Proxy,
     route: &Arc<Route>,
     parts: &Parts,
 ) -> Result<(), Problem> {
     if exchange.client.is_member() || !RequestDirectives::of(&parts.headers).only_if_cached {
         return Ok(());
     }
-    let mut get = parts.clone();
-    get.method = Method::GET;
-    match origins.check(&build_request(exchange, route.clone(), get)).await.stored {
+    let mut get_parts = parts.clone();
+    get_parts.method = Method::GET;
+    match proxy.check(&build_request(exchange, route.clone(), get_parts)).await.stored {
         Some(_) => Ok(()),
         None => Err(Problem::new(
             StatusCode::GATEWAY_TIMEOUT,
@@ -144,7 +144,7 @@ fn check_bucket_request(route: &Route, parts: &Parts, is_forwarded: bool) -> Res
         return Err(Problem::method("GET, HEAD"));
     }
     let refusal = route.bucket_refusal(&parts.uri);
-    refusal.map_or(Ok(()), |why| Err(Problem::new(StatusCode::FORBIDDEN, why.to_string())))
+    refusal.map_or(Ok(()), |reason| Err(Problem::new(StatusCode::FORBIDDEN, reason.to_string())))
 }
 
 fn check_supported(parts: &Parts) -> Result<(), Problem> {
@@ -183,20 +183,19 @@ fn upstream_extensions(
 /// Serves a `GET` or `HEAD` request that has no request body, from the cache or the origin.
 async fn get(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Proxy>,
+    proxy: &Arc<Proxy>,
     request: &Arc<ProxyRequest>,
     version: Version,
 ) -> Result<Response<Body>, Problem> {
     for _ in 0..MAX_CACHE_ATTEMPTS {
-        let response =
-            origins.get(request, || upstream_extensions(exchange, request, version)).await;
+        let response = proxy.get(request, || upstream_extensions(exchange, request, version)).await;
         // The cache drops a response that it cannot read, so the next try fetches it anew.
         if let Some(response) = respond(exchange, request, response).await? {
             return Ok(response);
         }
     }
     let response =
-        origins.pass(request, Forward::Miss, upstream_extensions(exchange, request, version)).await;
+        proxy.pass(request, Forward::Miss, upstream_extensions(exchange, request, version)).await;
     Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable_error)
 }
 
@@ -204,7 +203,7 @@ async fn get(
 /// permission only.
 async fn forward(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Proxy>,
+    proxy: &Arc<Proxy>,
     request: &Arc<ProxyRequest>,
     version: Version,
     body: RequestBody,
@@ -214,16 +213,16 @@ async fn forward(
         // Drain the connection before closing it, because the origin may respond before the whole request body has been read.
         exchange.linger();
     }
-    let (present, has_left) = oneshot::channel();
-    let body =
-        ForwardedBody { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
+    let (connected_tx, connected_rx) = oneshot::channel();
+    let body = ForwardedBody { exchange: exchange.clone(), body, connected_rx: Some(connected_rx) }
+        .boxed_unsync();
     let mut extensions = upstream_extensions(exchange, request, version);
     if !may_write {
         extensions.insert(ReadOnlyClient);
     }
-    let response = origins.forward(request, body, extensions).await;
+    let response = proxy.forward(request, body, extensions).await;
     // Signal that the client is still connected. Dropping the sender instead would abort a request body that is still being uploaded.
-    let _ = present.send(());
+    let _ = connected_tx.send(());
     respond(exchange, request, response).await?.ok_or_else(unreadable_error)
 }
 

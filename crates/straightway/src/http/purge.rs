@@ -48,11 +48,11 @@ pub(super) async fn answer_key(
     key: String,
 ) -> Result<Response<Body>, Problem> {
     let node = exchange.node();
-    let what = Purge::Key(key);
+    let target = Purge::Key(key);
     let document = if is_soft(headers)? {
-        purge_softly(node, what).await?
+        purge_softly(node, target).await?
     } else {
-        purge(node, what, requester(node, headers, exchange.client_ip())).await?
+        purge(node, target, requester(node, headers, exchange.client_ip())).await?
     };
     Ok(json_response(&document))
 }
@@ -65,100 +65,105 @@ pub(super) fn json_response(document: &serde_json::Value) -> Response<Body> {
 }
 
 /// Performs a dry run of [`purge`]. Returns the names of the kept (eviction-protected) artifacts that it would remove.
-pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, Problem> {
-    let meant = normalize_purge(&what);
-    let kept = node.artifacts.preview_purge(what).await?;
-    match meant {
-        Some(meant) if kept.is_empty() => Ok(node.artifacts.preview_purge(meant).await?),
-        _ => Ok(kept),
+pub(crate) async fn preview(node: &NodeState, target: Purge) -> Result<KeptNames, Problem> {
+    let normalized_target = normalize_purge(&target);
+    let kept_names = node.artifacts.preview_purge(target).await?;
+    match normalized_target {
+        Some(normalized_target) if kept_names.is_empty() => {
+            Ok(node.artifacts.preview_purge(normalized_target).await?)
+        }
+        _ => Ok(kept_names),
     }
 }
 
 /// Builds the JSON result of a purge dry run.
-pub(crate) fn preview_document(kept: &KeptNames) -> serde_json::Value {
-    let mut document = json!(kept);
+pub(crate) fn preview_document(kept_names: &KeptNames) -> serde_json::Value {
+    let mut document = json!(kept_names);
     document["dry_run"] = true.into();
     document
 }
 
-/// Purges `what` on this node, or on all cluster members, and returns the JSON result for the client. If a key or prefix matches nothing,
+/// Purges `target` on this node, or on all cluster members, and returns the JSON result for the client. If a key or prefix matches nothing,
 /// its normalized form ([`key::normalize`]) is purged too.
 pub(crate) async fn purge(
     node: &Arc<NodeState>,
-    what: Purge,
+    target: Purge,
     requester: Requester,
 ) -> Result<serde_json::Value, Problem> {
     if node.cluster().is_none() || node.proxy().is_none() {
-        let (count, kept) = purge_exact_or_normalized(node, what, &requester).await?;
-        return Ok(result_document(&count, &kept));
+        let (count, kept_names) = purge_exact_or_normalized(node, target, &requester).await?;
+        return Ok(result_document(&count, &kept_names));
     }
     // Count the cached responses before purging, because members do not count their removals and could not tell copies apart. The purge
     // runs in its own task, so that neither a slow count nor a client disconnect can block it.
-    let (counting, counted) = oneshot::channel::<()>();
-    let for_task = node.clone();
-    let covered = what.clone();
-    let purging = tokio::spawn(async move {
-        let cuts_count = timeout(MAX_COUNT_DELAY, counted).await.is_err();
-        let (count, kept) = purge_exact_or_normalized(&for_task, what, &requester).await?;
+    let (count_done_tx, count_done_rx) = oneshot::channel::<()>();
+    let task_node = node.clone();
+    let count_target = target.clone();
+    let purge_task = tokio::spawn(async move {
+        let count_timed_out = timeout(MAX_COUNT_DELAY, count_done_rx).await.is_err();
+        let (count, kept_names) = purge_exact_or_normalized(&task_node, target, &requester).await?;
         Ok::<_, Problem>((
-            ObjectCount { is_partial: count.is_partial || cuts_count, ..count },
-            kept,
+            ObjectCount { is_partial: count.is_partial || count_timed_out, ..count },
+            kept_names,
         ))
     });
-    let mut count = node.objects.count_responses(&covered).await;
-    drop(counting);
-    let (uploads, kept) =
-        purging.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
-    count.found += uploads.found;
-    count.is_partial |= uploads.is_partial;
-    Ok(result_document(&count, &kept))
+    let mut count = node.objects.count_responses(&count_target).await;
+    drop(count_done_tx);
+    let (upload_count, kept_names) =
+        purge_task.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
+    count.total += upload_count.total;
+    count.is_partial |= upload_count.is_partial;
+    Ok(result_document(&count, &kept_names))
 }
 
 async fn purge_exact_or_normalized(
     node: &NodeState,
-    what: Purge,
+    target: Purge,
     requester: &Requester,
 ) -> Result<(ObjectCount, KeptNames), Problem> {
-    let meant = normalize_purge(&what);
-    let (mut purged, mut kept) = node.artifacts.purge(what, requester).await?;
-    if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
-        let (resolved, also_kept) = node.artifacts.purge_exactly(meant, requester).await?;
-        purged = resolved;
-        kept.merge(also_kept);
+    let normalized_target = normalize_purge(&target);
+    let (mut outcome, mut kept_names) = node.artifacts.purge(target, requester).await?;
+    if let Some(normalized_target) =
+        normalized_target.filter(|_| outcome.objects == 0 && outcome.complete)
+    {
+        let (normalized_outcome, more_kept_names) =
+            node.artifacts.purge_exactly(normalized_target, requester).await?;
+        outcome = normalized_outcome;
+        kept_names.merge(more_kept_names);
     }
     Ok((
         ObjectCount {
-            found: purged.objects,
-            is_partial: !purged.complete,
+            total: outcome.objects,
+            is_partial: !outcome.complete,
             ..ObjectCount::default()
         },
-        kept,
+        kept_names,
     ))
 }
 
-fn normalize_purge(what: &Purge) -> Option<Purge> {
-    match what {
+fn normalize_purge(target: &Purge) -> Option<Purge> {
+    match target {
         Purge::Key(key) => key::normalize(key).map(Purge::Key),
         Purge::Prefix(prefix) => key::normalize_prefix(prefix).map(Purge::Prefix),
         _ => None,
     }
 }
 
-/// Marks the cached origin responses that match `what` as stale, without removing them. Returns the JSON result for the client. Uploaded
+/// Marks the cached origin responses that match `target` as stale, without removing them. Returns the JSON result for the client. Uploaded
 /// objects are not affected.
 pub(crate) async fn purge_softly(
     node: &NodeState,
-    what: Purge,
+    target: Purge,
 ) -> Result<serde_json::Value, Problem> {
-    if let Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text) = &what
+    if let Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text) = &target
         && !(1..=MAX_KEY_BYTES).contains(&text.len())
     {
         let detail = format!("give a key, prefix or tag of 1 to {MAX_KEY_BYTES} bytes");
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
-    node.artifacts.purge_softly(what.clone()).await?;
+    node.artifacts.purge_softly(target.clone()).await?;
     let count = match node.proxy() {
-        Some(_) => node.objects.count_responses(&what).await,
+        Some(_) => node.objects.count_responses(&target).await,
         None => ObjectCount::default(),
     };
     let mut document = result_document(&count, &KeptNames::default());
@@ -178,14 +183,14 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     })
 }
 
-fn result_document(count: &ObjectCount, kept: &KeptNames) -> serde_json::Value {
-    let mut document = json!(kept);
-    document["purged"] = count.found.into();
+fn result_document(count: &ObjectCount, kept_names: &KeptNames) -> serde_json::Value {
+    let mut document = json!(kept_names);
+    document["purged"] = count.total.into();
     if count.is_partial {
         document["complete"] = false.into();
     }
-    if !count.missing.is_empty() {
-        document["missing_members"] = json!(count.missing);
+    if !count.missing_members.is_empty() {
+        document["missing_members"] = json!(count.missing_members);
     }
     document
 }

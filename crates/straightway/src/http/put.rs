@@ -26,13 +26,13 @@ pub(crate) async fn answer(
     mut parts: Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    let mut upload = Upload { ended: body.is_end_stream(), body };
+    let mut upload = Upload { is_fully_read: body.is_end_stream(), body };
     let is_nx = protocols::forbid_overwrite(exchange.node(), &mut parts);
     let mut result = store(exchange, &parts, &mut upload).await;
     if is_nx {
         result = protocols::map_nx_result(result);
     }
-    if upload.ended {
+    if upload.is_fully_read {
         return result;
     }
     // Close the connection, because the unread body would be parsed as the next request. Drain it for a while first, or the client may lose
@@ -46,7 +46,7 @@ pub(crate) async fn answer(
 /// The body of the request, and whether all of it has been read.
 struct Upload {
     body: RequestBody,
-    ended: bool,
+    is_fully_read: bool,
 }
 
 async fn store(
@@ -58,53 +58,62 @@ async fn store(
     authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let len = upload.body.size_hint().exact();
-    let described = UploadDescription::from_headers(headers, &exchange.node().requests)?;
-    let UploadDescription { content_type, ttl, tags, fields, announced } = described;
-    let options = ObjectOptions { len, content_type, ttl, tags, fields };
-    let mut storing =
+    let description = UploadDescription::from_headers(headers, &exchange.node().request_settings)?;
+    let UploadDescription {
+        content_type,
+        ttl,
+        tags,
+        stored_headers,
+        expected_digests: announced_digests,
+    } = description;
+    let options = ObjectOptions { len, content_type, ttl, tags, stored_headers };
+    let mut writer =
         exchange.node().objects.store(&key, options, WriteCondition::from_headers(headers)).await?;
-    let digest = receive_body(exchange, upload, &mut storing, &announced).await?;
-    let replaced = storing.finish(digest).await?;
-    Ok(stored_response(replaced, &digest))
+    let digest = receive_body(exchange, upload, &mut writer, &announced_digests).await?;
+    let was_replaced = writer.finish(digest).await?;
+    Ok(stored_response(was_replaced, &digest))
 }
 
-/// Streams the request body into `storing` and returns its SHA-256. Fails if the body does not match the `announced` digests.
+/// Streams the request body into `writer` and returns its SHA-256. Fails if the body does not match the `announced_digests` digests.
 async fn receive_body(
     exchange: &Arc<Exchange>,
     upload: &mut Upload,
-    storing: &mut ObjectUpload<'_>,
-    announced: &AnnouncedDigests,
+    writer: &mut ObjectUpload<'_>,
+    announced_digests: &AnnouncedDigests,
 ) -> Result<[u8; 32], Problem> {
-    let mut hashing = BackgroundHasher::new(announced.hasher(), BodyHasher::update);
-    let stopped = |_| Problem::busy("the node is stopping; send the request again");
+    let mut hasher = BackgroundHasher::new(announced_digests.hasher(), BodyHasher::update);
+    let shutdown_error = |_| Problem::busy("the node is stopping; send the request again");
     loop {
         exchange.enter(Phase::Receiving);
         let frame = upload.body.frame().await;
         exchange.enter(Phase::Handling);
         let Some(frame) = frame else {
-            upload.ended = true;
-            return announced.verify(hashing.finish().await.map_err(stopped)?).ok_or_else(|| {
-                bad_request("the body does not have the announced digest; nothing was stored")
-            });
+            upload.is_fully_read = true;
+            return announced_digests
+                .verify(hasher.finish().await.map_err(shutdown_error)?)
+                .ok_or_else(|| {
+                    bad_request("the body does not have the announced digest; nothing was stored")
+                });
         };
         let frame = frame.map_err(|error| {
-            tracing::debug!(%error, received = storing.written(), "a body broke off");
+            tracing::debug!(%error, received = writer.written(), "a body broke off");
             bad_request(format!(
                 "the body broke off after {} bytes; nothing was stored",
-                storing.written()
+                writer.written()
             ))
         })?;
         // Skip trailers, which are not stored.
         let Ok(chunk) = frame.into_data() else { continue };
         bump(&exchange.counters().received_bytes, chunk.len() as u64);
-        storing.write(&chunk).await?;
-        hashing.update(chunk).await.map_err(stopped)?;
+        writer.write(&chunk).await?;
+        hasher.update(chunk).await.map_err(shutdown_error)?;
     }
 }
 
-fn stored_response(replaced: bool, digest: &[u8; 32]) -> Response<Body> {
+fn stored_response(was_replaced: bool, digest: &[u8; 32]) -> Response<Body> {
     let mut response = Response::new(Body::Empty);
-    *response.status_mut() = if replaced { StatusCode::NO_CONTENT } else { StatusCode::CREATED };
+    *response.status_mut() =
+        if was_replaced { StatusCode::NO_CONTENT } else { StatusCode::CREATED };
     if let Ok(tag) = HeaderValue::try_from(etag::of_digest(digest)) {
         response.headers_mut().insert(ETAG, tag);
     }

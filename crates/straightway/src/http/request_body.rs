@@ -30,7 +30,7 @@ pub(crate) enum RequestBody {
 pub(crate) struct Http1Body {
     incoming: Incoming,
     exchange: Arc<Exchange>,
-    number: u64,
+    body_number: u64,
 }
 
 /// The content of an HTTP/2 stream. Only `END_STREAM` completes it: a reset is an error, whatever its code (RFC 9113 §8.1).
@@ -40,9 +40,9 @@ pub(crate) struct Http2Body {
     /// The number of unread bytes according to `Content-Length`, or `None` without that header.
     remaining: Option<u64>,
     /// The first chunk, if [`RequestBody::peek`] has read it early to find out whether the body is empty.
-    ahead: Option<Bytes>,
+    peeked_chunk: Option<Bytes>,
     /// Notified at the first attempt to read, so that `100 Continue` is sent.
-    wanted: Option<oneshot::Sender<()>>,
+    continue_tx: Option<oneshot::Sender<()>>,
 }
 
 /// Why the body of a request is incomplete.
@@ -63,8 +63,8 @@ impl RequestBody {
             exchange.parking.on_bodyless_request();
             return Self::Empty;
         }
-        let number = exchange.parking.body_began();
-        Self::Http1(Box::new(Http1Body { incoming, exchange: exchange.clone(), number }))
+        let body_number = exchange.parking.body_began();
+        Self::Http1(Box::new(Http1Body { incoming, exchange: exchange.clone(), body_number }))
     }
 
     /// Wraps the body of an HTTP/2 request. For `Expect: 100-continue`, also returns a receiver that fires when a handler first reads the
@@ -75,11 +75,15 @@ impl RequestBody {
     ) -> (Self, Option<oneshot::Receiver<()>>) {
         // The h2 crate has already validated `Content-Length`, and checks it against the DATA frames.
         let remaining = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
-        let waits = headers
+        let expects_continue = headers
             .get(EXPECT)
-            .is_some_and(|what| what.as_bytes().eq_ignore_ascii_case(b"100-continue"));
-        let (wanted, is_wanted) = (waits && !stream.is_end_stream()).then(oneshot::channel).unzip();
-        (Self::Http2(Box::new(Http2Body { stream, remaining, ahead: None, wanted })), is_wanted)
+            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+        let (continue_tx, continue_rx) =
+            (expects_continue && !stream.is_end_stream()).then(oneshot::channel).unzip();
+        (
+            Self::Http2(Box::new(Http2Body { stream, remaining, peeked_chunk: None, continue_tx })),
+            continue_rx,
+        )
     }
 
     /// Whether this is an unfinished HTTP/2 body that may turn out to be empty. Some clients end even a bodyless request with an empty DATA
@@ -92,8 +96,8 @@ impl RequestBody {
     pub(super) async fn peek(&mut self) -> Result<(), BrokeOff> {
         let Self::Http2(body) = self else { return Ok(()) };
         while let Some(frame) = std::future::poll_fn(|cx| body.poll_frame(cx)).await {
-            body.ahead = frame?.into_data().ok().filter(|bytes| !bytes.is_empty());
-            if body.ahead.is_some() {
+            body.peeked_chunk = frame?.into_data().ok().filter(|bytes| !bytes.is_empty());
+            if body.peeked_chunk.is_some() {
                 break;
             }
         }
@@ -120,7 +124,7 @@ impl Body for RequestBody {
         match self {
             Self::Empty => true,
             Self::Http1(body) => body.incoming.is_end_stream(),
-            Self::Http2(body) => body.ahead.is_none() && body.stream.is_end_stream(),
+            Self::Http2(body) => body.peeked_chunk.is_none() && body.stream.is_end_stream(),
         }
     }
 
@@ -137,7 +141,7 @@ impl Http1Body {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let frame = ready!(Pin::new(&mut self.incoming).poll_frame(cx)?);
         if frame.is_none() || self.incoming.is_end_stream() {
-            self.exchange.parking.body_ended(self.number);
+            self.exchange.parking.body_ended(self.body_number);
         }
         Poll::Ready(frame.map(Ok))
     }
@@ -148,11 +152,11 @@ impl Http2Body {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        if let Some(wanted) = self.wanted.take() {
+        if let Some(continue_tx) = self.continue_tx.take() {
             // Ask for `100 Continue` to be sent. This fails harmlessly if the final response has already begun.
-            let _ = wanted.send(());
+            let _ = continue_tx.send(());
         }
-        if let Some(bytes) = self.ahead.take() {
+        if let Some(bytes) = self.peeked_chunk.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
         let Some(bytes) = ready!(self.stream.poll_data(cx)?) else {

@@ -45,27 +45,28 @@ pub(crate) fn handle(
         );
         let span = (!span.is_disabled()).then_some(span);
         exchange.start_request();
-        let record = exchange.begin_record(&parts);
+        let log_record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let is_http10 = parts.version == http::Version::HTTP_10;
-        let page = CorsContext::for_request(exchange.node(), &parts);
-        let may_skip_address = public::may_skip_public_url(exchange.node(), &parts.headers);
-        let mut responding = pin!(respond(exchange, &mut parts, &mut body));
+        let cors = CorsContext::for_request(exchange.node(), &parts);
+        let may_skip_public_url = public::may_skip_public_url(exchange.node(), &parts.headers);
+        let mut response_future = pin!(respond(exchange, &mut parts, &mut body));
         let result = poll_fn(|cx| {
             let _entered = span.as_ref().map(Span::enter);
-            responding.as_mut().poll(cx)
+            response_future.as_mut().poll(cx)
         });
         let mut response = result.await.unwrap_or_else(Problem::into_response);
-        if let Some(page) = page {
-            page.add_to(&mut response);
+        if let Some(cors) = cors {
+            cors.add_to(&mut response);
         }
-        if may_skip_address && !exchange.client.is_member() {
+        if may_skip_public_url && !exchange.client.is_member() {
             public::vary_by_sender(response.headers_mut());
         }
-        finish(exchange, &method, record, &mut response);
+        finish(exchange, &method, log_record, &mut response);
         if is_http10 {
-            let is_open = method != Method::HEAD && response.body().size_hint().exact().is_none();
-            exchange.ends_with_close.store(is_open, std::sync::atomic::Ordering::Relaxed);
+            let ends_with_close =
+                method != Method::HEAD && response.body().size_hint().exact().is_none();
+            exchange.ends_with_close.store(ends_with_close, std::sync::atomic::Ordering::Relaxed);
         }
         if let Some(span) = span {
             span.record("status", response.status().as_u16());
@@ -86,14 +87,14 @@ async fn respond(
         return Ok(s3::respond(exchange, parts).await);
     }
     let had_prefix = public::strip_prefix(exchange.node(), parts);
-    let refused = admission::check_request(exchange, parts);
+    let refusal = admission::check_request(exchange, parts);
     public::attach_url(exchange, parts, had_prefix);
-    let refused = match (refused, exchange.node().proxy()) {
+    let refusal = match (refusal, exchange.node().proxy()) {
         (Some(problem), _) => Some(problem),
         (None, None) => check_host(exchange, parts),
-        (None, Some(origins)) => {
+        (None, Some(proxy)) => {
             if body.is_end_stream()
-                && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
+                && let Some(response) = proxied::plain::answer(exchange, proxy, parts).await
             {
                 return Ok(response);
             }
@@ -101,11 +102,11 @@ async fn respond(
                 if !body.is_end_stream() {
                     exchange.linger();
                 }
-                if let Some(response) = command::answer(exchange, origins, parts).boxed().await? {
+                if let Some(response) = command::answer(exchange, proxy, parts).boxed().await? {
                     return Ok(response);
                 }
             }
-            match proxied::find_route(exchange.node(), origins, parts) {
+            match proxied::find_route(exchange.node(), proxy, parts) {
                 Ok(Some(route)) => {
                     admission::identify_member(exchange, parts);
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
@@ -114,7 +115,7 @@ async fn respond(
                     let preset = route.preset();
                     // Box the proxy's future, so that its size does not add to the memory of connections that never use an origin.
                     let answer =
-                        || proxied::answer(exchange, origins, route, take_head(parts), take(body));
+                        || proxied::answer(exchange, proxy, route, take_head(parts), take(body));
                     return boxed::in_place(answer)
                         .await
                         .map_err(|problem| add_hub_error_header(problem, preset));
@@ -124,17 +125,17 @@ async fn respond(
             }
         }
     };
-    if (parts.method != Method::PUT || refused.is_some()) && !body.is_end_stream() {
+    if (parts.method != Method::PUT || refusal.is_some()) && !body.is_end_stream() {
         // The request body may stay unread, and a long one then closes the connection. Drain it first, so that the client gets the
         // response.
         exchange.linger();
     }
     if parts.uri.path() == "/"
-        && let Some(page) = welcome::answer(exchange, parts, refused.as_ref())
+        && let Some(welcome_page) = welcome::answer(exchange, parts, refusal.as_ref())
     {
-        return Ok(page);
+        return Ok(welcome_page);
     }
-    match (refused, &parts.method) {
+    match (refusal, &parts.method) {
         (Some(problem), _) => {
             let preset =
                 admission::route_of(exchange.node(), parts).and_then(|route| route.preset());
@@ -172,7 +173,7 @@ async fn peek_body(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Pr
 fn finish(
     exchange: &Exchange,
     method: &Method,
-    record: Option<Box<RequestRecord>>,
+    log_record: Option<Box<RequestRecord>>,
     response: &mut Response<Body>,
 ) {
     // Close the connection while the node is draining, so that the client sends its next request to another node.
@@ -181,8 +182,8 @@ fn finish(
     }
     date::stamp(response.headers_mut());
     exchange.counters().count_request(method, response.status());
-    if let Some(record) = record {
-        exchange.store_record(record, response.status());
+    if let Some(log_record) = log_record {
+        exchange.store_record(log_record, response.status());
     }
     // Streamed bodies enter `Phase::Flushing` themselves when they end.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
@@ -195,7 +196,7 @@ fn check_host(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     if !host::has_single_host(parts) {
         return Some(Problem::new(StatusCode::BAD_REQUEST, "send one Host header"));
     }
-    let is_served = host::is_served(&parts.uri, &exchange.node().requests.hosts);
+    let is_served = host::is_served(&parts.uri, &exchange.node().request_settings.hosts);
     (!is_served).then(host::misdirected)
 }
 

@@ -25,18 +25,18 @@ const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 /// Whether the request is a WebSocket upgrade. Other upgrades are not tunnelled, because an `h2c` tunnel would let requests bypass the
 /// node's routing and access rules.
 pub(super) fn is_websocket_upgrade(parts: &Parts) -> bool {
-    let names = |field, wanted: &HeaderValue| {
-        let lines = parts.headers.get_all(field).iter();
+    let has_token = |header_name, token: &HeaderValue| {
+        let lines = parts.headers.get_all(header_name).iter();
         lines
             .flat_map(|line| members(line.as_bytes()))
-            .any(|member| member.eq_ignore_ascii_case(wanted.as_bytes()))
+            .any(|member| member.eq_ignore_ascii_case(token.as_bytes()))
     };
     // Check `OnUpgrade` first. hyper sets it only for an `Upgrade` header, so ordinary requests skip the header scans below.
     parts.extensions.get::<OnUpgrade>().is_some()
         && parts.method == Method::GET
         && parts.version == Version::HTTP_11
-        && names(UPGRADE, &WEBSOCKET)
-        && names(CONNECTION, &HeaderValue::from_static("upgrade"))
+        && has_token(UPGRADE, &WEBSOCKET)
+        && has_token(CONNECTION, &HeaderValue::from_static("upgrade"))
 }
 
 /// Adds the hop-by-hop headers of a WebSocket handshake: `Connection` and `Upgrade`.
@@ -61,15 +61,15 @@ pub(crate) async fn run(
     origin: OnUpgrade,
 ) -> Option<CutReason> {
     exchange.enter(Phase::Tunnelling);
-    let mut copying = pin!(async {
+    let mut copy_future = pin!(async {
         let mut origin = TokioIo::new(origin.await.map_err(std::io::Error::other)?);
         copy_bidirectional(&mut TokioIo::new(client), &mut origin).await
     });
-    let cut = poll_fn(|cx| {
+    let cut_reason = poll_fn(|cx| {
         if exchange.cut_reason().is_some() || exchange.node().is_draining() {
             return Poll::Ready(exchange.cut_reason());
         }
-        copying.as_mut().poll(cx).map(|result| {
+        copy_future.as_mut().poll(cx).map(|result| {
             if let Err(error) = result {
                 tracing::debug!(%error, "a tunnel ended early");
             }
@@ -78,5 +78,5 @@ pub(crate) async fn run(
     })
     .await;
     exchange.enter(Phase::Idle);
-    cut
+    cut_reason
 }

@@ -39,24 +39,24 @@ pub(super) async fn answer(
         }
         return Ok(Some(mirror_path_response(path).map(|()| Body::Empty)));
     }
-    let next = requested_page(&parts.headers);
-    if next.is_none() && parts.headers.get(QUESTION.0).is_none_or(|question| question != CHECK) {
+    let page_token = requested_page(&parts.headers);
+    if page_token.is_none() && parts.headers.get(QUESTION.0).is_none_or(|value| value != CHECK) {
         return Ok(None);
     }
     let Some(route) = proxied::find_route(node, proxy, parts)? else { return Ok(None) };
-    if next.is_some() {
+    if page_token.is_some() {
         if route.settings.bucket.is_none() {
             return Ok(None);
         }
         authorize(node, &parts.headers, GuardedAction::List(parts.uri.path()))?;
     }
     admission::identify_member(exchange, parts);
-    let mut get = parts.clone();
-    get.method = Method::GET;
-    get.headers.remove(QUESTION.0);
-    let request = proxied::build_request(exchange, route, get);
-    let report = match next {
-        Some(next) => list_bucket(proxy, &request, &next).await?,
+    let mut get_parts = parts.clone();
+    get_parts.method = Method::GET;
+    get_parts.headers.remove(QUESTION.0);
+    let request = proxied::build_request(exchange, route, get_parts);
+    let report = match page_token {
+        Some(page_token) => list_bucket(proxy, &request, &page_token).await?,
         None => check_cached(node, proxy, &request).await,
     };
     let mut response = Response::new(Body::from(report));
@@ -75,21 +75,23 @@ pub(crate) async fn check_cached(
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
 
-/// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `next` is the continuation token, which is empty for the first page.
+/// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `page_token` is the continuation token, which is empty for the first page.
 pub(crate) async fn list_bucket(
     proxy: &Proxy,
     request: &ProxyRequest,
-    next: &str,
+    page_token: &str,
 ) -> Result<Bytes, Problem> {
-    let page = proxy.list_bucket(request, Some(next).filter(|next| !next.is_empty())).await;
+    let page = proxy
+        .list_bucket(request, Some(page_token).filter(|page_token| !page_token.is_empty()))
+        .await;
     let page = page.map_err(|error| proxied::problem_from_error(&error))?;
     Ok(serde_json::to_vec(&page).unwrap_or_default().into())
 }
 
 /// Returns the continuation token if the request asks for a bucket listing. The token is empty for the first page.
 pub(crate) fn requested_page(headers: &HeaderMap) -> Option<String> {
-    let next = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
-    Some(percent_decode_str(next).decode_utf8_lossy().into_owned())
+    let page_token = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
+    Some(percent_decode_str(page_token).decode_utf8_lossy().into_owned())
 }
 
 /// If the request asks for a mirror's path, returns the type of mirror that it is looking for.
@@ -101,20 +103,20 @@ pub(crate) fn requested_kind(headers: &HeaderMap) -> Option<&'static dyn Preset>
 /// route.
 pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Option<String> {
     let routes = proxy.routes.load();
-    let about = kind.about();
+    let preset_info = kind.about();
     let is_of_kind = |route: &Arc<Route>| {
         route
             .settings
             .mirror
             .as_ref()
-            .is_some_and(|mirror| mirror.preset.about().name == about.name)
+            .is_some_and(|mirror| mirror.preset.about().name == preset_info.name)
     };
     let paths = routes.iter().filter(|route| is_of_kind(route)).map(|route| &*route.settings.path);
-    let leads_there = |path: &&str| {
-        let chosen = routes.choose(host, path).ok().flatten();
-        chosen.is_some_and(|route| is_of_kind(route) && route.settings.path == *path)
+    let reaches_mirror = |path: &&str| {
+        let matched_route = routes.choose(host, path).ok().flatten();
+        matched_route.is_some_and(|route| is_of_kind(route) && route.settings.path == *path)
     };
-    [about.path].into_iter().chain(paths).find(leads_there).map(str::to_owned)
+    [preset_info.path].into_iter().chain(paths).find(reaches_mirror).map(str::to_owned)
 }
 
 /// Builds a 204 response that reports a mirror's `path` in a header. The header is omitted if `path` is `None`.

@@ -12,8 +12,13 @@ use crate::storage::Storage;
 /// Runs the startup checks on the configuration and records the findings in `file`. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
     file.check_token_files();
-    let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
-    let Settings { listeners, storage, peers, live, .. } = Settings::new(node, more);
+    let (Ok(node_settings), Ok(extra_settings)) =
+        (file.options.settings(), file.more_options.settings())
+    else {
+        return;
+    };
+    let Settings { listeners, storage, peers, live, .. } =
+        Settings::new(node_settings, extra_settings);
     if let Some(message) = live.routing.missing_url_error() {
         file.add_finding("mirror", message, false);
     }
@@ -23,10 +28,10 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         let key = if peers.names.is_empty() { "cluster_secret_file" } else { "cluster_peers" };
         file.add_finding(key, format!("cluster_peers {error}"), is_incomplete);
     }
-    let cache = || Storage::builder(&storage);
-    if let Err(error) = cache().check() {
+    let cache_builder = || Storage::builder(&storage);
+    if let Err(error) = cache_builder().check() {
         file.add_finding("block_size", error.to_string(), false);
-    } else if let Some(Err(error)) = storage.size.map(|size| cache().size(size).check()) {
+    } else if let Some(Err(error)) = storage.size.map(|size| cache_builder().size(size).check()) {
         file.add_finding("size", error.to_string(), false);
     }
     for (key, warning) in space::warnings(&file.options, &storage.path) {
@@ -44,7 +49,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         NodeError::Unprotected { address } if Some(address) == listeners.s3 => "s3",
         NodeError::Unprotected { address } if listeners.data.contains(&address) => "listen",
         NodeError::Unprotected { .. } => "listen_plain",
-        _ if file.more.read_token_file.is_some() => "read_token_file",
+        _ if file.more_options.read_token_file.is_some() => "read_token_file",
         // An unnecessary `[[token]]` entry has already been reported as a warning.
         _ => return,
     };
@@ -59,16 +64,16 @@ pub(super) fn check_exposure(
     access: &AccessSettings,
 ) -> Result<(), NodeError> {
     let has_token = !access.tokens.is_empty();
-    if !has_token && !access.private.is_empty() {
+    if !has_token && !access.private_paths.is_empty() {
         return Err(NodeError::Unreadable);
     }
-    if access.tokens.iter().any(|token| token.is_needless(&access.private)) {
+    if access.tokens.iter().any(|token| token.is_needless(&access.private_paths)) {
         return Err(NodeError::NeedlessToken);
     }
     if access.insecure || has_token {
         return Ok(());
     }
-    let ListenerSettings { data, plain, admin, monitor, s3, .. } = listeners;
+    let ListenerSettings { data, plain_data: plain, admin, monitor, s3, .. } = listeners;
     let mut addresses = data.iter().chain(plain).chain([admin]).chain(monitor).chain(s3);
     match addresses.find(|address| !is_loopback(address)) {
         Some(address) => Err(NodeError::Unprotected { address: *address }),

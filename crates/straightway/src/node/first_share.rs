@@ -37,12 +37,12 @@ impl FirstShare {
     /// Returns a future that copies this member's replicas and then removes the marker file. The node reports "not ready" from this call
     /// until the future completes.
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
-        node.lacks_share.store(true, Ordering::Relaxed);
+        node.is_copying_replicas.store(true, Ordering::Relaxed);
         async move {
             node.artifacts.keeps.fetch_share().await;
             // Ignore errors. A leftover marker only makes the next start check the replicas again.
             drop(fs::remove_file(self.0));
-            node.lacks_share.store(false, Ordering::Relaxed);
+            node.is_copying_replicas.store(false, Ordering::Relaxed);
         }
     }
 }

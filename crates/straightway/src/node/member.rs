@@ -84,8 +84,8 @@ fn cluster_runtime() -> Result<ClusterRuntime, NodeError> {
 pub(super) fn cluster_config(
     settings: &Settings,
     cluster: &ClusterSettings,
-    data: &[SocketAddr],
-    tls: bool,
+    data_addresses: &[SocketAddr],
+    uses_tls: bool,
 ) -> ClusterConfig {
     ClusterConfig {
         data_dir: settings.storage.data_dir.clone(),
@@ -94,7 +94,7 @@ pub(super) fn cluster_config(
         advertise: cluster.advertise.clone(),
         discover: cluster.discover,
         name: settings.events.node_name.clone().unwrap_or_else(host_name),
-        http: url(data, tls),
+        http: url(data_addresses, uses_tls),
         copies: cluster.copies,
         repair_after: cluster.repair_after,
         compress: cluster.compress,
@@ -116,17 +116,17 @@ async fn follow_purges(
     storage: &Storage,
     observer: &ClusterObserver,
 ) -> io::Result<()> {
-    let last = std::fs::read(marker).ok();
+    let last_identity = std::fs::read(marker).ok();
     let identity = storage.identity();
-    if !has_routes && last.is_none() && storage.keep_names().is_empty() {
+    if !has_routes && last_identity.is_none() && storage.keep_names().is_empty() {
         return Ok(());
     }
     observer.member.use_responses(storage.responses());
-    let last = last.unwrap_or_default();
-    if last == identity {
+    let last_identity = last_identity.unwrap_or_default();
+    if last_identity == identity {
         return Ok(());
     }
-    if !last.is_empty() {
+    if !last_identity.is_empty() {
         storage.responses().missed_purges(MissedPurges::OtherCache).await?;
     }
     let folder = marker.parent().unwrap_or(marker);
@@ -146,25 +146,26 @@ pub(super) async fn join(
     storage: &Storage,
     observer: &Arc<ClusterObserver>,
 ) -> Result<(ClusterRuntime, (Cluster, Membership)), NodeError> {
-    let may_found = match config.start {
+    let founding_check = match config.start {
         Start::First => check_new_cluster(storage, &settings.storage.path, &config.data_dir).await,
         Start::Join(_) => Ok(()),
     };
-    // With a peer list, defer the error in `may_found`. It matters only if this node turns out to be the one that founds the cluster.
+    // With a peer list, defer the error in `founding_check`. It matters only if this node turns out to be the one that founds the cluster.
     let peers = match settings.peers.list().map_err(NodeError::Cluster)? {
-        Some(list) => {
-            Some((list, may_found.and(Ok(founder_priority(storage, &config.data_dir).await))))
-        }
-        None => may_found.map(|()| None).map_err(NodeError::Cluster)?,
+        Some(peer_list) => Some((
+            peer_list,
+            founding_check.and(Ok(founder_priority(storage, &config.data_dir).await)),
+        )),
+        None => founding_check.map(|()| None).map_err(NodeError::Cluster)?,
     };
     let has_routes = settings.live.routing.has_origins();
     let runtime = cluster_runtime()?;
     observer.attach_storage(storage);
     let marker = config.data_dir.join(ROUTES_MARKER);
     follow_purges(&marker, has_routes, storage, observer).await.map_err(data_folder_error)?;
-    let starting = start_member(config, peers, storage.clone(), observer.clone());
-    let started = runtime.handle().spawn(starting.boxed()).await;
-    let member = started.map_err(|_| NodeError::Expelled {
+    let start_future = start_member(config, peers, storage.clone(), observer.clone());
+    let task_result = runtime.handle().spawn(start_future.boxed()).await;
+    let member = task_result.map_err(|_| NodeError::Expelled {
         reason: "could not start its part of the cluster".to_owned(),
     })??;
     Ok((runtime, member))
@@ -181,41 +182,41 @@ async fn start_member(
 ) -> Result<(Cluster, Membership), NodeError> {
     let prints_ticket = config.start == Start::First && peers.is_none();
     let data_dir = config.data_dir.clone();
-    let held = storage.clone();
-    observer.is_new.store(is_import_due(&data_dir), Ordering::Release);
+    let local_storage = storage.clone();
+    observer.is_first_start.store(is_import_due(&data_dir), Ordering::Release);
     let store = Arc::new(CacheStore::new(storage));
-    let started = match peers {
-        Some((list, priority)) => {
-            let started =
-                PeerDiscovery::start(list, priority, config, store, observer.clone()).await;
-            started.map(|(cluster, discovery)| (cluster, Some(discovery)))
+    let start_result = match peers {
+        Some((peer_list, priority)) => {
+            let start_result =
+                PeerDiscovery::start(peer_list, priority, config, store, observer.clone()).await;
+            start_result.map(|(cluster, discovery)| (cluster, Some(discovery)))
         }
         None => {
             Cluster::start(config, store, observer.clone()).await.map(|cluster| (cluster, None))
         }
     };
-    let (cluster, discovery) = started.map_err(NodeError::Cluster)?;
+    let (cluster, discovery) = start_result.map_err(NodeError::Cluster)?;
     observer.set_cluster(cluster.clone());
-    let ready = cluster.ready(READY_TIMEOUT).await;
+    let is_ready = cluster.ready(READY_TIMEOUT).await;
     tokio::select! {
-        imported = import(&cluster, &held, &data_dir, cluster.id() == FOUNDER_ID) => imported
+        imported = import(&cluster, &local_storage, &data_dir, cluster.id() == FOUNDER_ID) => imported
             .map_err(data_folder_error)?,
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
-    observer.is_new.store(false, Ordering::Release);
-    boxed::spawn(report_lost_disks(cluster.clone(), held.clone()));
-    boxed::spawn(sweep(cluster.clone(), held, observer));
+    observer.is_first_start.store(false, Ordering::Release);
+    boxed::spawn(report_lost_disks(cluster.clone(), local_storage.clone()));
+    boxed::spawn(sweep(cluster.clone(), local_storage, observer));
     // Admit peers only after the import, because the founder imports its objects only while it is the sole member.
     if let Some(discovery) = discovery {
         discovery.admit_peers().await;
     }
-    if ready {
+    if is_ready {
         drop(tokio::time::timeout(FIRST_HEARTBEAT_TIMEOUT, wait_for_all_members(&cluster)).await);
     }
     let mut ticket = None;
-    if ready && prints_ticket {
-        let issued = cluster.ticket(TICKET_LIFETIME, JoinRole::Voter).await;
-        ticket = Some(issued.map_err(NodeError::Cluster)?.to_string());
+    if is_ready && prints_ticket {
+        let issued_ticket = cluster.ticket(TICKET_LIFETIME, JoinRole::Voter).await;
+        ticket = Some(issued_ticket.map_err(NodeError::Cluster)?.to_string());
     }
     let membership = Membership { id: cluster.id(), address: cluster.local_addr(), ticket };
     Ok((cluster, membership))
@@ -229,23 +230,24 @@ async fn wait_for_all_members(cluster: &Cluster) {
     }
 }
 
-/// Sets the memory limit of the cluster's object catalogue to `setting`, or to a default. The default takes the catalogue's current size
+/// Sets the memory limit of the cluster's object catalogue to `configured_limit`, or to a default. The default takes the catalogue's current size
 /// into account, so call this after importing existing objects.
-pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: &Storage) {
-    let default = || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
-    cluster.set_catalogue_limit(setting.unwrap_or_else(default));
+pub(super) fn limit_catalogue(cluster: &Cluster, configured_limit: Option<u64>, storage: &Storage) {
+    let default_limit =
+        || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
+    cluster.set_catalogue_limit(configured_limit.unwrap_or_else(default_limit));
 }
 
 /// Returns the default memory limit of the cluster's object catalogue: `capacity / 16`, clamped to between 16 MiB and 1 GiB.
 ///
-/// `found` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`, rounded up
+/// `current_bytes` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`, rounded up
 /// to a power of two. Rounding gives members the same limit even if they start at different times.
-fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
+fn default_catalogue_limit(capacity: u64, current_bytes: u64) -> u64 {
     // Concurrent PUTs can overshoot the limit slightly. This allowance keeps the overshoot from raising the limit at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;
-    let share = (capacity / 16).clamp(16 << 20, 1 << 30);
-    let needed = found.saturating_sub(EXCESS_BYTES);
-    if needed > share { needed.next_power_of_two() } else { share }
+    let base_limit = (capacity / 16).clamp(16 << 20, 1 << 30);
+    let needed_bytes = current_bytes.saturating_sub(EXCESS_BYTES);
+    if needed_bytes > base_limit { needed_bytes.next_power_of_two() } else { base_limit }
 }
 
 #[cfg(test)]

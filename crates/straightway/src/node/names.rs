@@ -8,8 +8,8 @@ use crate::public_address;
 use crate::state::NodeState;
 
 /// Returns the URL of the first data listener, or an empty string if there is none.
-pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
-    let scheme = if tls { "https" } else { "http" };
+pub(super) fn url(data: &[SocketAddr], uses_tls: bool) -> String {
+    let scheme = if uses_tls { "https" } else { "http" };
     data.first().map_or_else(String::new, |data| format!("{scheme}://{data}"))
 }
 
@@ -20,7 +20,7 @@ pub(super) fn host_name() -> String {
 
 /// Returns the URL that the startup output tells clients to use for `listener`.
 pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Option<PublicUrl> {
-    public_address::suggested_url(node, &authority(*listener?, &node.requests.hosts))
+    public_address::suggested_url(node, &authority(*listener?, &node.request_settings.hosts))
 }
 
 /// Guesses the `host:port` at which clients can reach `listener`. A wildcard address is replaced by the first of `hosts`, or else by the

@@ -61,8 +61,8 @@ pub(super) struct Watchdog(Option<Interval>);
 
 impl Watchdog {
     pub(super) fn new() -> Self {
-        Self(sd_notify::watchdog_enabled().map(|limit| {
-            let period = (limit / 3).max(Duration::from_millis(1));
+        Self(sd_notify::watchdog_enabled().map(|timeout| {
+            let period = (timeout / 3).max(Duration::from_millis(1));
             // Delay the first tick by one period. Each tick checks that the network threads' clocks have advanced, so an immediate tick
             // would report a stall.
             let mut ticks = interval_at(Instant::now() + period, period);

@@ -33,20 +33,20 @@ const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Reloader {
     reader: Arc<Reader>,
     /// The active settings as TOML. Settings that need a restart keep their startup values.
-    text: toml::Table,
+    settings_table: toml::Table,
     /// The disks in the active configuration, including failed ones.
     disks: Vec<DiskSettings>,
     /// The access tokens in the active configuration.
     tokens: Vec<TokenSettings>,
     /// The digests of the files that the active settings refer to, taken when each file was last applied.
-    contents: Contents,
+    file_digests: Contents,
 }
 
 /// Maps each file that the configuration refers to onto the digest of its content.
 type Contents = BTreeMap<NamedFile, [u8; 32]>;
 
-fn digest_named_files(text: &toml::Table) -> Contents {
-    let files = NamedFile::all(text).into_iter();
+fn digest_named_files(settings_table: &toml::Table) -> Contents {
+    let files = NamedFile::all(settings_table).into_iter();
     files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
 }
 
@@ -63,13 +63,13 @@ struct Reader {
 /// A reloaded configuration that has been validated but not yet applied.
 struct Checked {
     live: LiveSettings,
-    files: groups::StorageSettings,
-    text: toml::Table,
-    contents: Contents,
+    storage_settings: groups::StorageSettings,
+    settings_table: toml::Table,
+    file_digests: Contents,
     warnings: Vec<String>,
-    renewed: Option<LoadedCertificate>,
+    new_certificate: Option<LoadedCertificate>,
     /// The TLS configuration for connections to origins.
-    tls: Arc<rustls::ClientConfig>,
+    origin_tls: Arc<rustls::ClientConfig>,
 }
 
 /// Why settings cannot be used.
@@ -80,39 +80,47 @@ impl Reader {
     /// TLS certificate and returns `None`.
     fn read(&self, is_member: bool) -> Result<Option<Checked>, Fault> {
         let Some(sources) = &self.sources else {
-            self.certificate.as_ref().map_or(Ok(()), |held| held.reload())?;
+            self.certificate.as_ref().map_or(Ok(()), |certificate| certificate.reload())?;
             return Ok(None);
         };
-        let loaded = sources.read()?;
-        let warnings = loaded.warnings();
+        let config = sources.read()?;
+        let warnings = config.warnings();
         for warning in &warnings {
             tracing::warn!("{warning}");
         }
-        let text = loaded.to_table();
-        let contents = digest_named_files(&text);
-        let Settings { live, storage: files, .. } = loaded.settings;
+        let settings_table = config.to_table();
+        let file_digests = digest_named_files(&settings_table);
+        let Settings { live, storage: storage_settings, .. } = config.settings;
         check_exposure(&self.listeners, &live.access)?;
-        let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
-        let renewed = paths.map(LoadedCertificate::read).transpose()?;
-        let tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
-        Ok(Some(Checked { live, files, text, contents, warnings, renewed, tls }))
+        let certificate_paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
+        let new_certificate = certificate_paths.map(LoadedCertificate::read).transpose()?;
+        let origin_tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
+        Ok(Some(Checked {
+            live,
+            storage_settings,
+            settings_table,
+            file_digests,
+            warnings,
+            new_certificate,
+            origin_tls,
+        }))
     }
 }
 
 impl Reloader {
     pub(super) fn new(
-        origin: Option<(ConfigSources, toml::Table)>,
+        startup_config: Option<(ConfigSources, toml::Table)>,
         certificate: Option<Arc<RenewableCertificate>>,
         listeners: ListenerSettings,
         settings: &Settings,
     ) -> Self {
-        let (sources, text) = origin.unzip();
+        let (sources, settings_table) = startup_config.unzip();
         let reader = Arc::new(Reader { sources, certificate, listeners });
-        let text = text.unwrap_or_default();
+        let settings_table = settings_table.unwrap_or_default();
         Self {
             reader,
-            contents: digest_named_files(&text),
-            text,
+            file_digests: digest_named_files(&settings_table),
+            settings_table,
             disks: settings.storage.disks.clone(),
             tokens: settings.live.access.tokens.clone(),
         }
@@ -127,11 +135,11 @@ impl Reloader {
         loop {
             tokio::select! {
                 request = requests.recv() => {
-                    let Some(answer) = request else { return };
+                    let Some(reply_tx) = request else { return };
                     let outcome = self.reload(&node).await;
                     log_outcome(&outcome);
                     // Ignore a failed send, because the requester may have stopped waiting.
-                    let _ = answer.send(outcome);
+                    let _ = reply_tx.send(outcome);
                 }
                 () = sleep_until(next_check(CERT_CHECK_INTERVAL)) => self.reload_cert_if_changed().await,
             }
@@ -156,51 +164,67 @@ impl Reloader {
     async fn reload(&mut self, node: &Weak<NodeState>) -> ReloadOutcome {
         let is_member = node.upgrade().ok_or(ReloadError::Busy)?.cluster().is_some();
         let reader = self.reader.clone();
-        let read = spawn_blocking(move || reader.read(is_member)).await;
-        let read = read.map_err(|error| ReloadError::Refused(error.into()))?;
+        let read_result = spawn_blocking(move || reader.read(is_member)).await;
+        let read_result = read_result.map_err(|error| ReloadError::Refused(error.into()))?;
         // The node may have stopped meanwhile.
         let node = node.upgrade().ok_or(ReloadError::Busy)?;
-        let Some(checked) = read.map_err(ReloadError::Refused)? else {
+        let Some(new_config) = read_result.map_err(ReloadError::Refused)? else {
             return Ok(ReloadReport::default());
         };
-        let tokens = TokenChange::between(&self.tokens, &checked.live.access.tokens)
-            .map_err(|why| ReloadError::Refused(why.into()))?;
-        if self.only_adds_disks(&node, &checked.files) {
-            let added = node.storage.add_disks(&checked.files).boxed().await;
-            added.map_err(|error| ReloadError::Refused(error.into()))?;
-            self.disks.clone_from(&checked.files.disks);
+        let token_changes = TokenChange::between(&self.tokens, &new_config.live.access.tokens)
+            .map_err(|reason| ReloadError::Refused(reason.into()))?;
+        if self.only_adds_disks(&node, &new_config.storage_settings) {
+            let add_result = node.storage.add_disks(&new_config.storage_settings).boxed().await;
+            add_result.map_err(|error| ReloadError::Refused(error.into()))?;
+            self.disks.clone_from(&new_config.storage_settings.disks);
         }
-        self.apply(&node, checked, tokens)
+        self.apply(&node, new_config, token_changes)
     }
 
-    /// Whether the new storage settings `files` can be applied without a restart. They must keep every working disk, and the same first
+    /// Whether the new storage settings `storage_settings` can be applied without a restart. They must keep every working disk, and the same first
     /// disk, which determines the default data folder.
-    fn only_adds_disks(&self, node: &NodeState, files: &groups::StorageSettings) -> bool {
+    fn only_adds_disks(
+        &self,
+        node: &NodeState,
+        storage_settings: &groups::StorageSettings,
+    ) -> bool {
         let reports = node.storage.disk_reports();
-        let is_absent = |disk: &DiskSettings| {
+        let has_failed = |disk: &DiskSettings| {
             reports.iter().any(|report| report.path == disk.path && report.fault.is_some())
         };
-        self.disks.first() == files.disks.first()
-            && self.disks.iter().all(|disk| files.disks.contains(disk) || is_absent(disk))
+        self.disks.first() == storage_settings.disks.first()
+            && self
+                .disks
+                .iter()
+                .all(|disk| storage_settings.disks.contains(disk) || has_failed(disk))
     }
 
     fn apply(
         &mut self,
         node: &NodeState,
-        checked: Checked,
-        tokens: Vec<TokenChange>,
+        new_config: Checked,
+        token_changes: Vec<TokenChange>,
     ) -> ReloadOutcome {
-        let rewritten = self.changed_files(&checked.contents);
-        let mut changed = self.changed_settings(&checked.text);
-        changed.extend(rewritten.iter().map(|file| file.setting.clone()));
-        let (pending, applied): (Vec<String>, Vec<String>) =
-            changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
-        let Checked { live, files: _, text, contents, warnings, renewed, tls } = checked;
+        let changed_files = self.changed_files(&new_config.file_digests);
+        let mut changed_settings = self.changed_settings(&new_config.settings_table);
+        changed_settings.extend(changed_files.iter().map(|file| file.setting.clone()));
+        let (pending_settings, applied_settings): (Vec<String>, Vec<String>) = changed_settings
+            .into_iter()
+            .partition(|name| self.needs_restart(name, node, &new_config));
+        let Checked {
+            live,
+            storage_settings: _,
+            settings_table,
+            file_digests,
+            warnings,
+            new_certificate,
+            origin_tls,
+        } = new_config;
         // Destructure without `..`, so that a new reloadable setting causes a compile error until it is applied here. `certificate` is
-        // applied through `renewed`.
+        // applied through `new_certificate`.
         let LiveSettings {
             access,
-            pages,
+            cors_origins,
             routing,
             limits,
             certificate: _,
@@ -209,67 +233,81 @@ impl Reloader {
             access_log,
             serve_without_majority,
         } = live;
-        let format = node.access.set_format(access_log);
-        format.map_err(|error| ReloadError::Refused(error.into()))?;
+        let format_result = node.access_logger.set_format(access_log);
+        format_result.map_err(|error| ReloadError::Refused(error.into()))?;
 
         // No step below can fail, so a reload is never partly applied.
         node.set_protocols(&routing);
         node.client_lists.replace(&routing);
         node.tokens.replace(&access);
         self.tokens = access.tokens;
-        if let (Some(held), Some(renewed)) = (&self.reader.certificate, renewed) {
-            held.replace(renewed);
+        if let (Some(active_certificate), Some(new_certificate)) =
+            (&self.reader.certificate, new_certificate)
+        {
+            active_certificate.replace(new_certificate);
         }
-        if !pending.iter().any(|name| matches!(&**name, "route" | "mirror" | "origin")) {
-            node.set_routes(routing.routes, &tls);
+        if !pending_settings.iter().any(|name| matches!(&**name, "route" | "mirror" | "origin")) {
+            node.set_routes(routing.routes, &origin_tls);
         }
         node.set_limits(limits);
-        node.set_cors_origins(pages);
+        node.set_cors_origins(cors_origins);
         node.storage.set_zero_copy(zero_copy);
         node.storage.set_memory(memory);
         node.artifacts.set_serve_without_majority(serve_without_majority);
-        for name in &applied {
-            match text.get(name) {
-                Some(value) => drop(self.text.insert(name.clone(), value.clone())),
-                None => drop(self.text.remove(name)),
+        for name in &applied_settings {
+            match settings_table.get(name) {
+                Some(value) => drop(self.settings_table.insert(name.clone(), value.clone())),
+                None => drop(self.settings_table.remove(name)),
             }
         }
-        let is_in_force = |file: &NamedFile| !pending.contains(&file.setting);
-        self.contents.retain(|file, _| !is_in_force(file));
-        self.contents.extend(contents.into_iter().filter(|(file, _)| is_in_force(file)));
+        let is_applied = |file: &NamedFile| !pending_settings.contains(&file.setting);
+        self.file_digests.retain(|file, _| !is_applied(file));
+        self.file_digests.extend(file_digests.into_iter().filter(|(file, _)| is_applied(file)));
         let mut files: Vec<_> =
-            rewritten.into_iter().filter(is_in_force).map(|file| file.name).collect();
+            changed_files.into_iter().filter(is_applied).map(|file| file.name).collect();
         files.sort();
         files.dedup();
-        Ok(ReloadReport { changed: applied, needs_restart: pending, tokens, files, warnings })
+        Ok(ReloadReport {
+            changed: applied_settings,
+            needs_restart: pending_settings,
+            tokens: token_changes,
+            files,
+            warnings,
+        })
     }
 
-    /// Returns the files whose digest in `contents` has changed since they were last applied.
-    fn changed_files(&self, contents: &Contents) -> Vec<NamedFile> {
-        let known = contents.keys().filter(|file| self.contents.contains_key(*file));
-        known.filter(|file| self.contents.get(*file) != contents.get(*file)).cloned().collect()
+    /// Returns the files whose digest in `file_digests` has changed since they were last applied.
+    fn changed_files(&self, file_digests: &Contents) -> Vec<NamedFile> {
+        let known_files = file_digests.keys().filter(|file| self.file_digests.contains_key(*file));
+        known_files
+            .filter(|file| self.file_digests.get(*file) != file_digests.get(*file))
+            .cloned()
+            .collect()
     }
 
-    /// Returns the names of the settings whose value in `text` differs from the active value.
-    fn changed_settings(&self, text: &toml::Table) -> BTreeSet<String> {
-        let names = self.text.keys().chain(text.keys());
-        names.filter(|name| self.text.get(*name) != text.get(*name)).cloned().collect()
+    /// Returns the names of the settings whose value in `settings_table` differs from the active value.
+    fn changed_settings(&self, settings_table: &toml::Table) -> BTreeSet<String> {
+        let names = self.settings_table.keys().chain(settings_table.keys());
+        names
+            .filter(|name| self.settings_table.get(*name) != settings_table.get(*name))
+            .cloned()
+            .collect()
     }
 
     /// Whether a change to the setting `name` takes effect only after a restart.
-    fn needs_restart(&self, name: &str, node: &NodeState, checked: &Checked) -> bool {
+    fn needs_restart(&self, name: &str, node: &NodeState, new_config: &Checked) -> bool {
         // A cluster member needs a restart to gain its first origin, because cluster purges reach cached responses only if the member
         // started with routes.
         let lacks_purges = || node.cluster().is_some() && node.proxy().is_none();
         match name {
             // A listener cannot change between TLS and plain HTTP.
             "tls_cert" | "tls_key" => {
-                checked.live.certificate.is_some() != self.reader.certificate.is_some()
+                new_config.live.certificate.is_some() != self.reader.certificate.is_some()
             }
-            "cache" => !self.only_adds_disks(node, &checked.files),
+            "cache" => !self.only_adds_disks(node, &new_config.storage_settings),
             "origin" | "mirror" => lacks_purges(),
             // Routes without origins can always be reloaded, because they only control how uploaded objects are served.
-            "route" | "host_header" => lacks_purges() && checked.live.routing.has_origins(),
+            "route" | "host_header" => lacks_purges() && new_config.live.routing.has_origins(),
             name => !options::is_reloadable(name),
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct ListeningSockets {
 impl ListeningSockets {
     /// Adopts the sockets inherited from a service manager, and overwrites the addresses in `settings` with their actual addresses.
     pub(super) fn adopt(
-        inherited: InheritedSockets,
+        inherited_sockets: InheritedSockets,
         settings: &mut ListenerSettings,
     ) -> Result<Self, NodeError> {
         let adopt = |socket| {
@@ -36,15 +36,18 @@ impl ListeningSockets {
                 source,
             })
         };
-        let all = |sockets: Vec<_>| sockets.into_iter().map(adopt).collect::<Result<Vec<_>, _>>();
-        let InheritedSockets { data, plain, admin } = inherited;
-        let data = all(data)?;
-        let plain = all(plain)?;
+        let adopt_all =
+            |sockets: Vec<_>| sockets.into_iter().map(adopt).collect::<Result<Vec<_>, _>>();
+        let InheritedSockets { data, plain, admin } = inherited_sockets;
+        let data = adopt_all(data)?;
+        let plain = adopt_all(plain)?;
         let admin = admin.map(adopt).transpose()?;
         if let Some(admin) = &admin {
             settings.admin = bound_address(admin)?;
         }
-        for (sockets, addresses) in [(&data, &mut settings.data), (&plain, &mut settings.plain)] {
+        for (sockets, addresses) in
+            [(&data, &mut settings.data), (&plain, &mut settings.plain_data)]
+        {
             if !sockets.is_empty() {
                 *addresses = sockets.iter().map(bound_address).collect::<Result<_, _>>()?;
             }
@@ -55,7 +58,7 @@ impl ListeningSockets {
     /// Binds the configured data and S3 listeners, except for those inherited from a service manager.
     pub(super) async fn open(mut self, settings: &ListenerSettings) -> Result<Self, NodeError> {
         for (sockets, addresses) in
-            [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain)]
+            [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain_data)]
         {
             if sockets.is_empty() {
                 for address in addresses {
@@ -97,10 +100,12 @@ impl EarlyListeners {
 
     /// Stops answering startup health checks, and returns the admin and monitoring sockets.
     pub(super) async fn end(self) -> Result<(TcpListener, Option<TcpListener>), NodeError> {
-        let refused = |what| move |source| NodeError::System { what, source };
-        let admin = self.admin.end().await.map_err(refused("the admin listener"))?;
+        let system_error = |resource| move |source| NodeError::System { what: resource, source };
+        let admin = self.admin.end().await.map_err(system_error("the admin listener"))?;
         let monitor = match self.monitor {
-            Some(monitor) => Some(monitor.end().await.map_err(refused("the monitoring listener"))?),
+            Some(monitor) => {
+                Some(monitor.end().await.map_err(system_error("the monitoring listener"))?)
+            }
             None => None,
         };
         Ok((admin, monitor))
@@ -116,7 +121,7 @@ async fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
             Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
                 tokio::time::sleep(BIND_RETRY_TIMEOUT / 100).await;
             }
-            bound => return bound.map_err(|source| NodeError::Listen { address, source }),
+            result => return result.map_err(|source| NodeError::Listen { address, source }),
         }
     }
 }

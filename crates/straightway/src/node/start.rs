@@ -64,7 +64,7 @@ pub struct Ready {
     /// Properties of the cache file and the system. With several disks, sizes are sums.
     pub cache: CacheInfo,
     /// The number of disks in use.
-    pub(crate) disks: usize,
+    pub(crate) disk_count: usize,
     /// The state of the in-memory cache for large bodies at startup.
     pub memory: MemoryStats,
     /// The cluster that the node is a member of.
@@ -76,13 +76,13 @@ pub struct Ready {
 pub struct Node {
     state: Arc<NodeState>,
     ready: Ready,
-    pub(super) data: DataServer,
-    admin: AdminServer,
+    pub(super) data_server: DataServer,
+    admin_server: AdminServer,
     /// The background task that refetches kept files after they are lost.
-    keeping: JoinHandle<()>,
-    pulls: Option<SavedTables>,
+    keep_task: JoinHandle<()>,
+    saved_tables: Option<SavedTables>,
     /// The runtime of the cluster's connections.
-    runtime: Option<ClusterRuntime>,
+    cluster_runtime: Option<ClusterRuntime>,
 }
 
 /// Additional startup options for a node that runs as a standalone process.
@@ -91,7 +91,7 @@ pub(super) struct LaunchOptions {
     /// The sources from which a reload reads the configuration, and the configuration as it was at startup. A reload uses the latter to
     /// detect changes.
     pub(super) sources: Option<(ConfigSources, toml::Table)>,
-    pub(super) inherited: InheritedSockets,
+    pub(super) inherited_sockets: InheritedSockets,
 }
 
 impl Node {
@@ -100,9 +100,16 @@ impl Node {
         Self::start_with(settings, MoreSettings::default()).await
     }
 
-    /// Opens the cache and starts serving. Unlike [`Self::start`], also takes the additional settings in `more`.
-    pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
-        Box::pin(Self::start_from(Settings::new(settings, more), LaunchOptions::default())).await
+    /// Opens the cache and starts serving. Unlike [`Self::start`], also takes the additional settings in `extra_settings`.
+    pub async fn start_with(
+        settings: NodeSettings,
+        extra_settings: MoreSettings,
+    ) -> Result<Self, NodeError> {
+        Box::pin(Self::start_from(
+            Settings::new(settings, extra_settings),
+            LaunchOptions::default(),
+        ))
+        .await
     }
 
     /// Opens the cache and starts serving. `launch` supplies the configuration sources for reloads, and any sockets inherited from a
@@ -111,26 +118,28 @@ impl Node {
         mut settings: Settings,
         launch: LaunchOptions,
     ) -> Result<Self, NodeError> {
-        let LaunchOptions { sources, inherited } = launch;
-        let sockets = ListeningSockets::adopt(inherited, &mut settings.listeners)?;
-        let Settings { listeners, storage: files, events, live, .. } = &settings;
+        let LaunchOptions { sources, inherited_sockets } = launch;
+        let sockets = ListeningSockets::adopt(inherited_sockets, &mut settings.listeners)?;
+        let Settings { listeners, storage: storage_settings, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
         raise_open_file_limit();
-        let renewable = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
-        let renewable = renewable.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
-        let certificate = renewable.as_deref().map(RenewableCertificate::served);
-        let acceptor = renewable.as_ref().map(|renewable| renewable.acceptor(listeners.http1_only));
+        let renewable_cert = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
+        let renewable_cert = renewable_cert.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
+        let certificate = renewable_cert.as_deref().map(RenewableCertificate::served);
+        let acceptor = renewable_cert
+            .as_ref()
+            .map(|renewable_cert| renewable_cert.acceptor(listeners.http1_only));
         let acceptor = acceptor.transpose().map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
-        let encrypted_members = settings.cluster.is_some() && is_encrypted;
-        let tls = tls_config(&live.routing.routes, encrypted_members)
+        let members_use_tls = settings.cluster.is_some() && is_encrypted;
+        let origin_tls = tls_config(&live.routing.routes, members_use_tls)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Bind the ports first, so that a port conflict fails early. Opening the cache may take seconds and may format a file.
         let ListeningSockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
-        let early = EarlyListeners::begin(admin, listeners).await?;
-        let failed = |error: FeedError| NodeError::Feed(Box::new(error));
-        let name = events.node_name.clone().unwrap_or_else(host_name);
-        let feed = Feed::start(name, events.feed, events.optimizer).map_err(failed)?;
+        let early_listeners = EarlyListeners::begin(admin, listeners).await?;
+        let feed_error = |error: FeedError| NodeError::Feed(Box::new(error));
+        let node_name = events.node_name.clone().unwrap_or_else(host_name);
+        let feed = Feed::start(node_name, events.feed, events.optimizer).map_err(feed_error)?;
         let data_addresses = data.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let plain_addresses = plain.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer(), certificate.clone());
@@ -139,35 +148,36 @@ impl Node {
         } else {
             let events = Arc::new(CacheEvents::new(feed.observer()));
             let storage = open_storage(&settings, events).await?;
-            warn_of_member(&storage, &files.data_dir).await;
+            warn_of_member(&storage, &storage_settings.data_dir).await;
             storage
         };
         let ledger = open_ledger(&settings, &storage).await?;
-        let joined = match &settings.cluster {
+        let joined_cluster = match &settings.cluster {
             Some(cluster) => {
                 observer.member.use_ledger(&ledger);
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
 
-                let joined = join(config, &settings, &storage, &observer).await?;
-                let (_, (cluster, _)) = &joined;
-                limit_catalogue(cluster, files.catalogue_memory, &storage);
-                Some(joined)
+                let joined_cluster = join(config, &settings, &storage, &observer).await?;
+                let (_, (cluster, _)) = &joined_cluster;
+                limit_catalogue(cluster, storage_settings.catalogue_memory, &storage);
+                Some(joined_cluster)
             }
             None => None,
         };
-        let (runtime, joined) = joined.unzip();
-        let (cluster, membership) = joined.unzip();
+        let (cluster_runtime, joined_cluster) = joined_cluster.unzip();
+        let (cluster, membership) = joined_cluster.unzip();
         let workers = network_threads(listeners.workers);
         let access = access_logger(&settings)?;
-        let typed = sources.as_ref().map(|(sources, _)| sources);
-        let (reloads, requests) = ReloadHandle::new(typed.cloned());
-        let data_now = data_addresses.clone();
-        let plain_now = plain_addresses.clone();
-        let bound = ListenerSettings { data: data_now, plain: plain_now, ..listeners.clone() };
-        let addresses = NodeAddresses::new(typed, &bound, is_encrypted);
-        let reloader = Reloader::new(sources, renewable, bound, &settings);
+        let config_sources = sources.as_ref().map(|(sources, _)| sources);
+        let (reload_handle, reload_requests) = ReloadHandle::new(config_sources.cloned());
+        let bound_data = data_addresses.clone();
+        let bound_plain = plain_addresses.clone();
+        let bound_listeners =
+            ListenerSettings { data: bound_data, plain_data: bound_plain, ..listeners.clone() };
+        let addresses = NodeAddresses::new(config_sources, &bound_listeners, is_encrypted);
+        let reloader = Reloader::new(sources, renewable_cert, bound_listeners, &settings);
         let url = url(&data_addresses, is_encrypted);
-        let share = FirstShare::begin_if_needed(&settings, &storage);
+        let first_share = FirstShare::begin_if_needed(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
         observer.member.use_artifacts(&artifacts);
         let parts = NodeParts {
@@ -177,15 +187,15 @@ impl Node {
             certificate,
             cluster,
             feed,
-            access,
-            tls,
-            reloads,
+            access_logger: access,
+            origin_tls,
+            reload_handle,
             artifacts,
         };
-        let (admin_listener, monitor) = early.end().await?;
+        let (admin_listener, monitor) = early_listeners.end().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
-        let pulls = open_tables(&state, &data_dir).await;
+        let saved_tables = open_tables(&state, &data_dir).await;
         let ready = Ready {
             public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
@@ -196,20 +206,34 @@ impl Node {
             plain: plain_addresses,
             workers,
             cache: state.storage.info(),
-            disks: state.storage.disk_reports().iter().filter(|disk| disk.fault.is_none()).count(),
+            disk_count: state
+                .storage
+                .disk_reports()
+                .iter()
+                .filter(|disk| disk.fault.is_none())
+                .count(),
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
         let listeners = data_listeners(data, plain, s3, is_encrypted);
         let data = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
-        let share = OptionFuture::from(share.map(|share| share.copy(state.clone())));
+        let first_share =
+            OptionFuture::from(first_share.map(|first_share| first_share.copy(state.clone())));
         let admin = AdminServer::start(&state, admin_listener, monitor);
-        boxed::spawn(reloader.run(Arc::downgrade(&state), requests));
-        let keeping =
-            boxed::spawn(future::join(state.artifacts.clone().maintain(), share).map(drop));
+        boxed::spawn(reloader.run(Arc::downgrade(&state), reload_requests));
+        let keep_task =
+            boxed::spawn(future::join(state.artifacts.clone().maintain(), first_share).map(drop));
         state.artifacts.keeps.first_survey().await;
-        Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
+        Ok(Self {
+            state,
+            ready,
+            data_server: data,
+            admin_server: admin,
+            keep_task,
+            saved_tables,
+            cluster_runtime,
+        })
     }
 
     /// Returns the information collected at startup, such as the listener addresses.
@@ -231,23 +255,23 @@ impl Node {
     /// Shuts the node down gracefully. A keep-alive connection may send one more request until it has been idle for `reuse_grace`, which is
     /// capped at half the drain timeout.
     pub(super) async fn stop_with(self, reuse_grace: Duration) -> Result<(), NodeError> {
-        self.keeping.abort();
-        let began = Instant::now();
+        self.keep_task.abort();
+        let started_at = Instant::now();
         let drain_timeout = self.state.limits().drain_timeout;
-        let time_left = || drain_timeout.saturating_sub(began.elapsed());
-        self.data.stop(reuse_grace.min(drain_timeout / 2)).await;
+        let time_left = || drain_timeout.saturating_sub(started_at.elapsed());
+        self.data_server.stop(reuse_grace.min(drain_timeout / 2)).await;
         self.state.deliveries.finish(time_left()).await;
-        if let Some(pulls) = self.pulls {
-            pulls.close().await;
+        if let Some(saved_tables) = self.saved_tables {
+            saved_tables.close().await;
         }
         if let Some(cluster) = self.state.cluster() {
             cluster.stop().await;
         }
-        drop(self.runtime);
+        drop(self.cluster_runtime);
         let state = self.state.clone();
         // Stopping the event feed disconnects its subscribers, which blocks for up to a second.
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
-        self.admin.stop().await;
+        self.admin_server.stop().await;
         self.state.deliveries.finish(time_left()).await;
         self.state
             .storage
@@ -266,16 +290,20 @@ async fn open_storage(
 }
 
 async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteLedger>, NodeError> {
-    let files = &settings.storage;
-    let folder = settings
-        .cluster
-        .as_ref()
-        .map(|_| MemberFolder { path: files.data_dir.clone(), is_cache_given_up: files.format });
+    let storage_settings = &settings.storage;
+    let folder = settings.cluster.as_ref().map(|_| MemberFolder {
+        path: storage_settings.data_dir.clone(),
+        is_cache_given_up: storage_settings.format,
+    });
     SiteLedger::open(storage.keep_storage(), folder.as_ref()).await.map_err(ledger_failure)
 }
 
-fn network_threads(wanted: usize) -> usize {
-    if wanted == 0 { available_parallelism().map_or(1, usize::from) } else { wanted }
+fn network_threads(configured_threads: usize) -> usize {
+    if configured_threads == 0 {
+        available_parallelism().map_or(1, usize::from)
+    } else {
+        configured_threads
+    }
 }
 
 fn access_logger(settings: &Settings) -> Result<AccessLogger, NodeError> {
@@ -316,10 +344,12 @@ async fn open_artifacts(
     cluster: Option<&Cluster>,
 ) -> Result<Arc<Artifacts>, NodeError> {
     let mut link: Option<Arc<dyn ClusterLink>> = None;
-    if let Some((cluster, member)) = cluster.zip(settings.cluster.as_ref()) {
+    if let Some((cluster, cluster_settings)) = cluster.zip(settings.cluster.as_ref()) {
         check_keeps(cluster, storage, &settings.storage).await.map_err(NodeError::Cluster)?;
-        let replication =
-            ReplicationSettings { copies: member.copies, repair_after: member.repair_after };
+        let replication = ReplicationSettings {
+            copies: cluster_settings.copies,
+            repair_after: cluster_settings.repair_after,
+        };
         link = Some(Arc::new(RaftLink {
             cluster: cluster.clone(),
             storage: storage.clone(),

@@ -44,7 +44,7 @@ pub(crate) enum RestLocation {
 /// yields an error instead of a truncated 200.
 pub(crate) struct ArrivingObject {
     /// The first bytes.
-    pub(crate) first: Bytes,
+    pub(crate) first_chunk: Bytes,
     /// The source of the remaining bytes.
     pub(crate) source: Box<dyn BodySource>,
 }

@@ -23,19 +23,19 @@ impl<'a> WriteCondition<'a> {
         self.0.is_none()
     }
 
-    /// Evaluates the preconditions against the `stored` object, which is `None` if the key does not exist. The caller must ensure that the
+    /// Evaluates the preconditions against the `stored_meta` object, which is `None` if the key does not exist. The caller must ensure that the
     /// object is not replaced between this check and the write.
     ///
     /// # Errors
     /// Returns [`ObjectError::Precondition`] if a precondition fails.
-    pub(super) fn evaluate(self, stored: Option<&ObjectMeta>) -> Result<(), ObjectError> {
+    pub(super) fn evaluate(self, stored_meta: Option<&ObjectMeta>) -> Result<(), ObjectError> {
         let Some(headers) = self.0 else { return Ok(()) };
-        let tag = stored.map(etag::of);
-        let current = stored.zip(tag.as_ref()).map(|(meta, tag)| Current {
+        let tag = stored_meta.map(etag::of);
+        let validators = stored_meta.zip(tag.as_ref()).map(|(meta, tag)| Current {
             etag: tag.as_bytes(),
             last_modified_ms: meta.last_modified_ms,
         });
-        match conditional::evaluate(Action::Change, headers, current) {
+        match conditional::evaluate(Action::Change, headers, validators) {
             Outcome::Proceed => Ok(()),
             Outcome::NotModified | Outcome::Failed => Err(ObjectError::Precondition),
         }

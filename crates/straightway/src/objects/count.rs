@@ -21,11 +21,11 @@ const BATCH_RESPONSES: usize = 3000;
 /// A number of responses or objects.
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCount {
-    pub(crate) found: u64,
-    /// Whether the count is incomplete, so that there may be more than `found`.
+    pub(crate) total: u64,
+    /// Whether the count is incomplete, so that there may be more than `total`.
     pub(crate) is_partial: bool,
     /// The cluster members that did not respond, so that their caches are missing from the count.
-    pub(crate) missing: Vec<MissingMember>,
+    pub(crate) missing_members: Vec<MissingMember>,
 }
 
 /// Selects the cached origin responses to count for a purge: by key, prefix or tag.
@@ -48,8 +48,8 @@ pub(super) struct CountBatch {
 }
 
 impl CountScope {
-    pub(super) fn from_purge(what: &Purge) -> Self {
-        match what {
+    pub(super) fn from_purge(target: &Purge) -> Self {
+        match target {
             Purge::Key(key) => Self::Key(key.clone()),
             Purge::Prefix(prefix) => Self::Prefix(prefix.clone()),
             Purge::Tag(tag) => Self::Tag(tag.clone()),
@@ -60,15 +60,16 @@ impl CountScope {
     /// Counts the responses in this scope, for at most [`COUNT_TIMEOUT`].
     pub(super) async fn count(&self, storage: &Storage) -> ObjectCount {
         let deadline = Instant::now() + COUNT_TIMEOUT;
-        let mut found = 0;
+        let mut total = 0;
         let mut cursor = Some(0);
-        while let Some(from) = cursor.filter(|_| Instant::now() < deadline)
-            && let Ok(Ok(batch)) = timeout_at(deadline, self.next_batch(storage, from)).await
+        while let Some(batch_cursor) = cursor.filter(|_| Instant::now() < deadline)
+            && let Ok(Ok(batch)) =
+                timeout_at(deadline, self.next_batch(storage, batch_cursor)).await
         {
-            found += batch.hashes.len() as u64;
+            total += batch.hashes.len() as u64;
             cursor = batch.cursor;
         }
-        ObjectCount { found, is_partial: cursor.is_some(), missing: Vec::new() }
+        ObjectCount { total, is_partial: cursor.is_some(), missing_members: Vec::new() }
     }
 
     /// Scans the next batch of matching responses, starting at `cursor`. Pass 0 for the first batch.

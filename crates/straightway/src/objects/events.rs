@@ -20,7 +20,9 @@ impl CacheEvents {
 impl Observer for CacheEvents {
     fn stored(&self, key: &str, meta: &ObjectMeta) {
         // Hide the internal entry that lists a URL's `Vary` variants. It is recognized by its empty body and immediate expiry.
-        let is_hidden = || meta.len == 0 && meta.expires_ms.is_some_and(|at| at <= meta.stored_ms);
+        let is_hidden = || {
+            meta.len == 0 && meta.expires_ms.is_some_and(|expires_ms| expires_ms <= meta.stored_ms)
+        };
         if let Some(name) = name_of_key(key)
             && !(is_url(key) && is_hidden())
         {
@@ -28,16 +30,16 @@ impl Observer for CacheEvents {
         }
     }
 
-    fn removed(&self, key: &str, why: Removal) {
+    fn removed(&self, key: &str, reason: Removal) {
         if let Some(name) = name_of_key(key) {
-            self.0.removed(name, why);
+            self.0.removed(name, reason);
         }
     }
 
-    fn purged(&self, what: &Purge) {
-        match what {
+    fn purged(&self, target: &Purge) {
+        match target {
             Purge::Key(key) => self.0.purged(&Purge::Key(url_of_key(key).to_owned())),
-            what => self.0.purged(what),
+            target => self.0.purged(target),
         }
     }
 }

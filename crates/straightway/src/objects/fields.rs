@@ -47,7 +47,7 @@ pub(crate) struct TooLong;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredFields {
     /// Header names and values. A name may occur more than once.
-    pub(crate) list: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether another version of the object may have been stored in the same second. If so, `Last-Modified` is not a strong validator.
     pub(crate) shared_second: bool,
 }
@@ -56,9 +56,9 @@ impl StoredFields {
     /// Encodes the headers for storage. The result is empty if there are no headers and `shared_second` is false.
     pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
         let mut bytes = BytesMut::new();
-        for (name, value) in &self.list {
-            if let Some(at) = COMMON_HEADERS.iter().position(|common| common == name) {
-                put_record(&mut bytes, kind_of(at), &[value.as_bytes()])?;
+        for (name, value) in &self.headers {
+            if let Some(index) = COMMON_HEADERS.iter().position(|common| common == name) {
+                put_record(&mut bytes, kind_of(index), &[value.as_bytes()])?;
             } else {
                 let name = name.as_str().as_bytes();
                 let len = u8::try_from(name.len()).map_err(|_| TooLong)?;
@@ -73,26 +73,26 @@ impl StoredFields {
 
     /// Decodes headers written by [`Self::encode`]. Skips unknown record kinds, and returns no headers for an unknown format version.
     pub(crate) fn decode(bytes: &Bytes) -> Self {
-        let mut fields = Self::default();
-        let Some((&VERSION, mut rest)) = bytes.split_first() else { return fields };
-        while let Some((&[kind, low, high], tail)) = rest.split_first_chunk() {
-            let len = usize::from(u16::from_le_bytes([low, high]));
+        let mut stored_headers = Self::default();
+        let Some((&VERSION, mut rest)) = bytes.split_first() else { return stored_headers };
+        while let Some((&[kind, len_low, len_high], tail)) = rest.split_first_chunk() {
+            let len = usize::from(u16::from_le_bytes([len_low, len_high]));
             let Some((payload, tail)) = tail.split_at_checked(len) else { break };
             rest = tail;
             if kind == KIND_SHARED_SECOND {
-                fields.shared_second = true;
+                stored_headers.shared_second = true;
             } else if let Some((name, value)) = decode_field(kind, payload)
                 && let Ok(value) = HeaderValue::from_maybe_shared(bytes.slice_ref(value))
             {
-                fields.list.push((name, value));
+                stored_headers.headers.push((name, value));
             }
         }
-        fields
+        stored_headers
     }
 
     /// Returns all `Content-Encoding` values joined by commas, or an empty string if there are none.
     pub(crate) fn content_encoding(&self) -> String {
-        let lines = self.list.iter().filter(|(name, _)| *name == CONTENT_ENCODING);
+        let lines = self.headers.iter().filter(|(name, _)| *name == CONTENT_ENCODING);
         let lines: Vec<_> = lines.filter_map(|(_, coding)| coding.to_str().ok()).collect();
         lines.join(", ")
     }
@@ -112,8 +112,8 @@ fn put_record(bytes: &mut BytesMut, kind: u8, payload: &[&[u8]]) -> Result<(), T
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the list is far shorter than 128 names")]
-const fn kind_of(at: usize) -> u8 {
-    at as u8 + 1
+const fn kind_of(index: usize) -> u8 {
+    index as u8 + 1
 }
 
 fn decode_field(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
@@ -149,7 +149,7 @@ mod tests {
             shared_second: bool,
             unknown in (kind_of(COMMON_HEADERS.len())..=u8::MAX, prop::collection::vec(any::<u8>(), 0..40)),
         ) {
-            let fields = StoredFields { list, shared_second };
+            let fields = StoredFields { headers: list, shared_second };
             let bytes = fields.encode().expect("short");
             prop_assert_eq!(bytes.is_empty(), fields == StoredFields::default());
             prop_assert_eq!(&StoredFields::decode(&bytes), &fields);
@@ -174,7 +174,10 @@ mod tests {
     #[test]
     fn fields_over_the_limit_of_the_store_are_refused() {
         let fields = |len| StoredFields {
-            list: vec![(http::header::LINK, HeaderValue::try_from("x".repeat(len)).expect("text"))],
+            headers: vec![(
+                http::header::LINK,
+                HeaderValue::try_from("x".repeat(len)).expect("text"),
+            )],
             shared_second: false,
         };
         // One byte of version, three before the payload.
@@ -188,7 +191,7 @@ mod tests {
     #[test]
     fn the_encoding_stays_as_it_is() {
         let fields = StoredFields {
-            list: vec![
+            headers: vec![
                 (http::header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
                 (HeaderName::from_static("x-a"), HeaderValue::from_static("b")),
             ],

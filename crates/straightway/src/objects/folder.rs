@@ -25,7 +25,7 @@ pub(crate) struct FolderPage {
     /// The objects and folders, in the order of their keys.
     pub(crate) children: Vec<FolderEntry>,
     /// The cursor of the next page, or `None` on the last page.
-    pub(crate) next: Option<String>,
+    pub(crate) next_cursor: Option<String>,
 }
 
 /// An entry in a folder listing: an object or a subfolder.
@@ -49,44 +49,47 @@ impl Objects {
         let deadline = Instant::now() + MAX_PAGE_TIME;
         let mut children: Vec<FolderEntry> = Vec::new();
         // The most recently handled subfolder. Its remaining keys are skipped.
-        let mut passed: Option<String> = None;
-        let mut place = after.map(str::to_owned);
-        let mut from = place.as_deref().map(|place| resume_key(prefix, place));
+        let mut last_subfolder: Option<String> = None;
+        let mut cursor = after.map(str::to_owned);
+        let mut resume_after = cursor.as_deref().map(|cursor| resume_key(prefix, cursor));
         loop {
-            let keys = self.sorted_keys(prefix, from.as_deref(), BATCH_KEYS).await?;
+            let keys = self.sorted_keys(prefix, resume_after.as_deref(), BATCH_KEYS).await?;
             for key in &keys {
-                let rest = key.strip_prefix(prefix).unwrap_or_default();
-                let folder = rest.split_once('/').map(|(folder, _)| folder);
+                let relative_key = key.strip_prefix(prefix).unwrap_or_default();
+                let folder = relative_key.split_once('/').map(|(folder, _)| folder);
                 // Skip a key equal to `prefix`, which some clients store as a folder placeholder. Also skip keys in a subfolder that was
                 // already handled.
-                if rest.is_empty() || folder.is_some() && folder == passed.as_deref() {
+                if relative_key.is_empty()
+                    || folder.is_some() && folder == last_subfolder.as_deref()
+                {
                     continue;
                 }
-                let found = self.stat(key).await?;
-                if found.is_some() && children.len() >= limit {
-                    return Ok(FolderPage { children, next: place });
+                let meta = self.stat(key).await?;
+                if meta.is_some() && children.len() >= limit {
+                    return Ok(FolderPage { children, next_cursor: cursor });
                 }
                 let is_hidden = prefix.is_empty()
-                    && found.is_none()
+                    && meta.is_none()
                     && folder.is_some_and(|name| RESPONSE_KEY_PREFIXES.contains(&name));
-                place = Some(rest.to_owned());
-                if let Some(name) = folder.filter(|_| found.is_some() || is_hidden) {
-                    place = Some(format!("{name}/"));
-                    passed = Some(name.to_owned());
+                cursor = Some(relative_key.to_owned());
+                if let Some(name) = folder.filter(|_| meta.is_some() || is_hidden) {
+                    cursor = Some(format!("{name}/"));
+                    last_subfolder = Some(name.to_owned());
                 }
-                if let Some(object) = found {
-                    let name = folder.unwrap_or(rest).to_owned();
+                if let Some(object) = meta {
+                    let name = folder.unwrap_or(relative_key).to_owned();
                     children.push(FolderEntry { name, object: folder.is_none().then_some(object) });
                 }
                 // Check the deadline only after handling a key, so that every page advances the cursor.
                 if Instant::now() >= deadline {
-                    return Ok(FolderPage { children, next: place });
+                    return Ok(FolderPage { children, next_cursor: cursor });
                 }
             }
             let Some(last) = keys.last().filter(|_| keys.len() >= BATCH_KEYS) else {
-                return Ok(FolderPage { children, next: None });
+                return Ok(FolderPage { children, next_cursor: None });
             };
-            from = place.as_deref().map(|place| resume_key(prefix, place)).max(Some(last.clone()));
+            resume_after =
+                cursor.as_deref().map(|cursor| resume_key(prefix, cursor)).max(Some(last.clone()));
         }
     }
 
@@ -103,11 +106,11 @@ impl Objects {
     }
 }
 
-/// Converts the cursor `place` into the key after which a listing resumes. If `place` is a subfolder, returns the last possible key in it,
+/// Converts the cursor `cursor` into the key after which a listing resumes. If `cursor` is a subfolder, returns the last possible key in it,
 /// so that its contents are skipped.
-fn resume_key(prefix: &str, place: &str) -> String {
-    let mut key = format!("{prefix}{place}");
-    if place.ends_with('/') {
+fn resume_key(prefix: &str, cursor: &str) -> String {
+    let mut key = format!("{prefix}{cursor}");
+    if cursor.ends_with('/') {
         key.push(MAX_CHAR);
     }
     key

@@ -152,13 +152,13 @@ impl Objects {
         }
     }
 
-    /// Counts the cached origin responses that the purge `what` affects, stopping after a few seconds. A key also matches all variants of
+    /// Counts the cached origin responses that the purge `target` affects, stopping after a few seconds. A key also matches all variants of
     /// its URL.
-    pub(crate) async fn count_responses(&self, what: &Purge) -> ObjectCount {
+    pub(crate) async fn count_responses(&self, target: &Purge) -> ObjectCount {
         match self {
-            _ if !may_cover_responses(what) => ObjectCount::default(),
-            Self::Local(local) => local.count(&CountScope::from_purge(what)).await,
-            Self::Cluster(member) => member.count(&CountScope::from_purge(what)).await,
+            _ if !may_cover_responses(target) => ObjectCount::default(),
+            Self::Local(local) => local.count(&CountScope::from_purge(target)).await,
+            Self::Cluster(member) => member.count(&CountScope::from_purge(target)).await,
         }
     }
 
@@ -177,17 +177,17 @@ impl Objects {
         }
     }
 
-    /// Returns up to `at_most` keys that start with `prefix` and sort after `after`, in order. The result may include keys whose objects no
+    /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order. The result may include keys whose objects no
     /// longer exist.
     pub(super) async fn sorted_keys(
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Result<Vec<String>, ObjectError> {
         match self {
-            Self::Local(local) => local.sorted_keys(prefix, after, at_most).await,
-            Self::Cluster(member) => Ok(member.sorted_keys(prefix, after, at_most)),
+            Self::Local(local) => local.sorted_keys(prefix, after, limit).await,
+            Self::Cluster(member) => Ok(member.sorted_keys(prefix, after, limit)),
         }
     }
 }

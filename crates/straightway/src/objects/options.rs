@@ -16,5 +16,5 @@ pub(crate) struct ObjectOptions {
     pub(crate) tags: Vec<String>,
     /// The headers to return when the object is read. The flag `fields.shared_second` (another version may have been stored in the same
     /// second) is not set until the object is stored.
-    pub(crate) fields: StoredFields,
+    pub(crate) stored_headers: StoredFields,
 }

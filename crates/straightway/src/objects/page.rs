@@ -12,7 +12,7 @@ pub(crate) struct ObjectPage {
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) cursor: Option<PageCursor>,
     /// The cluster members that did not respond, so their cached responses are missing from the page.
-    pub(crate) missing: Vec<MissingMember>,
+    pub(crate) missing_members: Vec<MissingMember>,
 }
 
 /// A pagination cursor. The client receives it as JSON, and sends it back to request the next page.

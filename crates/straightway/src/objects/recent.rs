@@ -27,11 +27,11 @@ const KEY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.
 #[derive(Debug)]
 pub(super) struct RecentKeys {
-    recent: Mutex<Recent>,
-    turns: Box<[Turns<()>]>,
+    hashes: Mutex<Recent>,
+    key_locks: Box<[Turns<()>]>,
     /// One second after startup. Until then, any write may get the same timestamp as a version from the previous run. `None` if the cache
     /// started empty.
-    started: Option<Instant>,
+    ambiguous_until: Option<Instant>,
 }
 
 /// A guard held while an object version is committed. Other writes to the same key wait until it is dropped, so versions are stored in the
@@ -40,17 +40,17 @@ pub(super) struct RecentKeys {
 pub(super) struct PendingVersion<'a> {
     /// Whether an earlier version of the object may have the same `Last-Modified` second as this version.
     pub(super) shares_second: bool,
-    _turn: Option<Turn<'a, ()>>,
+    _key_guard: Option<Turn<'a, ()>>,
 }
 
 impl RecentKeys {
-    /// Creates an empty tracker at startup. `is_new` is true if the cache has no objects from an earlier run.
-    pub(super) fn new(is_new: bool) -> Self {
+    /// Creates an empty tracker at startup. `is_cache_empty` is true if the cache has no objects from an earlier run.
+    pub(super) fn new(is_cache_empty: bool) -> Self {
         let now = Instant::now();
         Self {
-            recent: Mutex::new(Recent::new(now)),
-            turns: (0..LOCK_SHARDS).map(|_| Turns::default()).collect(),
-            started: (!is_new).then(|| now + Duration::from_secs(1)),
+            hashes: Mutex::new(Recent::new(now)),
+            key_locks: (0..LOCK_SHARDS).map(|_| Turns::default()).collect(),
+            ambiguous_until: (!is_cache_empty).then(|| now + Duration::from_secs(1)),
         }
     }
 
@@ -61,41 +61,41 @@ impl RecentKeys {
         key.hash(&mut hasher);
         let hash = hasher.finish();
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
-        let turn = self.turns[hash as usize % LOCK_SHARDS].lock();
-        let turn = timeout(KEY_LOCK_TIMEOUT, turn).await.ok();
+        let key_guard = self.key_locks[hash as usize % LOCK_SHARDS].lock();
+        let key_guard = timeout(KEY_LOCK_TIMEOUT, key_guard).await.ok();
         let now = Instant::now();
-        let is_again = self.recent.lock().check_and_insert(hash, now);
-        let shares_second = is_again || self.started.is_some_and(|until| now < until);
-        PendingVersion { shares_second, _turn: turn }
+        let is_recent = self.hashes.lock().check_and_insert(hash, now);
+        let shares_second = is_recent || self.ambiguous_until.is_some_and(|until| now < until);
+        PendingVersion { shares_second, _key_guard: key_guard }
     }
 }
 
 /// The hashes of the keys written in the current and the previous [`WINDOW`].
 #[derive(Debug)]
 struct Recent {
-    began: Instant,
+    window_start: Instant,
     current: HashSet<u64>,
     previous: HashSet<u64>,
 }
 
 impl Recent {
-    fn new(began: Instant) -> Self {
-        Self { began, current: HashSet::new(), previous: HashSet::new() }
+    fn new(window_start: Instant) -> Self {
+        Self { window_start, current: HashSet::new(), previous: HashSet::new() }
     }
 
-    fn check_and_insert(&mut self, key: u64, now: Instant) -> bool {
-        let age = now.saturating_duration_since(self.began);
+    fn check_and_insert(&mut self, key_hash: u64, now: Instant) -> bool {
+        let age = now.saturating_duration_since(self.window_start);
         if age >= WINDOW {
-            let last = std::mem::take(&mut self.current);
-            self.previous = if age < 2 * WINDOW { last } else { HashSet::new() };
-            self.began = now;
+            let last_window = std::mem::take(&mut self.current);
+            self.previous = if age < 2 * WINDOW { last_window } else { HashSet::new() };
+            self.window_start = now;
         }
         if self.current.len() >= MAX_KEYS {
             return true;
         }
         // A full window may have left this key out.
         let is_previous_full = self.previous.len() >= MAX_KEYS;
-        !self.current.insert(key) || is_previous_full || self.previous.contains(&key)
+        !self.current.insert(key_hash) || is_previous_full || self.previous.contains(&key_hash)
     }
 }
 

@@ -11,18 +11,18 @@ use crate::storage::Storage;
 /// The time limit for a scan of all objects.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. May include keys whose objects no longer exist.
+/// Returns up to `limit` sorted keys that start with `prefix` and come after `after`. May include keys whose objects no longer exist.
 pub(super) async fn keys(
     storage: &Storage,
     prefix: &str,
     after: Option<&str>,
-    at_most: usize,
+    limit: usize,
 ) -> Result<Vec<String>, ObjectError> {
     // Skip the internal keys of cluster objects, which sort before all other keys.
     let after = after.max(Some(AFTER_OBJECTS));
-    match storage.sorted_keys(prefix, after, at_most).await {
+    match storage.sorted_keys(prefix, after, limit).await {
         Some(keys) => Ok(keys),
-        None => keys_by_full_scan(storage, prefix, after, at_most).await,
+        None => keys_by_full_scan(storage, prefix, after, limit).await,
     }
 }
 
@@ -31,7 +31,7 @@ async fn keys_by_full_scan(
     storage: &Storage,
     prefix: &str,
     after: Option<&str>,
-    at_most: usize,
+    limit: usize,
 ) -> Result<Vec<String>, ObjectError> {
     let mut keys = BTreeSet::new();
     let mut walk = storage.walk_prefix(prefix, 0).await;
@@ -42,7 +42,7 @@ async fn keys_by_full_scan(
         let key = next?.key;
         if key.starts_with(prefix) && Some(key.as_str()) > after {
             keys.insert(key);
-            if keys.len() > at_most {
+            if keys.len() > limit {
                 keys.pop_last();
             }
         }

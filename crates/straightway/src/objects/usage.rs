@@ -28,21 +28,22 @@ pub(crate) async fn survey(
     storage: Storage,
     routes: Arc<Routes>,
     (prefix, host): (String, String),
-    counted: SurveyScope,
+    scope: SurveyScope,
 ) -> Result<UsageSurvey, String> {
     run_exclusively(move || {
-        let mut counting = UsageCounter::new(&routes, &prefix, &host);
-        let is_whole = storage.measure(
-            &counting.ranges(),
+        let mut counter = UsageCounter::new(&routes, &prefix, &host);
+        let is_complete = storage.measure(
+            &counter.ranges(),
             UsageCounter::needs_attributes,
             |key, bytes, attributes| {
-                if is_url(key) || (counted == SurveyScope::All && !is_object_key(key)) {
-                    counting.add(key, bytes, attributes);
+                if is_url(key) || (scope == SurveyScope::All && !is_object_key(key)) {
+                    counter.add(key, bytes, attributes);
                 }
             },
         );
-        let failed = "the cache file could not be read; try again, and look at the node's log";
-        if is_whole { Ok(counting.finish()) } else { Err(failed.to_owned()) }
+        let error_message =
+            "the cache file could not be read; try again, and look at the node's log";
+        if is_complete { Ok(counter.finish()) } else { Err(error_message.to_owned()) }
     })
     .await
 }
@@ -52,10 +53,10 @@ pub(crate) async fn survey(
 pub(super) async fn run_exclusively(
     survey: impl FnOnce() -> Result<UsageSurvey, String> + Send + 'static,
 ) -> Result<UsageSurvey, String> {
-    let turn = SCAN_LOCK.acquire().await;
-    let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+    let permit = SCAN_LOCK.acquire().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
         survey()
     });
-    done.await.map_err(|error| format!("the survey was interrupted ({error}); try again"))?
+    task.await.map_err(|error| format!("the survey was interrupted ({error}); try again"))?
 }

@@ -13,17 +13,17 @@ use super::socket::{MIN_PROBE, ProbeError, bind};
 /// Interval between checks of the stop flag.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Answers probes until `stop` is set. Calls `ready` with the address once it listens.
+/// Answers probes until `stop` is set. Calls `on_ready` with the address once it listens.
 ///
 /// # Errors
 /// [`ProbeError::Bind`], [`ProbeError::Packet`].
 pub fn listen(
     address: SocketAddr,
     stop: &AtomicBool,
-    ready: impl FnOnce(SocketAddr),
+    on_ready: impl FnOnce(SocketAddr),
 ) -> Result<(), ProbeError> {
     let socket = bind(address)?;
-    ready(socket.local_addr().map_err(|source| ProbeError::Bind { address, source })?);
+    on_ready(socket.local_addr().map_err(|source| ProbeError::Bind { address, source })?);
     answer(Arc::new(socket), stop)
 }
 
@@ -38,25 +38,25 @@ fn answer(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
         ..ReceiveOptions::default()
     };
     let mut receiver = BatchReceiver::new(socket, options)?;
-    let mut askers = Vec::new();
+    let mut reply_addresses = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         receiver.receive(STOP_CHECK_INTERVAL)?;
         let probes = || receiver.datagrams().filter(|probe| probe.bytes.len() >= MIN_PROBE);
         // Use one buffer for all replies in this batch.
-        let mut answers = Arena::new(pool.acquire(probes().count() * MIN_PROBE)?);
-        askers.clear();
+        let mut replies = Arena::new(pool.acquire(probes().count() * MIN_PROBE)?);
+        reply_addresses.clear();
         for probe in probes() {
             let Ok(Message { from, to, packet }) = Message::parse(probe.bytes) else { continue };
             let PacketType::Control(Control::Heartbeat(heartbeat)) = packet else { continue };
             let reply = PacketType::Control(Control::HeartbeatReply(heartbeat.reply(to)));
-            answers.push_with(|room| Message::new(to, from, reply).write_to(room))?;
-            askers.push(probe.from);
+            replies.push_with(|buffer| Message::new(to, from, reply).write_to(buffer))?;
+            reply_addresses.push(probe.from);
         }
-        for (to, answer) in askers.iter().zip(answers.finish().iter()) {
-            if let Err(answer) = sender.push(*to, answer) {
+        for (to, reply_packet) in reply_addresses.iter().zip(replies.finish().iter()) {
+            if let Err(reply_packet) = sender.push(*to, reply_packet) {
                 sender.try_flush()?;
                 // If the queue is still full after the flush, drop the reply, as a congested network would.
-                drop(sender.push(*to, answer));
+                drop(sender.push(*to, reply_packet));
             }
         }
         sender.try_flush()?;

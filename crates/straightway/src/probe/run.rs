@@ -68,13 +68,14 @@ pub struct SizeReport {
 impl Report {
     /// Returns the round-trip times of all probe sizes combined.
     pub fn round_trips(&self) -> RoundTrips {
-        let all = self.sizes.iter().flat_map(|size| size.tally.round_trips().sorted_ns().to_vec());
-        RoundTrips::new(all.collect())
+        let times_ns =
+            self.sizes.iter().flat_map(|size| size.tally.round_trips().sorted_ns().to_vec());
+        RoundTrips::new(times_ns.collect())
     }
 
-    /// Sums a counter over all probe sizes. `of` selects the counter, for example [`Tally::lost`].
-    pub fn total(&self, of: impl Fn(&Tally) -> u64) -> u64 {
-        self.sizes.iter().map(|size| of(&size.tally)).sum()
+    /// Sums a counter over all probe sizes. `counter` selects the counter, for example [`Tally::lost`].
+    pub fn total(&self, counter: impl Fn(&Tally) -> u64) -> u64 {
+        self.sizes.iter().map(|size| counter(&size.tally)).sum()
     }
 }
 
@@ -129,9 +130,9 @@ struct Prober {
 
 impl Prober {
     fn new(target: SocketAddr) -> Result<Self, ProbeError> {
-        let any: SocketAddr =
+        let wildcard_address: SocketAddr =
             if target.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
-        let socket = Arc::new(bind(any)?);
+        let socket = Arc::new(bind(wildcard_address)?);
         let pool = BufferPool::new(PoolConfig { name: "probe", ..PoolConfig::packets() })?;
         let sender = BatchSender::new(socket.clone(), SendOptions::default())?;
         let options = ReceiveOptions {
@@ -167,20 +168,20 @@ impl Prober {
         Ok(())
     }
 
-    /// Waits up to `at_most` for one batch of replies. Calls `each` with each reply's sequence number and arrival time in nanoseconds.
+    /// Waits up to `timeout` for one batch of replies. Calls `on_reply` with each reply's sequence number and arrival time in nanoseconds.
     fn receive_replies(
         &mut self,
-        at_most: Duration,
-        mut each: impl FnMut(u32, u64),
+        timeout: Duration,
+        mut on_reply: impl FnMut(u32, u64),
     ) -> Result<(), ProbeError> {
-        self.receiver.receive(at_most)?;
+        self.receiver.receive(timeout)?;
         let now = self.now_ns();
         for datagram in self.receiver.datagrams() {
             if let Ok(PacketType::Control(Control::HeartbeatReply(reply))) =
                 Message::parse(datagram.bytes).map(|message| message.packet)
                 && reply.heartbeat.source == self.session
             {
-                each(reply.heartbeat.id, now);
+                on_reply(reply.heartbeat.id, now);
             }
         }
         Ok(())
@@ -199,19 +200,19 @@ impl Prober {
 
     /// Sends one probe of `size` bytes, and returns whether its reply arrives within `timeout`.
     fn probe_once(&mut self, size: usize, timeout: Duration) -> Result<bool, ProbeError> {
-        let wanted = self.next_id;
+        let probe_id = self.next_id;
         self.queue(size)?;
         self.sender.flush(timeout)?;
         if !self.sender.take_refused().is_empty() {
             return Ok(false);
         }
         let deadline = Instant::now() + timeout;
-        let mut found = false;
-        while !found && Instant::now() < deadline {
-            let left = deadline.saturating_duration_since(Instant::now());
-            self.receive_replies(left, |id, _| found |= id == wanted)?;
+        let mut has_reply = false;
+        while !has_reply && Instant::now() < deadline {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            self.receive_replies(remaining, |id, _| has_reply |= id == probe_id)?;
         }
-        Ok(found)
+        Ok(has_reply)
     }
 
     /// Finds the path MTU by binary search.
@@ -221,28 +222,34 @@ impl Prober {
         on_progress: &mut impl FnMut(&str),
     ) -> Result<Option<usize>, ProbeError> {
         const TRIES: usize = 2;
-        let mut apart = Self::new(self.target)?;
-        if never_fragment(apart.sender.socket()).is_err() {
+        let mut mtu_prober = Self::new(self.target)?;
+        if never_fragment(mtu_prober.sender.socket()).is_err() {
             return Ok(None);
         }
-        let headers = IP_UDP_HEADER_BYTES[usize::from(self.target.is_ipv6())];
-        let mut good = MIN_PROBE;
-        let mut bad = 65_508;
-        while good + 1 < bad {
+        let header_bytes = IP_UDP_HEADER_BYTES[usize::from(self.target.is_ipv6())];
+        let mut largest_passed = MIN_PROBE;
+        let mut smallest_failed = 65_508;
+        while largest_passed + 1 < smallest_failed {
             // Try the most common MTU first, then bisect.
-            let size = match (good, bad) {
-                (MIN_PROBE, 65_508) => 1500 - headers,
-                (good, 65_508) if good == 1500 - headers => good + 1,
-                _ => usize::midpoint(good, bad),
+            let size = match (largest_passed, smallest_failed) {
+                (MIN_PROBE, 65_508) => 1500 - header_bytes,
+                (largest_passed, 65_508) if largest_passed == 1500 - header_bytes => {
+                    largest_passed + 1
+                }
+                _ => usize::midpoint(largest_passed, smallest_failed),
             };
-            on_progress(&format!("path MTU: {} to {} bytes", good + headers, bad + headers - 1));
-            let mut passed = false;
+            on_progress(&format!(
+                "path MTU: {} to {} bytes",
+                largest_passed + header_bytes,
+                smallest_failed + header_bytes - 1
+            ));
+            let mut has_reply = false;
             for _ in 0..TRIES {
-                passed = passed || apart.probe_once(size, timeout)?;
+                has_reply = has_reply || mtu_prober.probe_once(size, timeout)?;
             }
-            if passed { good = size } else { bad = size }
+            if has_reply { largest_passed = size } else { smallest_failed = size }
         }
-        Ok((good > MIN_PROBE).then_some(good + headers))
+        Ok((largest_passed > MIN_PROBE).then_some(largest_passed + header_bytes))
     }
 
     /// Sends a series of probes at an even pace, and tallies the answers.
@@ -254,24 +261,24 @@ impl Prober {
     ) -> Result<Tally, ProbeError> {
         let mut tally = Tally::starting_at(self.next_id);
         let mut pacer = Pacer::new(options.rate, 1);
-        let mut last_sent = Instant::now();
+        let mut last_sent_at = Instant::now();
         loop {
             let all_sent = tally.sent_count() >= u64::from(options.count);
-            if all_sent && (tally.lost() == 0 || last_sent.elapsed() >= options.timeout) {
+            if all_sent && (tally.lost() == 0 || last_sent_at.elapsed() >= options.timeout) {
                 return Ok(tally);
             }
             let now = self.started.elapsed();
             if !all_sent && pacer.take(now, 1) == 1 {
                 tally.sent(self.now_ns());
-                last_sent = Instant::now();
+                last_sent_at = Instant::now();
                 self.queue(size)?;
                 self.sender.try_flush()?;
                 // Discard probes that the socket refused. They never get a reply, so they count as lost.
                 drop(self.sender.take_refused());
             }
             let wait = if all_sent { options.timeout } else { pacer.wait(self.started.elapsed()) };
-            self.receive_replies(wait.min(Duration::from_millis(50)), |id, at| {
-                tally.answered(id, at);
+            self.receive_replies(wait.min(Duration::from_millis(50)), |id, received_ns| {
+                tally.answered(id, received_ns);
             })?;
             on_progress(&format!(
                 "{size} bytes: {} of {} answered",
@@ -281,29 +288,29 @@ impl Prober {
         }
     }
 
-    /// Keeps [`MAX_IN_FLIGHT`] probes in flight for `time`, and returns the answers per second.
-    fn measure_throughput(&mut self, size: usize, time: Duration) -> Result<f64, ProbeError> {
+    /// Keeps [`MAX_IN_FLIGHT`] probes in flight for `duration`, and returns the answers per second.
+    fn measure_throughput(&mut self, size: usize, duration: Duration) -> Result<f64, ProbeError> {
         let started = Instant::now();
         // Count replies with a `Tally`, because it ignores duplicates and replies to probes that were never sent.
         let mut tally = Tally::starting_at(self.next_id);
-        let mut given_up = 0;
-        let mut last_answer = Instant::now();
-        while started.elapsed() < time {
-            while tally.lost().saturating_sub(given_up) < MAX_IN_FLIGHT {
+        let mut abandoned_probes = 0;
+        let mut last_reply_at = Instant::now();
+        while started.elapsed() < duration {
+            while tally.lost().saturating_sub(abandoned_probes) < MAX_IN_FLIGHT {
                 tally.sent(self.now_ns());
                 self.queue(size)?;
             }
             self.sender.try_flush()?;
             drop(self.sender.take_refused());
-            let before = tally.received();
-            self.receive_replies(Duration::from_millis(5), |id, at| {
-                tally.answered(id, at);
+            let received_before = tally.received();
+            self.receive_replies(Duration::from_millis(5), |id, received_ns| {
+                tally.answered(id, received_ns);
             })?;
-            if tally.received() > before {
-                last_answer = Instant::now();
-            } else if last_answer.elapsed() > STALL_TIMEOUT {
-                given_up = tally.lost();
-                last_answer = Instant::now();
+            if tally.received() > received_before {
+                last_reply_at = Instant::now();
+            } else if last_reply_at.elapsed() > STALL_TIMEOUT {
+                abandoned_probes = tally.lost();
+                last_reply_at = Instant::now();
             }
         }
         Ok(tally.received() as f64 / started.elapsed().as_secs_f64())

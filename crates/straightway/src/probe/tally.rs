@@ -18,47 +18,48 @@
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct Tally {
-    first: u32,
+    first_id: u32,
     /// When each probe was sent, in nanoseconds; `None` once it is answered.
-    waiting: Vec<Option<u64>>,
-    highest: Option<u32>,
+    pending_sent_ns: Vec<Option<u64>>,
+    highest_answered: Option<u32>,
     reordered: u64,
-    round_trips: Vec<u64>,
+    round_trips_ns: Vec<u64>,
 }
 
 impl Tally {
-    /// Creates an empty tally for probes whose sequence numbers start at `first`.
-    pub fn starting_at(first: u32) -> Self {
-        Self { first, ..Self::default() }
+    /// Creates an empty tally for probes whose sequence numbers start at `first_id`.
+    pub fn starting_at(first_id: u32) -> Self {
+        Self { first_id, ..Self::default() }
     }
 
     /// Records that the next probe was sent.
     pub fn sent(&mut self, at_ns: u64) {
-        self.waiting.push(Some(at_ns));
+        self.pending_sent_ns.push(Some(at_ns));
     }
 
     /// Records an answer. Returns `false` if it belongs to no pending probe.
     pub fn answered(&mut self, id: u32, at_ns: u64) -> bool {
-        let index = id.wrapping_sub(self.first);
-        let slot = usize::try_from(index).ok().and_then(|index| self.waiting.get_mut(index));
-        let Some(sent) = slot.and_then(Option::take) else { return false };
-        self.round_trips.push(at_ns.saturating_sub(sent));
-        if self.highest.is_some_and(|highest| highest > index) {
+        let index = id.wrapping_sub(self.first_id);
+        let slot =
+            usize::try_from(index).ok().and_then(|index| self.pending_sent_ns.get_mut(index));
+        let Some(sent_ns) = slot.and_then(Option::take) else { return false };
+        self.round_trips_ns.push(at_ns.saturating_sub(sent_ns));
+        if self.highest_answered.is_some_and(|highest| highest > index) {
             self.reordered += 1;
         } else {
-            self.highest = Some(index);
+            self.highest_answered = Some(index);
         }
         true
     }
 
     /// Probes sent.
     pub fn sent_count(&self) -> u64 {
-        self.waiting.len() as u64
+        self.pending_sent_ns.len() as u64
     }
 
     /// Probes answered.
     pub fn received(&self) -> u64 {
-        self.round_trips.len() as u64
+        self.round_trips_ns.len() as u64
     }
 
     /// Probes not answered.
@@ -73,7 +74,7 @@ impl Tally {
 
     /// Returns the round-trip times of the answered probes.
     pub fn round_trips(&self) -> RoundTrips {
-        RoundTrips::new(self.round_trips.clone())
+        RoundTrips::new(self.round_trips_ns.clone())
     }
 }
 
@@ -111,9 +112,9 @@ impl RoundTrips {
         for time in &self.0 {
             counts[time.max(&1).ilog2() as usize] += 1;
         }
-        let used = |count: &u64| *count > 0;
+        let is_nonzero = |count: &u64| *count > 0;
         let (Some(first), Some(last)) =
-            (counts.iter().position(used), counts.iter().rposition(used))
+            (counts.iter().position(is_nonzero), counts.iter().rposition(is_nonzero))
         else {
             return Vec::new();
         };

@@ -1,21 +1,21 @@
 //! Rate limiting with the generic cell rate algorithm (GCRA). A client's only state is the time at which its allowance is fully restored.
 use std::time::Duration;
 
-/// A rate limit of `count` requests or bytes per `period_ns`. `ahead_ns` is the burst tolerance: a client may run that many nanoseconds
+/// A rate limit of `count` requests or bytes per `period_ns`. `burst_ns` is the burst tolerance: a client may run that many nanoseconds
 /// ahead of the steady rate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RateLimit {
     count: u64,
     period_ns: u64,
-    ahead_ns: u64,
+    burst_ns: u64,
 }
 
 impl RateLimit {
     /// Creates a limit of `count` requests or bytes per `period`. Bursts may exceed the rate by `count * ahead / period`. A `count` of 0 is
     /// treated as 1.
-    pub(super) fn new(count: u64, period: Duration, ahead: Duration) -> Self {
-        let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        Self { count: count.max(1), period_ns: ns(period), ahead_ns: ns(ahead) }
+    pub(super) fn new(count: u64, period: Duration, burst: Duration) -> Self {
+        let to_nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        Self { count: count.max(1), period_ns: to_nanos(period), burst_ns: to_nanos(burst) }
     }
 
     /// Returns the nanoseconds needed for `units` requests or bytes at the allowed rate: `units * period_ns / count`.
@@ -33,7 +33,7 @@ impl RateLimit {
     /// Checks whether a client is within the rate limit, and otherwise returns the time to wait as the error. `used_until_ns` is the time
     /// at which the client's allowance will be fully restored.
     pub(super) fn check(&self, used_until_ns: u64, now_ns: u64) -> Result<(), Duration> {
-        match used_until_ns.saturating_sub(now_ns).checked_sub(self.ahead_ns) {
+        match used_until_ns.saturating_sub(now_ns).checked_sub(self.burst_ns) {
             None | Some(0) => Ok(()),
             Some(wait_ns) => Err(Duration::from_nanos(wait_ns)),
         }

@@ -19,15 +19,15 @@ pub(super) struct AllowanceTable {
 /// the node started.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct UsedAllowance {
-    pub(super) requests: u64,
-    pub(super) bytes: u64,
+    pub(super) requests_until_ns: u64,
+    pub(super) bytes_until_ns: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Client {
     /// The client's address as a number (see [`client_key`]), or 0 for an entry without a client.
-    client: u64,
-    used: UsedAllowance,
+    key: u64,
+    usage: UsedAllowance,
 }
 
 impl std::fmt::Debug for AllowanceTable {
@@ -41,22 +41,27 @@ impl AllowanceTable {
         Self { hasher: RandomState::new(), sets: (0..SETS).map(|_| Mutex::default()).collect() }
     }
 
-    /// Calls `look` with the rate limiter state of `client`, creating the state if needed. If the hash bucket is full, evicts the client
+    /// Calls `update` with the rate limiter state of `client`, creating the state if needed. If the hash bucket is full, evicts the client
     /// with the lowest usage, which resets that client's limit.
-    pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut UsedAllowance) -> R) -> R {
+    pub(super) fn with<R>(
+        &self,
+        client: IpAddr,
+        update: impl FnOnce(&mut UsedAllowance) -> R,
+    ) -> R {
         let client = client_key(client);
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
-        let place = self.hasher.hash_one(client) as usize % SETS;
-        let mut set = self.sets[place].lock();
-        if let Some(entry) = set.iter_mut().find(|entry| entry.client == client) {
-            return look(&mut entry.used);
+        let set_index = self.hasher.hash_one(client) as usize % SETS;
+        let mut set = self.sets[set_index].lock();
+        if let Some(entry) = set.iter_mut().find(|entry| entry.key == client) {
+            return update(&mut entry.usage);
         }
-        let mut entry = Client { client, used: UsedAllowance::default() };
-        let result = look(&mut entry.used);
-        if let Some(least) =
-            set.iter_mut().min_by_key(|other| other.used.requests.max(other.used.bytes))
+        let mut entry = Client { key: client, usage: UsedAllowance::default() };
+        let result = update(&mut entry.usage);
+        if let Some(least_used) = set
+            .iter_mut()
+            .min_by_key(|other| other.usage.requests_until_ns.max(other.usage.bytes_until_ns))
         {
-            *least = entry;
+            *least_used = entry;
         }
         result
     }
@@ -89,10 +94,10 @@ mod tests {
     fn clients_that_used_much_are_remembered_among_many_others() {
         let table = AllowanceTable::new();
         let busy = IpAddr::from([192, 0, 2, 1]);
-        table.with(busy, |used| used.requests = u64::MAX);
+        table.with(busy, |used| used.requests_until_ns = u64::MAX);
         for other in 0..1_000_000_u32 {
-            table.with(IpAddr::from(other.to_be_bytes()), |used| used.requests += 1);
+            table.with(IpAddr::from(other.to_be_bytes()), |used| used.requests_until_ns += 1);
         }
-        assert_eq!(table.with(busy, |used| used.requests), u64::MAX);
+        assert_eq!(table.with(busy, |used| used.requests_until_ns), u64::MAX);
     }
 }

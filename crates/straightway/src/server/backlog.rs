@@ -23,12 +23,12 @@ type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,
     /// A copy operation in progress on another thread. It copies the first slice of hyper's write queue out of the cache file.
-    copying: Option<Copying>,
+    pending_copy: Option<Copying>,
 }
 
 impl SendBacklog {
     pub(super) fn is_copying(&self) -> bool {
-        self.copying.is_some()
+        self.pending_copy.is_some()
     }
 
     pub(super) fn has_capacity(&self) -> bool {
@@ -47,9 +47,10 @@ impl SendBacklog {
             return Poll::Ready(Ok(0));
         };
         let copy = if exchange.node().storage.is_mapped(slice) {
-            let copying = self.copying.get_or_insert_with(|| Box::pin(exchange.copy_mapped(slice)));
-            let copy = ready!(copying.as_mut().poll(cx));
-            self.copying = None;
+            let pending_copy =
+                self.pending_copy.get_or_insert_with(|| Box::pin(exchange.copy_mapped(slice)));
+            let copy = ready!(pending_copy.as_mut().poll(cx));
+            self.pending_copy = None;
             copy.map_err(io::Error::other)?
         } else {
             let mut copy = vec![0; slice.len()];
@@ -67,9 +68,9 @@ impl SendBacklog {
     }
 
     /// Records that this many bytes of [`Self::front`] were sent.
-    pub(super) fn advance(&mut self, sent: usize) {
+    pub(super) fn advance(&mut self, sent_bytes: usize) {
         if let Some(front) = self.copies.front_mut() {
-            front.advance(sent);
+            front.advance(sent_bytes);
             if front.is_empty() {
                 self.copies.pop_front();
             }

@@ -25,7 +25,7 @@ pub(super) struct ThreadClock {
 pub(super) struct SweepOutcome {
     pub(super) has_connections: bool,
     /// The interval between sweeps that the timeouts of connections need.
-    pub(super) period: Duration,
+    pub(super) interval: Duration,
 }
 
 impl ThreadClock {
@@ -57,13 +57,13 @@ impl ThreadClock {
             // Before the clock advances, so that a call from a thread that has read the new time is not missed.
             let resumed = self.resumed.notified();
             let now_ms = self.advance();
-            let SweepOutcome { has_connections, period } = sweep(now_ms);
+            let SweepOutcome { has_connections, interval } = sweep(now_ms);
             if has_connections {
                 last_busy_ms = now_ms;
             }
             let is_idle = now_ms.saturating_sub(last_busy_ms) >= IDLE_AFTER_MS;
             if !is_idle || timeout_at(next_check(IDLE_SWEEP_INTERVAL), resumed).await.is_ok() {
-                sleep_until(next_check(period)).await;
+                sleep_until(next_check(interval)).await;
             }
         }
     }
@@ -86,7 +86,7 @@ mod tests {
         let has_connections = Cell::new(false);
         let mut running = pin!(clock.run(|_| {
             sweeps.set(sweeps.get() + 1);
-            SweepOutcome { has_connections: has_connections.get(), period }
+            SweepOutcome { has_connections: has_connections.get(), interval: period }
         }));
         assert!(timeout(period * 400, &mut running).await.is_err());
         assert!((30..40).contains(&sweeps.take()));

@@ -58,18 +58,20 @@ pub(super) async fn serve<T: Transport>(
         Poll::Ready(())
     })
     .await;
-    let mut parked = Some(ClientSocket::new(transport, exchange.clone()));
-    while let Some(mut socket) = parked {
+    let mut parked_socket = Some(ClientSocket::new(transport, exchange.clone()));
+    while let Some(mut socket) = parked_socket {
         poll_fn(|cx| {
-            let is_needed = exchange.cut_reason().is_some()
+            let should_unpark = exchange.cut_reason().is_some()
                 || exchange.node().is_draining()
                 || socket.has_work(cx);
-            if is_needed { Poll::Ready(()) } else { Poll::Pending }
+            if should_unpark { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        exchange.on_unparked(pool.unparked.fetch_add(1, Ordering::Relaxed) < MAX_BUSY_CONNECTIONS);
-        parked = Box::pin(serve_until_idle(pool, socket, exchange)).await;
-        pool.unparked.fetch_sub(1, Ordering::Relaxed);
+        exchange.on_unparked(
+            pool.unparked_count.fetch_add(1, Ordering::Relaxed) < MAX_BUSY_CONNECTIONS,
+        );
+        parked_socket = Box::pin(serve_until_idle(pool, socket, exchange)).await;
+        pool.unparked_count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -93,15 +95,15 @@ async fn serve_until_idle<T: Transport>(
         let (parts, body) = request.into_parts();
         route::handle(exchange, parts, RequestBody::from_http1(body, exchange))
     });
-    let mut connection = pool.http.serve_connection(socket, service);
-    let mut draining = false;
+    let mut connection = pool.http1_builder.serve_connection(socket, service);
+    let mut is_draining = false;
     let end = poll_fn(|cx| {
         if exchange.cut_reason().is_some() {
             return Poll::Ready(End::Cut);
         }
         let mut progress = Pin::new(&mut connection).poll(cx);
-        if progress.is_pending() && !draining && exchange.should_drain() {
-            draining = true;
+        if progress.is_pending() && !is_draining && exchange.should_drain() {
+            is_draining = true;
             // Start the shutdown only after the poll above, so that a request that has already arrived still gets a response.
             Pin::new(&mut connection).graceful_shutdown();
             progress = Pin::new(&mut connection).poll(cx);
@@ -116,7 +118,7 @@ async fn serve_until_idle<T: Transport>(
             // While draining, close a reused connection whose next request head is incomplete. hyper's state is rebuilt after an idle
             // period, so hyper would treat the connection as new and wait for the rest.
             Poll::Pending
-                if draining && exchange.had_request() && exchange.phase() == Phase::Head =>
+                if is_draining && exchange.had_request() && exchange.phase() == Phase::Head =>
             {
                 Poll::Ready(End::Closed)
             }

@@ -55,7 +55,7 @@ const MAX_HEAD_BYTES: u32 = 16 * 1024;
 struct Connection {
     pool: Arc<WorkerConnections>,
     exchange: Arc<Exchange>,
-    open: AtomicUsize,
+    open_streams: AtomicUsize,
 }
 
 /// An open HTTP/2 stream, registered in its network thread's connection table.
@@ -67,7 +67,7 @@ struct Stream {
 
 impl Stream {
     fn begin(connection: &Arc<Connection>) -> Self {
-        if connection.open.fetch_add(1, Ordering::Relaxed) == 0 {
+        if connection.open_streams.fetch_add(1, Ordering::Relaxed) == 0 {
             connection.exchange.enter(Phase::Handling);
         }
         let exchange = Arc::new(Exchange::for_stream(&connection.exchange));
@@ -77,12 +77,12 @@ impl Stream {
     }
 
     /// Spawns a task that handles the request. The task ends early if the stream is aborted, for example by a timeout.
-    fn spawn(self, request: Request<RecvStream>, reply: SendResponse<Piece>, unsent: Unsent) {
+    fn spawn(self, request: Request<RecvStream>, responder: SendResponse<Piece>, unsent: Unsent) {
         tokio::spawn(async move {
             // Moves all of `self` into the task.
             let stream = self;
             let exchange = &stream.exchange;
-            let mut task = pin!(answer(exchange, request, reply, &unsent));
+            let mut task = pin!(answer(exchange, request, responder, &unsent));
             let mut is_registered = false;
             let result = poll_fn(|cx| {
                 if !is_registered {
@@ -107,7 +107,7 @@ impl Drop for Stream {
     fn drop(&mut self) {
         let connection = &self.connection;
         connection.exchange.count_sent();
-        if connection.open.fetch_sub(1, Ordering::Relaxed) == 1 {
+        if connection.open_streams.fetch_sub(1, Ordering::Relaxed) == 1 {
             connection.exchange.enter(Phase::Waiting);
         }
     }
@@ -122,7 +122,7 @@ pub(super) async fn serve<T: Transport>(
     let connection = Arc::new(Connection {
         pool: pool.clone(),
         exchange: exchange.clone(),
-        open: AtomicUsize::new(0),
+        open_streams: AtomicUsize::new(0),
     });
     io.is_http2 = true;
     let unsent = Unsent::default();
@@ -135,95 +135,100 @@ pub(super) async fn serve<T: Transport>(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
         .handshake::<_, Piece>(TokioIo::new(Http2Socket(&io)));
-    let mut serving = None;
-    let mut poll_requests = |cx: &mut Context<'_>, is_ending: bool| {
-        let serving = match &mut serving {
-            Some(serving) => serving,
+    let mut h2_connection = None;
+    let mut poll_requests = |cx: &mut Context<'_>, is_closing: bool| {
+        let h2_connection = match &mut h2_connection {
+            Some(h2_connection) => h2_connection,
             none => none.insert(ready!(Pin::new(&mut handshake).poll(cx))?),
         };
-        if is_ending {
+        if is_closing {
             // Calling `graceful_shutdown` on every poll is safe, because only the first call has an effect.
-            serving.graceful_shutdown();
+            h2_connection.graceful_shutdown();
         }
-        while let Some((request, reply)) = ready!(serving.poll_accept(cx)?) {
+        while let Some((request, responder)) = ready!(h2_connection.poll_accept(cx)?) {
             if !request.method().is_safe() && !request.body().is_end_stream() {
                 io.lock().socket.acknowledge();
             }
-            Stream::begin(&connection).spawn(request, reply, unsent.clone());
+            Stream::begin(&connection).spawn(request, responder, unsent.clone());
         }
         Poll::Ready(Ok::<(), h2::Error>(()))
     };
-    let mut closing = None;
+    let mut goaway_timer = None;
     // Register the waker only once, because it stays the same for the task's lifetime.
-    let mut registered = false;
-    let cut = poll_fn(|cx| {
-        if !registered {
+    let mut is_registered = false;
+    let cut_reason = poll_fn(|cx| {
+        if !is_registered {
             exchange.register(cx.waker());
-            registered = true;
+            is_registered = true;
         }
-        let cut = exchange.cut_reason();
-        if matches!(cut, Some(CutReason::Stalled | CutReason::Revoked)) {
-            return Poll::Ready(cut);
+        let cut_reason = exchange.cut_reason();
+        if matches!(cut_reason, Some(CutReason::Stalled | CutReason::Revoked)) {
+            return Poll::Ready(cut_reason);
         }
         // While draining, delay GOAWAY on a new connection, so that the client's first request is still served.
-        let is_ending = cut.is_some() || exchange.node().is_draining() && !exchange.is_new();
-        if is_ending && closing.is_none() {
-            closing = Some(GoawayTimer::begin());
+        let is_closing =
+            cut_reason.is_some() || exchange.node().is_draining() && !exchange.is_new();
+        if is_closing && goaway_timer.is_none() {
+            goaway_timer = Some(GoawayTimer::begin());
         }
-        let is_used = || connection.open.load(Ordering::Relaxed) > 0;
-        let unused = closing.as_mut().and_then(|closing| closing.poll_unused(cx, is_used()));
-        let progress = poll_requests(cx, is_ending);
-        let flushed = io.lock().poll_flush(cx);
+        let has_open_streams = || connection.open_streams.load(Ordering::Relaxed) > 0;
+        let idle_time = goaway_timer
+            .as_mut()
+            .and_then(|goaway_timer| goaway_timer.poll_unused(cx, has_open_streams()));
+        let progress = poll_requests(cx, is_closing);
+        let flush_result = io.lock().poll_flush(cx);
         if let Poll::Ready(result) = progress {
             if let Err(error) = result {
                 tracing::debug!(%error, "an HTTP/2 connection ended early");
             }
-            return Poll::Ready(cut);
+            return Poll::Ready(cut_reason);
         }
-        if let Poll::Ready(Err(error)) = flushed {
+        if let Poll::Ready(Err(error)) = flush_result {
             tracing::debug!(%error, "an HTTP/2 connection refused frames");
-            return Poll::Ready(cut);
+            return Poll::Ready(cut_reason);
         }
-        let Some(unused) = unused.filter(|_| !is_used()) else { return Poll::Pending };
+        let Some(idle_time) = idle_time.filter(|_| !has_open_streams()) else {
+            return Poll::Pending;
+        };
         let has_delivered = !exchange.had_request()
-            || !unsent.has_any() && flushed.is_ready() && io.lock().socket.is_nearly_drained();
+            || !unsent.has_any() && flush_result.is_ready() && io.lock().socket.is_nearly_drained();
         // Enforce the send timeout here, because the periodic timeout check skips a connection that it has already marked for closing.
-        let is_stuck = cut.is_some() && unused >= exchange.node().limits().send_timeout;
-        if has_delivered || is_stuck { Poll::Ready(cut) } else { Poll::Pending }
+        let is_stuck = cut_reason.is_some() && idle_time >= exchange.node().limits().send_timeout;
+        if has_delivered || is_stuck { Poll::Ready(cut_reason) } else { Poll::Pending }
     })
     .await;
     // Mark the connection as waiting, so that closing it does not count as an unanswered request. Each stream counts its own request.
     exchange.enter(Phase::Waiting);
-    cut
+    cut_reason
 }
 
 /// Handles a request and sends the response. The handler is dropped as soon as the client resets the stream.
 async fn answer(
     exchange: &Arc<Exchange>,
     mut request: Request<RecvStream>,
-    mut reply: SendResponse<Piece>,
+    mut responder: SendResponse<Piece>,
     unsent: &Unsent,
 ) -> Result<(), h2::Error> {
     convert_to_http1(&mut request);
     let is_head = request.method() == Method::HEAD;
     let (parts, stream) = request.into_parts();
-    let (body, mut is_wanted) = RequestBody::from_http2(stream, &parts.headers);
-    let mut handling = pin!(route::handle(exchange, parts, body));
+    let (body, mut continue_rx) = RequestBody::from_http2(stream, &parts.headers);
+    let mut handler = pin!(route::handle(exchange, parts, body));
     let response = poll_fn(|cx| {
-        if let Poll::Ready(Ok(response)) = handling.as_mut().poll(cx) {
+        if let Poll::Ready(Ok(response)) = handler.as_mut().poll(cx) {
             return Poll::Ready(Ok(response));
         }
-        if let Some(receiver) = &mut is_wanted
-            && let Poll::Ready(wanted) = Pin::new(receiver).poll(cx)
+        if let Some(receiver) = &mut continue_rx
+            && let Poll::Ready(signal) = Pin::new(receiver).poll(cx)
         {
-            is_wanted = None;
-            if wanted.is_ok() {
+            continue_rx = None;
+            if signal.is_ok() {
                 let mut interim = Response::new(());
                 *interim.status_mut() = StatusCode::CONTINUE;
-                reply.send_informational(interim)?;
+                responder.send_informational(interim)?;
             }
         }
-        reply.poll_reset(cx).map(|reason| Err(h2::Error::from(reason?)))
+        responder.poll_reset(cx).map(|reason| Err(h2::Error::from(reason?)))
     });
     let (mut head, body) = response.await?.into_parts();
     dedup_content_length(&mut head.headers);
@@ -231,12 +236,13 @@ async fn answer(
         head.headers.entry(CONTENT_LENGTH).or_insert(len.into());
     }
     // Remove connection-specific headers, which HTTP/2 forbids (RFC 9113 §8.2.2).
-    let [keep_alive, proxy] = ["keep-alive", "proxy-connection"].map(HeaderName::from_static);
-    for name in [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, keep_alive, proxy] {
+    let [keep_alive, proxy_connection] =
+        ["keep-alive", "proxy-connection"].map(HeaderName::from_static);
+    for name in [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, keep_alive, proxy_connection] {
         head.headers.remove(name);
     }
     let body = Some(body).filter(|body| !is_head && !body.is_end_stream());
-    let mut stream = reply.send_response(Response::from_parts(head, ()), body.is_none())?;
+    let mut stream = responder.send_response(Response::from_parts(head, ()), body.is_none())?;
     if let Some(body) = body {
         send_body(exchange, body, &mut stream, unsent).await?;
     }
@@ -254,19 +260,20 @@ async fn send_body(
     unsent: &Unsent,
 ) -> Result<(), h2::Error> {
     // Frames that were taken from the body before the client had room for them.
-    let mut ahead = VecDeque::new();
+    let mut buffered_frames = VecDeque::new();
     loop {
         let frame = poll_fn(|cx| match stream.poll_reset(cx) {
             Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason?))),
-            Poll::Pending => match ahead.pop_front() {
+            Poll::Pending => match buffered_frames.pop_front() {
                 Some(frame) => Poll::Ready(Ok(frame)),
                 None => Pin::new(&mut body).poll_frame(cx).map(Ok),
             },
         });
         let (bytes, is_last) = match frame.await? {
-            Some(Ok(frame)) => {
-                (frame.into_data().unwrap_or_default(), ahead.is_empty() && body.is_end_stream())
-            }
+            Some(Ok(frame)) => (
+                frame.into_data().unwrap_or_default(),
+                buffered_frames.is_empty() && body.is_end_stream(),
+            ),
             Some(Err(error)) => {
                 tracing::debug!(%error, "a response broke off");
                 stream.send_reset(Reason::INTERNAL_ERROR);
@@ -282,13 +289,13 @@ async fn send_body(
             while stream.capacity() == 0 {
                 let capacity = poll_fn(|cx| {
                     if exchange.is_asked_to_unpin()
-                        && ahead.len() < MAX_FRAMES_AHEAD
+                        && buffered_frames.len() < MAX_FRAMES_AHEAD
                         && let Poll::Ready(frame) = Pin::new(&mut body).poll_frame(cx)
                     {
                         if !matches!(frame, Some(Ok(_))) {
                             body = Body::Empty;
                         }
-                        ahead.push_back(frame);
+                        buffered_frames.push_back(frame);
                         exchange.clear_unpin_request();
                     }
                     stream.poll_capacity(cx)
@@ -307,17 +314,17 @@ async fn send_body(
 /// Merges duplicate `Content-Length` values, which origins may send (RFC 9110 §8.6) but HTTP/2 clients reject. Removes the header if the
 /// values differ.
 fn dedup_content_length(headers: &mut HeaderMap) {
-    let merged = {
+    let merged_length = {
         let lines = headers.get_all(CONTENT_LENGTH).iter();
         let mut lengths = lines
             .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
             .map(<[u8]>::trim_ascii);
         let (Some(first), Some(second)) = (lengths.next(), lengths.next()) else { return };
-        let agree = first == second && lengths.all(|length| length == first);
-        HeaderValue::from_bytes(first).ok().filter(|_| agree)
+        let all_equal = first == second && lengths.all(|length| length == first);
+        HeaderValue::from_bytes(first).ok().filter(|_| all_equal)
     };
     headers.remove(CONTENT_LENGTH);
-    headers.extend(merged.map(|length| (CONTENT_LENGTH, length)));
+    headers.extend(merged_length.map(|length| (CONTENT_LENGTH, length)));
 }
 
 /// Rewrites an HTTP/2 request into HTTP/1.1 form: moves the authority into `Host`, and joins the `Cookie` headers (RFC 9113 §8.2.3,

@@ -14,28 +14,32 @@ const GOAWAY_GRACE: Duration = Duration::from_secs(1);
 
 /// Measures how long an HTTP/2 connection has been idle since GOAWAY, to decide when to close it.
 pub(super) struct GoawayTimer {
-    checks: Interval,
-    unused: Duration,
+    ticker: Interval,
+    idle_time: Duration,
 }
 
 impl GoawayTimer {
     pub(super) fn begin() -> Self {
-        let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { checks, unused: Duration::ZERO }
+        let mut ticker = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { ticker, idle_time: Duration::ZERO }
     }
 
     /// Returns how long the connection has been idle (without open streams), once that time has reached [`GOAWAY_GRACE`]. The time is
-    /// reported only once per timer tick, and all other calls return `None`. Pass `true` for `is_used` if a stream is open now.
-    pub(super) fn poll_unused(&mut self, cx: &mut Context<'_>, is_used: bool) -> Option<Duration> {
+    /// reported only once per timer tick, and all other calls return `None`. Pass `true` for `has_open_streams` if a stream is open now.
+    pub(super) fn poll_unused(
+        &mut self,
+        cx: &mut Context<'_>,
+        has_open_streams: bool,
+    ) -> Option<Duration> {
         let mut is_due = false;
-        while self.checks.poll_tick(cx).is_ready() {
+        while self.ticker.poll_tick(cx).is_ready() {
             is_due = true;
-            self.unused += CHECK_INTERVAL;
+            self.idle_time += CHECK_INTERVAL;
         }
-        if is_used {
-            self.unused = Duration::ZERO;
+        if has_open_streams {
+            self.idle_time = Duration::ZERO;
         }
-        (is_due && self.unused >= GOAWAY_GRACE).then_some(self.unused)
+        (is_due && self.idle_time >= GOAWAY_GRACE).then_some(self.idle_time)
     }
 }

@@ -26,12 +26,12 @@ pub(super) struct GatheringSocket<S> {
     pub(super) socket: S,
     frames: Vec<u8>,
     /// Bytes of `frames` that were sent.
-    sent: usize,
+    sent_bytes: usize,
 }
 
 impl<S: Write + Unpin> GatheringSocket<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, frames: Vec::new(), sent: 0 }
+        Self { socket, frames: Vec::new(), sent_bytes: 0 }
     }
 
     /// Sends all frames, and flushes the socket.
@@ -41,15 +41,17 @@ impl<S: Write + Unpin> GatheringSocket<S> {
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.frames.len() {
-            match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.frames[self.sent..]))? {
+        while self.sent_bytes < self.frames.len() {
+            match ready!(
+                Pin::new(&mut self.socket).poll_write(cx, &self.frames[self.sent_bytes..])
+            )? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sent += sent,
+                sent => self.sent_bytes += sent,
             }
         }
         if self.frames.capacity() > 0 {
-            count_copied(self.sent, Reason::Encrypt);
-            self.sent = 0;
+            count_copied(self.sent_bytes, Reason::Encrypt);
+            self.sent_bytes = 0;
             self.frames.clear();
             SPARE.set(std::mem::take(&mut self.frames));
         }
@@ -68,14 +70,14 @@ impl<S: Write + Unpin> GatheringSocket<S> {
             self.frames = SPARE.take();
             self.frames.reserve_exact(MAX_BYTES);
         }
-        let before = self.frames.len();
+        let len_before = self.frames.len();
         for slice in slices {
-            let taken = slice.len().min(MAX_BYTES - self.frames.len());
-            for step in slice[..taken].chunks(COPY_STEP_BYTES) {
-                self.frames.extend_from_slice(step);
+            let copy_len = slice.len().min(MAX_BYTES - self.frames.len());
+            for chunk in slice[..copy_len].chunks(COPY_STEP_BYTES) {
+                self.frames.extend_from_slice(chunk);
             }
         }
-        Poll::Ready(Ok(self.frames.len() - before))
+        Poll::Ready(Ok(self.frames.len() - len_before))
     }
 }
 

@@ -25,22 +25,23 @@ impl InheritedSockets {
     pub(crate) fn take() -> io::Result<Self> {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
         let mut names = names.split(':');
-        let mut sockets = ListenFd::from_env();
-        let mut taken = Self::default();
-        for index in 0..sockets.len().min(MAX_SOCKETS) {
+        let mut listen_fds = ListenFd::from_env();
+        let mut inherited_sockets = Self::default();
+        for index in 0..listen_fds.len().min(MAX_SOCKETS) {
             let name = names.next().unwrap_or_default();
-            let Some(socket) = sockets.take_tcp_listener(index)? else { continue };
+            let Some(socket) = listen_fds.take_tcp_listener(index)? else { continue };
             socket.set_nonblocking(true)?;
             match name {
-                "admin" if taken.admin.is_some() => {
-                    let why = "two sockets have the name admin; the node has one admin listener";
-                    return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+                "admin" if inherited_sockets.admin.is_some() => {
+                    let message =
+                        "two sockets have the name admin; the node has one admin listener";
+                    return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
                 }
-                "admin" => taken.admin = Some(socket),
-                "plain" => taken.plain.push(socket),
-                _ => taken.data.push(socket),
+                "admin" => inherited_sockets.admin = Some(socket),
+                "plain" => inherited_sockets.plain.push(socket),
+                _ => inherited_sockets.data.push(socket),
             }
         }
-        Ok(taken)
+        Ok(inherited_sockets)
     }
 }

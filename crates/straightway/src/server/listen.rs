@@ -52,7 +52,7 @@ pub(super) async fn accept(
     node: Arc<NodeState>,
     mut stop: watch::Receiver<StopCommand>,
 ) {
-    let mut turn = 0;
+    let mut next_worker = 0;
     loop {
         let accepted = tokio::select! {
             accepted = accept_with_permit(&listener, &node) => accepted,
@@ -60,7 +60,7 @@ pub(super) async fn accept(
         };
         match accepted {
             Ok(accepted) => {
-                turn = dispatch_to_worker(&workers, turn, accepted).await;
+                next_worker = dispatch_to_worker(&workers, next_worker, accepted).await;
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed");
@@ -79,7 +79,7 @@ async fn accept_with_permit(
     node: &NodeState,
 ) -> io::Result<AcceptedConnection> {
     let (stream, _) = listener.socket.accept().await?;
-    let permit = node.slots.acquire().await.ok_or(io::ErrorKind::Interrupted)?;
+    let permit = node.connection_slots.acquire().await.ok_or(io::ErrorKind::Interrupted)?;
     Ok(AcceptedConnection {
         stream: stream.into_std()?,
         permit,
@@ -88,26 +88,27 @@ async fn accept_with_permit(
     })
 }
 
-/// Queues the connection for the worker at index `turn`, or for the next worker with room. Waits if all queues are full. Returns the `turn`
+/// Queues the connection for the worker at index `next_worker`, or for the next worker with room. Waits if all queues are full. Returns the `next_worker`
 /// for the next call.
 async fn dispatch_to_worker(
     workers: &[mpsc::Sender<AcceptedConnection>],
-    turn: usize,
-    mut accepted: AcceptedConnection,
+    next_worker: usize,
+    mut connection: AcceptedConnection,
 ) -> usize {
-    let count = workers.len().max(1);
-    for offset in 0..count {
-        let index = (turn + offset) % count;
-        match workers[index].try_send(accepted) {
+    let worker_count = workers.len().max(1);
+    for offset in 0..worker_count {
+        let index = (next_worker + offset) % worker_count;
+        match workers[index].try_send(connection) {
             Ok(()) => return index + 1,
             Err(
-                mpsc::error::TrySendError::Full(back) | mpsc::error::TrySendError::Closed(back),
-            ) => accepted = back,
+                mpsc::error::TrySendError::Full(rejected)
+                | mpsc::error::TrySendError::Closed(rejected),
+            ) => connection = rejected,
         }
     }
     // A closed queue means that the node is stopping: the connection is dropped.
-    let _ = workers[turn % count].send(accepted).await;
-    turn + 1
+    let _ = workers[next_worker % worker_count].send(connection).await;
+    next_worker + 1
 }
 
 /// Whether an error concerns only the connection that was to be accepted, not the listener.

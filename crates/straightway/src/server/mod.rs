@@ -44,7 +44,7 @@ const DISK_TICK_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct DataServer {
     node: Arc<NodeState>,
-    stop: watch::Sender<StopCommand>,
+    stop_tx: watch::Sender<StopCommand>,
     /// The accept loops, and the task that monitors closed connections with undelivered data. They all end when shutdown begins.
     tasks: JoinSet<()>,
     workers: Vec<NetworkThread>,
@@ -56,21 +56,21 @@ impl DataServer {
         node: &Arc<NodeState>,
         listeners: Vec<DataListener>,
         tls: Option<&TlsAcceptor>,
-        threads: usize,
+        thread_count: usize,
     ) -> io::Result<Self> {
-        let (stop, stopped) = watch::channel(StopCommand::No);
-        let workers = (0..threads.max(1))
-            .map(|index| NetworkThread::start(index, node.clone(), tls.cloned(), stopped.clone()))
+        let (stop_tx, stop_rx) = watch::channel(StopCommand::No);
+        let workers = (0..thread_count.max(1))
+            .map(|index| NetworkThread::start(index, node.clone(), tls.cloned(), stop_rx.clone()))
             .collect::<io::Result<Vec<_>>>()?;
         let queues: Arc<[mpsc::Sender<AcceptedConnection>]> =
             workers.iter().map(|worker| worker.queue.clone()).collect();
         let mut tasks = JoinSet::new();
         for listener in listeners {
-            tasks.spawn(listen::accept(listener, queues.clone(), node.clone(), stopped.clone()));
+            tasks.spawn(listen::accept(listener, queues.clone(), node.clone(), stop_rx.clone()));
         }
-        tokio::spawn(tick_disk_watch(node.storage.disk_watch().clone(), stopped.clone()));
-        tasks.spawn(sweep_deliveries(node.clone(), stopped));
-        Ok(Self { node: node.clone(), stop, tasks, workers })
+        tokio::spawn(tick_disk_watch(node.storage.disk_watch().clone(), stop_rx.clone()));
+        tasks.spawn(sweep_deliveries(node.clone(), stop_rx));
+        Ok(Self { node: node.clone(), stop_tx, tasks, workers })
     }
 
     /// Returns each network thread's clock, for the watchdog. A clock that has not advanced between two calls indicates a hung thread.
@@ -82,22 +82,23 @@ impl DataServer {
     /// connection stays open for `reuse_grace` in case its client sends another request.
     pub(crate) async fn stop(mut self, reuse_grace: Duration) {
         self.node.start_draining(reuse_grace);
-        let _ = self.stop.send(StopCommand::Drain);
+        let _ = self.stop_tx.send(StopCommand::Drain);
         while self.tasks.join_next().await.is_some() {}
         let workers = std::mem::take(&mut self.workers);
-        let finished = async {
+        let join_workers = async {
             for worker in workers {
                 worker.join().await;
             }
         };
-        tokio::pin!(finished);
-        if tokio::time::timeout(self.node.limits().drain_timeout, &mut finished).await.is_err() {
+        tokio::pin!(join_workers);
+        if tokio::time::timeout(self.node.limits().drain_timeout, &mut join_workers).await.is_err()
+        {
             tracing::warn!(
                 open = self.node.http_stats().connections_open(),
                 "requests were cut off at the drain limit"
             );
-            let _ = self.stop.send(StopCommand::Now);
-            finished.await;
+            let _ = self.stop_tx.send(StopCommand::Now);
+            join_workers.await;
         }
     }
 }

@@ -21,77 +21,85 @@ const MAX_WRITE_BYTES: u64 = 256 * 1024;
 /// Delays and shortens a connection's writes to enforce the client's bandwidth limit.
 pub(super) struct BandwidthPacer {
     /// Maximum number of bytes per write.
-    at_once: usize,
-    waiting: Option<Pin<Box<Sleep>>>,
+    max_write_bytes: usize,
+    delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl BandwidthPacer {
     /// Creates the pacer for a connection, or returns `None` if no bandwidth limit is configured.
     pub(super) fn for_connection(exchange: &Exchange) -> Option<Self> {
-        let bandwidth = exchange.node().rates.as_ref()?.bandwidth()?;
-        let at_once =
+        let bandwidth = exchange.node().rate_limiter.as_ref()?.bandwidth()?;
+        let max_write_bytes =
             usize::try_from((bandwidth / 8).clamp(MIN_WRITE_BYTES, MAX_WRITE_BYTES)).ok()?;
-        Some(Self { at_once, waiting: None })
+        Some(Self { max_write_bytes, delay: None })
     }
 
-    /// Waits until the client's bandwidth limit allows a write, and returns the leading bytes of `slices` that may be sent. `part` provides
+    /// Waits until the client's bandwidth limit allows a write, and returns the leading bytes of `slices` that may be sent. `slice_buffer` provides
     /// the storage for the returned slices.
     pub(super) fn poll_allowed_slices<'a>(
         &mut self,
         cx: &mut Context<'_>,
         exchange: &Exchange,
         slices: &'a [IoSlice<'_>],
-        part: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
+        slice_buffer: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
     ) -> Poll<&'a [IoSlice<'a>]> {
         let node = exchange.node();
         loop {
-            if let Some(waiting) = &mut self.waiting {
-                ready!(waiting.as_mut().poll(cx));
-                self.waiting = None;
+            if let Some(delay) = &mut self.delay {
+                ready!(delay.as_mut().poll(cx));
+                self.delay = None;
             }
-            let (Some(rates), Some(client)) = (&node.rates, exchange.client.rate_limit_ip()) else {
+            let (Some(rate_limiter), Some(client)) =
+                (&node.rate_limiter, exchange.client.rate_limit_ip())
+            else {
                 return Poll::Ready(slices);
             };
-            match rates.may_send(client, node.now_ns()) {
-                Ok(()) => return Poll::Ready(take_prefix(slices, self.at_once, part)),
+            match rate_limiter.may_send(client, node.now_ns()) {
+                Ok(()) => {
+                    return Poll::Ready(take_prefix(slices, self.max_write_bytes, slice_buffer));
+                }
                 Err(wait) => self.wait(wait, exchange),
             }
         }
     }
 
-    fn wait(&mut self, time: Duration, exchange: &Exchange) {
+    fn wait(&mut self, duration: Duration, exchange: &Exchange) {
         // Restart the send timeout, because this delay comes from the bandwidth limit and not from a slow client.
         exchange.reset_send_timeout();
-        self.waiting = Some(Box::pin(tokio::time::sleep_until(Instant::now() + time)));
+        self.delay = Some(Box::pin(tokio::time::sleep_until(Instant::now() + duration)));
     }
 }
 
 /// Counts sent bytes against the client's limit on bandwidth.
 pub(super) fn count_sent(exchange: &Exchange, bytes: usize) {
     let node = exchange.node();
-    if let (Some(rates), Some(client)) = (&node.rates, exchange.client.rate_limit_ip()) {
-        rates.count_sent(client, node.now_ns(), bytes as u64);
+    if let (Some(rate_limiter), Some(client)) =
+        (&node.rate_limiter, exchange.client.rate_limit_ip())
+    {
+        rate_limiter.count_sent(client, node.now_ns(), bytes as u64);
     }
 }
 
-/// Fills `part` with up to `max_bytes` bytes from the start of `slices`, without copying, and returns the filled entries.
+/// Fills `slice_buffer` with up to `max_bytes` bytes from the start of `slices`, without copying, and returns the filled entries.
 fn take_prefix<'a>(
     slices: &'a [IoSlice<'_>],
     max_bytes: usize,
-    part: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
+    slice_buffer: &'a mut [IoSlice<'a>; MAX_WRITE_SLICES],
 ) -> &'a [IoSlice<'a>] {
-    let mut left = max_bytes;
+    let mut remaining = max_bytes;
     let mut count = 0;
-    for (place, slice) in part.iter_mut().zip(slices.iter().filter(|slice| !slice.is_empty())) {
-        let len = slice.len().min(left);
-        *place = IoSlice::new(&slice[..len]);
-        left -= len;
+    for (slot, slice) in
+        slice_buffer.iter_mut().zip(slices.iter().filter(|slice| !slice.is_empty()))
+    {
+        let len = slice.len().min(remaining);
+        *slot = IoSlice::new(&slice[..len]);
+        remaining -= len;
         count += 1;
-        if left == 0 {
+        if remaining == 0 {
             break;
         }
     }
-    &part[..count]
+    &slice_buffer[..count]
 }
 
 #[cfg(test)]

@@ -18,11 +18,11 @@ pub(super) struct WorkerConnections {
     pub(super) index: usize,
     pub(super) node: Arc<NodeState>,
     pub(super) tls: Option<TlsAcceptor>,
-    pub(super) http: Builder,
+    pub(super) http1_builder: Builder,
     pub(super) clock: Arc<ThreadClock>,
-    pub(super) open: Mutex<HashMap<u64, Arc<Exchange>>>,
+    pub(super) open_exchanges: Mutex<HashMap<u64, Arc<Exchange>>>,
     /// The number of connections that began as HTTP/1 and currently hold buffers. Idle (parked) connections hold none.
-    pub(super) unparked: AtomicUsize,
+    pub(super) unparked_count: AtomicUsize,
     next_id: AtomicU64,
     emptied: tokio::sync::Notify,
 }
@@ -32,17 +32,17 @@ impl WorkerConnections {
         index: usize,
         node: Arc<NodeState>,
         tls: Option<TlsAcceptor>,
-        http: Builder,
+        http1_builder: Builder,
         clock: Arc<ThreadClock>,
     ) -> Self {
         Self {
             index,
             node,
             tls,
-            http,
+            http1_builder,
             clock,
-            open: Mutex::new(HashMap::new()),
-            unparked: AtomicUsize::new(0),
+            open_exchanges: Mutex::new(HashMap::new()),
+            unparked_count: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),
             emptied: tokio::sync::Notify::new(),
         }
@@ -54,7 +54,7 @@ impl WorkerConnections {
     }
 
     pub(super) fn wake_all(&self) {
-        for exchange in self.open.lock().values() {
+        for exchange in self.open_exchanges.lock().values() {
             exchange.wake();
         }
     }
@@ -65,7 +65,7 @@ impl WorkerConnections {
             let emptied = self.emptied.notified();
             tokio::pin!(emptied);
             emptied.as_mut().enable();
-            if self.open.lock().is_empty() {
+            if self.open_exchanges.lock().is_empty() {
                 return;
             }
             emptied.await;
@@ -88,7 +88,7 @@ impl ConnectionRegistration {
         exchange: Arc<Exchange>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        bump(&exchange.counters().accepted, 1);
+        bump(&exchange.counters().connections_accepted, 1);
         let mut registration = Self::for_stream(pool, exchange);
         registration.permit = Some(permit);
         registration
@@ -96,23 +96,23 @@ impl ConnectionRegistration {
 
     pub(super) fn for_stream(pool: Arc<WorkerConnections>, exchange: Arc<Exchange>) -> Self {
         let id = pool.next_id.fetch_add(1, Ordering::Relaxed);
-        pool.open.lock().insert(id, exchange);
+        pool.open_exchanges.lock().insert(id, exchange);
         Self { pool, id, permit: None }
     }
 }
 
 impl Drop for ConnectionRegistration {
     fn drop(&mut self) {
-        let (exchange, empty) = {
-            let mut open = self.pool.open.lock();
-            (open.remove(&self.id), open.is_empty())
+        let (exchange, is_empty) = {
+            let mut open_exchanges = self.pool.open_exchanges.lock();
+            (open_exchanges.remove(&self.id), open_exchanges.is_empty())
         };
         // Dropping the exchange counts its last response, which must happen before the connection counts as closed.
         drop(exchange);
         if self.permit.is_some() {
-            bump(&self.pool.node.thread_counters(self.pool.index).closed, 1);
+            bump(&self.pool.node.thread_counters(self.pool.index).connections_closed, 1);
         }
-        if empty {
+        if is_empty {
             self.pool.emptied.notify_waiters();
         }
     }

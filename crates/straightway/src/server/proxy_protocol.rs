@@ -35,13 +35,15 @@ fn is_expected(stream: &TcpStream, exchange: &Exchange) -> bool {
         return false;
     }
     let (Ok(peer), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else { return false };
-    let is_own_port = |port: Option<u16>| port.is_none_or(|port| port == local.port());
-    peers.iter().any(|listed| listed.network.contains(peer.ip()) && is_own_port(listed.port))
+    let matches_port = |port: Option<u16>| port.is_none_or(|port| port == local.port());
+    peers
+        .iter()
+        .any(|proxy_peer| proxy_peer.network.contains(peer.ip()) && matches_port(proxy_peer.port))
 }
 
 async fn read_from(mut stream: TcpStream, exchange: &Exchange) -> Option<TcpStream> {
-    let limit = exchange.node().limits().header_timeout;
-    let failure = match tokio::time::timeout(limit, read(&mut stream)).await {
+    let timeout = exchange.node().limits().header_timeout;
+    let failure = match tokio::time::timeout(timeout, read(&mut stream)).await {
         Ok(Ok(client)) => {
             if let Some(client) = client {
                 exchange.client.set_proxy_protocol_client(client);
@@ -84,18 +86,18 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
 
 /// Appends the rest of the current line to `line`. Later bytes stay in the socket's receive buffer.
 async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
-    let mut seen = [0; MAX_LINE_BYTES];
+    let mut peek_buffer = [0; MAX_LINE_BYTES];
     while line.len() < MAX_LINE_BYTES {
-        let room = MAX_LINE_BYTES - line.len();
-        let available = stream.peek(&mut seen[..room]).await?;
-        if available == 0 {
+        let remaining = MAX_LINE_BYTES - line.len();
+        let peeked_len = stream.peek(&mut peek_buffer[..remaining]).await?;
+        if peeked_len == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let end = seen[..available].iter().position(|byte| *byte == b'\n');
-        let taken = end.map_or(available, |at| at + 1);
-        line.extend_from_slice(&seen[..taken]);
+        let newline_index = peek_buffer[..peeked_len].iter().position(|byte| *byte == b'\n');
+        let taken = newline_index.map_or(peeked_len, |index| index + 1);
+        line.extend_from_slice(&peek_buffer[..taken]);
         // Consume exactly the bytes that were just peeked and appended to `line`.
-        let mut taken = &mut seen[..taken];
+        let mut taken = &mut peek_buffer[..taken];
         while !taken.is_empty() {
             stream.readable().await?;
             match stream.try_read(taken) {
@@ -105,7 +107,7 @@ async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
                 Err(error) => return Err(error),
             }
         }
-        if end.is_some() {
+        if newline_index.is_some() {
             return Ok(());
         }
     }
@@ -116,14 +118,22 @@ async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
 fn parse_client_address(header: &[u8]) -> io::Result<Option<SocketAddr>> {
     match HeaderResult::parse(header) {
         HeaderResult::V1(Ok(header)) => Ok(match header.addresses {
-            v1::Addresses::Tcp4(all) => Some((all.source_address, all.source_port).into()),
-            v1::Addresses::Tcp6(all) => Some((all.source_address, all.source_port).into()),
+            v1::Addresses::Tcp4(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
+            v1::Addresses::Tcp6(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
             v1::Addresses::Unknown => None,
         }),
         HeaderResult::V2(Ok(header)) if header.command == v2::Command::Local => Ok(None),
         HeaderResult::V2(Ok(header)) => Ok(match header.addresses {
-            v2::Addresses::IPv4(all) => Some((all.source_address, all.source_port).into()),
-            v2::Addresses::IPv6(all) => Some((all.source_address, all.source_port).into()),
+            v2::Addresses::IPv4(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
+            v2::Addresses::IPv6(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
             v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
         }),
         HeaderResult::V1(Err(error)) => Err(malformed(error)),
@@ -131,8 +141,8 @@ fn parse_client_address(header: &[u8]) -> io::Result<Option<SocketAddr>> {
     }
 }
 
-fn malformed(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn malformed(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 #[cfg(test)]

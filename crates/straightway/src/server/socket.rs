@@ -54,9 +54,9 @@ const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 #[derive(Default)]
 struct LongSlices {
     /// Whether the write includes cached body data. More data then follows immediately, so `TCP_CORK` causes no delay.
-    are_stored: bool,
+    has_cached_data: bool,
     /// Whether any slice points into one of the cache's in-memory buffers for large bodies.
-    are_framed: bool,
+    has_frame_data: bool,
 }
 
 /// One connection's socket, as hyper sees it.
@@ -64,17 +64,17 @@ pub(crate) struct ClientSocket<T: Transport> {
     io: TokioIo<T>,
     exchange: Arc<Exchange>,
     /// A pending disk read of the next body chunk. Another thread reads the chunk and sends it.
-    reading: Option<DiskRead>,
+    disk_read: Option<DiskRead>,
     /// The limit on the client's bandwidth, if there is one.
-    pace: Option<BandwidthPacer>,
+    pacer: Option<BandwidthPacer>,
     /// Unsent bytes that were copied out of hyper's write queue, so that the cache can reuse their space.
     backlog: Option<Box<SendBacklog>>,
     /// Received bytes that were pushed back by [`Self::unread`]. The next read returns them first.
-    early: Bytes,
+    unread_bytes: Bytes,
     ack: AckState,
     cork: Cork,
     /// Bytes that were sent since the send queue was last seen empty.
-    unconfirmed_bytes: u64,
+    unacked_bytes: u64,
     /// Whether the socket is set to send a TCP reset when it is closed, including on process exit. Used for close-delimited bodies, so that
     /// the client cannot mistake a truncated body for a complete one.
     resets_on_close: bool,
@@ -84,17 +84,17 @@ pub(crate) struct ClientSocket<T: Transport> {
 
 impl<T: Transport> ClientSocket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
-        let pace = BandwidthPacer::for_connection(&exchange);
+        let pacer = BandwidthPacer::for_connection(&exchange);
         Self {
             io: TokioIo::new(transport),
             exchange,
-            reading: None,
-            pace,
+            disk_read: None,
+            pacer,
             backlog: None,
-            early: Bytes::new(),
+            unread_bytes: Bytes::new(),
             ack: AckState::Sent,
             cork: Cork::default(),
-            unconfirmed_bytes: 0,
+            unacked_bytes: 0,
             resets_on_close: false,
             is_http2: false,
         }
@@ -103,7 +103,7 @@ impl<T: Transport> ClientSocket<T> {
     /// Whether there may be anything to read or to flush. If not, the task is woken when bytes arrive.
     pub(super) fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
         let transport = self.io.inner();
-        !self.early.is_empty()
+        !self.unread_bytes.is_empty()
             || transport.has_unread()
             || transport.has_unsent()
             || transport.tcp().poll_read_ready(cx).is_ready()
@@ -119,16 +119,16 @@ impl<T: Transport> ClientSocket<T> {
     /// Pushes unconsumed `bytes` back, so that the next read returns them.
     pub(super) fn unread(&mut self, bytes: &[u8]) {
         // Copy the bytes, because a shared slice would keep the reader's whole buffer alive.
-        self.early = [bytes, &self.early].concat().into();
+        self.unread_bytes = [bytes, &self.unread_bytes].concat().into();
     }
 
     #[cold]
     fn read_buffered(&mut self, mut buffer: ReadBufCursor<'_>) {
-        let taken = self.early.len().min(buffer.remaining());
-        buffer.put_slice(&self.early[..taken]);
-        self.early.advance(taken);
-        if self.early.is_empty() {
-            self.early = Bytes::new();
+        let len = self.unread_bytes.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread_bytes[..len]);
+        self.unread_bytes.advance(len);
+        if self.unread_bytes.is_empty() {
+            self.unread_bytes = Bytes::new();
         }
     }
 
@@ -136,15 +136,15 @@ impl<T: Transport> ClientSocket<T> {
     /// writability. That disables buffer autotuning, so use it only just before closing.
     pub(super) fn is_nearly_drained(&self) -> bool {
         let tcp = self.io.inner().tcp();
-        let Ok(size) = sockopt::socket_send_buffer_size(tcp) else { return true };
-        let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
-        let writable = sockopt::set_socket_send_buffer_size(tcp, 1)
-            .and_then(|()| poll(&mut socket, Some(&Timespec::default())));
+        let Ok(buffer_size) = sockopt::socket_send_buffer_size(tcp) else { return true };
+        let mut poll_fds = [PollFd::new(tcp, PollFlags::OUT)];
+        let poll_result = sockopt::set_socket_send_buffer_size(tcp, 1)
+            .and_then(|()| poll(&mut poll_fds, Some(&Timespec::default())));
         // Restore the original buffer size. Pass half of it, because Linux doubles the value.
-        if let Err(error) = sockopt::set_socket_send_buffer_size(tcp, size / 2) {
+        if let Err(error) = sockopt::set_socket_send_buffer_size(tcp, buffer_size / 2) {
             tracing::debug!(%error, "a send buffer stays small");
         }
-        writable != Ok(0)
+        poll_result != Ok(0)
     }
 
     /// Whether the client has acknowledged all bytes.
@@ -161,17 +161,17 @@ impl<T: Transport> ClientSocket<T> {
     #[cold]
     fn has_client_left(&self) -> bool {
         let tcp = self.io.inner().tcp();
-        let mut socket = [PollFd::new(tcp, crate::sys::CLOSED_HALF)];
-        if poll(&mut socket, Some(&Timespec::default())) != Ok(1) {
+        let mut poll_fds = [PollFd::new(tcp, crate::sys::CLOSED_HALF)];
+        if poll(&mut poll_fds, Some(&Timespec::default())) != Ok(1) {
             return false;
         }
-        let Exchange { interim, presence, .. } = &*self.exchange;
+        let Exchange { interim_queue: interim, silence_watch: presence, .. } = &*self.exchange;
         // Detect a reset by the failure of `peer_addr`. `POLLHUP` is ambiguous, because macOS also sets it for a half-close.
-        let is_gone = tcp.peer_addr().is_err() || !interim.is_open();
-        if !is_gone && presence.take_probe() {
+        let is_disconnected = tcp.peer_addr().is_err() || !interim.is_open();
+        if !is_disconnected && presence.take_probe() {
             interim.push(http::StatusCode::PROCESSING, &http::HeaderMap::new());
         }
-        is_gone
+        is_disconnected
     }
 
     /// Writes `slices` to the connection, possibly partially, and returns the number of bytes written. Data that must first be read from
@@ -189,23 +189,23 @@ impl<T: Transport> ClientSocket<T> {
         }
         let Some(tcp) = self.io.inner().bare() else {
             ready!(self.poll_flush_tls(cx))?;
-            return write_in_chunks(slices, |steps| {
-                Pin::new(&mut self.io).poll_write_vectored(cx, steps)
+            return write_in_chunks(slices, |chunks| {
+                Pin::new(&mut self.io).poll_write_vectored(cx, chunks)
             });
         };
         loop {
-            if let Some(reading) = &mut self.reading {
-                let result = ready!(reading.as_mut().poll(cx));
-                self.reading = None;
+            if let Some(disk_read) = &mut self.disk_read {
+                let result = ready!(disk_read.as_mut().poll(cx));
+                self.disk_read = None;
                 match result? {
                     0 => clear_ready_if_full(tcp),
-                    sent => return Poll::Ready(Ok(sent)),
+                    sent_bytes => return Poll::Ready(Ok(sent_bytes)),
                 }
             }
             ready!(tcp.poll_write_ready(cx))?;
             match tcp.try_io(Interest::WRITABLE, || self.exchange.send(tcp.as_fd(), slices)) {
                 Ok(SendOutcome::Sent(bytes)) => return Poll::Ready(Ok(bytes)),
-                Ok(SendOutcome::FromDisk(reading)) => self.reading = Some(reading),
+                Ok(SendOutcome::FromDisk(disk_read)) => self.disk_read = Some(disk_read),
                 Err(error) if is_transient(&error) => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }
@@ -228,17 +228,17 @@ impl<T: Transport> ClientSocket<T> {
     #[cold]
     fn poll_flush_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(bytes) = self.backlog.as_ref().and_then(|backlog| backlog.front()) {
-            let Poll::Ready(sent) = self.poll_send(cx, &[IoSlice::new(&bytes)])? else {
+            let Poll::Ready(sent_bytes) = self.poll_send(cx, &[IoSlice::new(&bytes)])? else {
                 self.exchange.on_write_blocked();
                 return Poll::Pending;
             };
-            self.exchange.on_sent(sent, 0);
-            self.unconfirmed_bytes += sent as u64;
-            if self.pace.is_some() {
-                pace::count_sent(&self.exchange, sent);
+            self.exchange.on_sent(sent_bytes, 0);
+            self.unacked_bytes += sent_bytes as u64;
+            if self.pacer.is_some() {
+                pace::count_sent(&self.exchange, sent_bytes);
             }
             if let Some(backlog) = &mut self.backlog {
-                backlog.advance(sent);
+                backlog.advance(sent_bytes);
             }
         }
         self.backlog = None;
@@ -256,7 +256,7 @@ impl<T: Transport> ClientSocket<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<Option<usize>>> {
-        if self.reading.is_some() {
+        if self.disk_read.is_some() {
             // Do not copy the first slice while another thread is sending it.
             return Poll::Ready(Ok(None));
         }
@@ -270,38 +270,40 @@ impl<T: Transport> ClientSocket<T> {
     /// Classifies the body slices of a write, and counts the bytes that hyper copied unexpectedly. Fails for a memory-mapped slice on a TLS
     /// connection, because encryption would read it in user space.
     fn classify_slices(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
-        let mut found = LongSlices::default();
+        let mut long_slices = LongSlices::default();
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > MAX_FRAMING_BYTES) {
             let storage = &self.exchange.node().storage;
-            let mapped = storage.is_mapped(slice);
-            if mapped && self.exchange.is_encrypted() {
+            let is_mapped = storage.is_mapped(slice);
+            if is_mapped && self.exchange.is_encrypted() {
                 bump(&counters.mapped_bytes_refused, slice.len() as u64);
                 return Err(io::Error::other("mapped bytes must not be encrypted in place"));
             }
-            let is_uncopied = self.exchange.read_path().is_some_and(|way| way != ReadPath::Pread);
-            let framed = !mapped && storage.is_in_frame(slice);
-            if is_uncopied && !mapped && !framed {
+            let is_zero_copy =
+                self.exchange.read_path().is_some_and(|read_path| read_path != ReadPath::Pread);
+            let is_in_frame = !is_mapped && storage.is_in_frame(slice);
+            if is_zero_copy && !is_mapped && !is_in_frame {
                 bump(&counters.flattened_bytes, slice.len() as u64);
             }
-            found.are_framed |= framed;
-            found.are_stored |= mapped || framed && (is_uncopied || slice.len() > BULK_BYTES);
+            long_slices.has_frame_data |= is_in_frame;
+            long_slices.has_cached_data |=
+                is_mapped || is_in_frame && (is_zero_copy || slice.len() > BULK_BYTES);
         }
-        Ok(found)
+        Ok(long_slices)
     }
 }
 
 /// Clears tokio's write readiness if the send buffer is full, so that [`TcpStream::poll_write_ready`] waits. Needed when the socket filled
 /// up without tokio seeing `WouldBlock`.
 fn clear_ready_if_full(tcp: &TcpStream) {
-    let full = tcp.try_io(Interest::WRITABLE, || {
-        let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
-        match poll(&mut socket, Some(&Timespec::default()))? {
+    let result = tcp.try_io(Interest::WRITABLE, || {
+        let mut poll_fds = [PollFd::new(tcp, PollFlags::OUT)];
+        match poll(&mut poll_fds, Some(&Timespec::default()))? {
             0 => Err(io::ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         }
     });
-    if let Err(error) = full {
+    if let Err(error) = result {
         tracing::trace!(%error, "a socket is full");
     }
 }
@@ -332,33 +334,33 @@ impl<T: Transport> Write for ClientSocket<T> {
         this.ack = AckState::Sent;
         this.exchange.parking.set_starved(false);
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
-            && let Some(taken) = ready!(this.poll_copy_to_backlog(cx, slices))?
+            && let Some(copied_bytes) = ready!(this.poll_copy_to_backlog(cx, slices))?
         {
-            return Poll::Ready(Ok(taken));
+            return Poll::Ready(Ok(copied_bytes));
         }
-        let mut part;
-        let slices = match &mut this.pace {
+        let mut slice_buffer;
+        let slices = match &mut this.pacer {
             // Skip the bandwidth check while another thread is sending, because that write passed the check when it began.
-            Some(pace) if this.reading.is_none() => {
-                part = [IoSlice::new(&[]); pace::MAX_WRITE_SLICES];
-                ready!(pace.poll_allowed_slices(cx, &this.exchange, slices, &mut part))
+            Some(pace) if this.disk_read.is_none() => {
+                slice_buffer = [IoSlice::new(&[]); pace::MAX_WRITE_SLICES];
+                ready!(pace.poll_allowed_slices(cx, &this.exchange, slices, &mut slice_buffer))
             }
             _ => slices,
         };
-        let long = this.classify_slices(slices)?;
-        let is_stored = long.are_stored && this.pace.is_none();
+        let long_slices = this.classify_slices(slices)?;
+        let is_stored = long_slices.has_cached_data && this.pacer.is_none();
         this.cork.before_send(this.io.inner().tcp(), is_stored, this.exchange.body_len());
         let started = this.exchange.is_measured().then(Instant::now);
         let result = this.poll_send(cx, slices);
         let cost_ns = started
             .map_or(0, |started| u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
         match &result {
-            Poll::Ready(Ok(bytes)) => {
-                this.exchange.on_sent(*bytes, cost_ns);
-                this.unconfirmed_bytes += *bytes as u64;
-                if long.are_framed
+            Poll::Ready(Ok(sent_bytes)) => {
+                this.exchange.on_sent(*sent_bytes, cost_ns);
+                this.unacked_bytes += *sent_bytes as u64;
+                if long_slices.has_frame_data
                     && let Some(tcp) = this.io.inner().bare()
-                    && *bytes < slices.iter().map(|slice| slice.len()).sum()
+                    && *sent_bytes < slices.iter().map(|slice| slice.len()).sum()
                 {
                     // A partial write suggests that the socket is full. Check now, or the next write would put pages into a pipe only to
                     // find that it cannot send them.
@@ -368,12 +370,12 @@ impl<T: Transport> Write for ClientSocket<T> {
                     // Count each HTTP/2 write as a flush. Real flushes are rare, and a connection that makes progress must not time out.
                     this.exchange.on_flushed();
                 }
-                if this.pace.is_some() {
-                    pace::count_sent(&this.exchange, *bytes);
+                if this.pacer.is_some() {
+                    pace::count_sent(&this.exchange, *sent_bytes);
                 }
             }
             Poll::Ready(Err(error)) => tracing::debug!(%error, "a connection refused bytes"),
-            Poll::Pending if this.reading.is_some() => {}
+            Poll::Pending if this.disk_read.is_some() => {}
             Poll::Pending => this.exchange.on_write_blocked(),
         }
         result
@@ -381,7 +383,7 @@ impl<T: Transport> Write for ClientSocket<T> {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.exchange.presence.take_due() && this.has_client_left() {
+        if this.exchange.silence_watch.take_due() && this.has_client_left() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if this.exchange.is_asked_to_unpin() {
@@ -392,11 +394,11 @@ impl<T: Transport> Write for ClientSocket<T> {
         if this.backlog.is_some() {
             ready!(this.poll_flush_backlog(cx))?;
         }
-        if this.exchange.interim.has_pending() {
+        if this.exchange.interim_queue.has_pending() {
             let io = &mut this.io;
-            let written =
-                this.exchange.interim.write(|bytes| Pin::new(&mut *io).poll_write(cx, bytes));
-            if written?.is_pending() {
+            let write_result =
+                this.exchange.interim_queue.write(|bytes| Pin::new(&mut *io).poll_write(cx, bytes));
+            if write_result?.is_pending() {
                 this.exchange.on_write_blocked();
                 return Poll::Pending;
             }
@@ -432,7 +434,7 @@ impl<T: Transport> Write for ClientSocket<T> {
             if this.exchange.node().is_draining() && this.is_acknowledged() {
                 // All response data is acknowledged, so do not delay shutdown for the TLS closing alert, which a vanished client would
                 // never acknowledge.
-                this.unconfirmed_bytes = 0;
+                this.unacked_bytes = 0;
             }
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
             if std::mem::take(&mut this.resets_on_close) {
@@ -462,7 +464,7 @@ impl<T: Transport> Read for ClientSocket<T> {
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let result = if this.early.is_empty() {
+        let result = if this.unread_bytes.is_empty() {
             Pin::new(&mut this.io).poll_read(cx, buffer)
         } else {
             this.read_buffered(buffer);
@@ -488,12 +490,12 @@ impl<T: Transport> Drop for ClientSocket<T> {
             set_reset_on_close(socket, true);
             return;
         }
-        let is_watched = if node.is_draining() {
-            self.unconfirmed_bytes > 0
+        let should_track = if node.is_draining() {
+            self.unacked_bytes > 0
         } else {
-            self.unconfirmed_bytes > SHORT_CONNECTION_BYTES && node.deliveries.has_capacity()
+            self.unacked_bytes > SHORT_CONNECTION_BYTES && node.deliveries.has_capacity()
         };
-        if is_watched && !self.resets_on_close {
+        if should_track && !self.resets_on_close {
             node.deliveries.add(socket);
         }
     }

@@ -82,12 +82,12 @@ struct Files {
 
 impl Files {
     fn from_paths(paths: &TlsPaths) -> Self {
-        let seen = |path: &Path| -> Option<[u8; 32]> {
+        let digest_file = |path: &Path| -> Option<[u8; 32]> {
             // Hash only regular files. Reading a pipe here would consume its content before the certificate is loaded.
             let content = path.is_file().then(|| std::fs::read(path))?.ok()?;
             Some(Sha256::digest(content).into())
         };
-        Self { seen: [seen(&paths.cert), seen(&paths.key)], paths: paths.clone() }
+        Self { seen: [digest_file(&paths.cert), digest_file(&paths.key)], paths: paths.clone() }
     }
 }
 
@@ -122,14 +122,14 @@ impl RenewableCertificate {
     /// Reloads the certificate and key files, even if they have not changed.
     pub(crate) fn reload(&self) -> Result<(), TlsError> {
         let paths = self.files.lock().paths.clone();
-        LoadedCertificate::read(&paths).map(|renewed| self.replace(renewed))
+        LoadedCertificate::read(&paths).map(|new_certificate| self.replace(new_certificate))
     }
 
     /// Reloads the certificate if its files have changed. Returns `None` if they are unchanged.
     pub(crate) fn reload_if_changed(&self) -> Option<Result<(), TlsError>> {
-        let known = self.files.lock().clone();
-        let files = Files::from_paths(&known.paths);
-        if files == known {
+        let previous_files = self.files.lock().clone();
+        let files = Files::from_paths(&previous_files.paths);
+        if files == previous_files {
             return None;
         }
         let read = read(&files.paths);
@@ -158,12 +158,12 @@ impl ResolvesServerCert for RenewableCertificate {
 }
 
 fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
-    let failed = |what, path: &PathBuf| {
+    let pem_error = |what, path: &PathBuf| {
         let path = path.clone();
         move |source| TlsError::Pem { what, path, source }
     };
-    let mut chain = pem::chain(&paths.cert).map_err(failed("certificate", &paths.cert))?;
-    let key = pem::private_key(&paths.key).map_err(failed("private key", &paths.key))?;
+    let mut chain = pem::chain(&paths.cert).map_err(pem_error("certificate", &paths.cert))?;
+    let key = pem::private_key(&paths.key).map_err(pem_error("private key", &paths.key))?;
     let pair = |chain| CertifiedKey::from_der(chain, key.clone_key(), &ring::default_provider());
     let pair = match pair(chain.clone()) {
         // Retry with the chain reversed, because some files list the CA first. Clients expect the leaf certificate first.

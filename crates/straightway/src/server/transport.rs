@@ -76,14 +76,14 @@ pub(super) fn write_in_chunks<R>(
     if slices.len() <= MAX_STEPS && slices.iter().all(|slice| slice.len() <= COPY_STEP_BYTES) {
         return write(slices);
     }
-    let mut steps = [IoSlice::new(&[]); MAX_STEPS];
-    let all = slices.iter().flat_map(|slice| slice.chunks(COPY_STEP_BYTES));
+    let mut chunks = [IoSlice::new(&[]); MAX_STEPS];
+    let all_chunks = slices.iter().flat_map(|slice| slice.chunks(COPY_STEP_BYTES));
     let mut count = 0;
-    for (place, step) in steps.iter_mut().zip(all) {
-        *place = IoSlice::new(step);
+    for (slot, chunk) in chunks.iter_mut().zip(all_chunks) {
+        *slot = IoSlice::new(chunk);
         count += 1;
     }
-    write(&steps[..count])
+    write(&chunks[..count])
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub(super) struct AcceptedConnection {
 pub(crate) struct NetworkThread {
     pub(super) queue: mpsc::Sender<AcceptedConnection>,
     clock: Arc<ThreadClock>,
-    done: Option<oneshot::Receiver<()>>,
+    done_rx: Option<oneshot::Receiver<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -55,9 +55,9 @@ impl NetworkThread {
             .on_thread_start(straightway_cache::run_in_long_slices)
             .enable_all()
             .build()?;
-        node.first_thread.get_or_init(|| runtime.handle().clone());
+        node.first_runtime.get_or_init(|| runtime.handle().clone());
         let (queue, incoming) = mpsc::channel(QUEUED_CONNECTIONS);
-        let (finished, done) = oneshot::channel();
+        let (done_tx, done_rx) = oneshot::channel();
         let clock = Arc::new(ThreadClock::new());
         let thread_clock = clock.clone();
         let thread = std::thread::Builder::new().name(format!("net-{index}")).spawn(move || {
@@ -75,9 +75,9 @@ impl NetworkThread {
             // Drop the runtime before reporting that the thread has finished, so that its remaining tasks release their sockets and cache
             // pins.
             drop(runtime);
-            let _ = finished.send(());
+            let _ = done_tx.send(());
         })?;
-        Ok(Self { queue, clock, done: Some(done), thread: Some(thread) })
+        Ok(Self { queue, clock, done_rx: Some(done_rx), thread: Some(thread) })
     }
 
     /// Reads the thread's coarse clock, and makes the thread advance it soon, even if it is idle.
@@ -89,8 +89,8 @@ impl NetworkThread {
 
     /// Waits for the thread to end.
     pub(super) async fn join(mut self) {
-        if let Some(done) = self.done.take() {
-            let _ = done.await;
+        if let Some(done_rx) = self.done_rx.take() {
+            let _ = done_rx.await;
         }
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -114,11 +114,11 @@ async fn run(
     mut incoming: mpsc::Receiver<AcceptedConnection>,
     mut stop: watch::Receiver<StopCommand>,
 ) {
-    let sweep = tokio::spawn(sweep_periodically(pool.clone()));
+    let sweep_task = tokio::spawn(sweep_periodically(pool.clone()));
     loop {
         tokio::select! {
-            accepted = incoming.recv() => match accepted {
-                Some(accepted) => adopt(&pool, accepted),
+            connection = incoming.recv() => match connection {
+                Some(connection) => adopt(&pool, connection),
                 None => break,
             },
             changed = stop.changed() => {
@@ -129,11 +129,11 @@ async fn run(
         }
     }
     incoming.close();
-    while let Ok(accepted) = incoming.try_recv() {
-        adopt(&pool, accepted);
+    while let Ok(connection) = incoming.try_recv() {
+        adopt(&pool, connection);
     }
     pool.wake_all();
-    let finished = async {
+    let wait_for_drain = async {
         pool.wait_until_empty().await;
         // Also wait for the proxy's cache writes, which run on this thread and can continue after their clients have received the last
         // byte.
@@ -141,10 +141,10 @@ async fn run(
             proxy.stores_finished().await;
         }
     };
-    tokio::pin!(finished);
+    tokio::pin!(wait_for_drain);
     loop {
         tokio::select! {
-            () = &mut finished => break,
+            () = &mut wait_for_drain => break,
             changed = stop.changed() => {
                 if changed.is_err() || *stop.borrow() == StopCommand::Now {
                     break;
@@ -152,7 +152,7 @@ async fn run(
             }
         }
     }
-    sweep.abort();
+    sweep_task.abort();
 }
 
 async fn sweep_periodically(pool: Arc<WorkerConnections>) {
@@ -163,15 +163,16 @@ async fn sweep_periodically(pool: Arc<WorkerConnections>) {
 fn sweep(pool: &WorkerConnections, now_ms: u64) -> SweepOutcome {
     // Read the limits on every sweep, because a configuration reload may change them.
     let limits = pool.node.limits();
-    let shortest = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
-    let period = (shortest / 8).clamp(Duration::from_millis(5), Duration::from_millis(250));
-    let period_ms = u64::try_from(period.as_millis()).unwrap_or(250);
-    pool.node.thread_counters(pool.index).top.tick(now_ms);
-    let open = pool.open.lock();
-    for exchange in open.values() {
-        exchange.check_timeouts(now_ms, period_ms);
+    let shortest_timeout = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
+    let interval =
+        (shortest_timeout / 8).clamp(Duration::from_millis(5), Duration::from_millis(250));
+    let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(250);
+    pool.node.thread_counters(pool.index).top_urls.tick(now_ms);
+    let open_exchanges = pool.open_exchanges.lock();
+    for exchange in open_exchanges.values() {
+        exchange.check_timeouts(now_ms, interval_ms);
     }
-    SweepOutcome { has_connections: !open.is_empty(), period }
+    SweepOutcome { has_connections: !open_exchanges.is_empty(), interval }
 }
 
 fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
@@ -190,7 +191,7 @@ fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
     }
     // The clock of an idle thread is seconds behind, which would count against this connection's timeouts.
     let now_ms = pool.clock.advance();
-    pool.node.thread_counters(pool.index).top.tick(now_ms);
+    pool.node.thread_counters(pool.index).top_urls.tick(now_ms);
     pool.clock.resume();
     let peer = stream.peer_addr().ok();
     let exchange =
@@ -224,10 +225,10 @@ async fn handshake(
     stream: TcpStream,
     exchange: &Exchange,
 ) -> Option<Box<TlsStream<TcpStream>>> {
-    let accepting =
+    let accept_future =
         acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
     // The handshake needs its own timer, because the periodic timeout check does not cover it. It uses the request header timeout.
-    match tokio::time::timeout(exchange.node().limits().header_timeout, accepting).await {
+    match tokio::time::timeout(exchange.node().limits().header_timeout, accept_future).await {
         Ok(Ok(stream)) => return Some(Box::new(stream)),
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => {}

@@ -23,16 +23,21 @@ pub(crate) struct NodeAddresses {
 impl NodeAddresses {
     pub(crate) fn new(
         sources: Option<&ConfigSources>,
-        bound: &ListenerSettings,
+        bound_listeners: &ListenerSettings,
         is_encrypted: bool,
     ) -> Self {
         let file =
             sources.map(|sources| sources.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE)));
         let config_id = file.and_then(config_id);
         if is_encrypted {
-            Self { config_id, http: bound.plain.clone(), https: bound.data.clone() }
+            Self {
+                config_id,
+                http: bound_listeners.plain_data.clone(),
+                https: bound_listeners.data.clone(),
+            }
         } else {
-            let http = bound.data.iter().chain(&bound.plain).copied().collect();
+            let http =
+                bound_listeners.data.iter().chain(&bound_listeners.plain_data).copied().collect();
             Self { config_id, http, https: Vec::new() }
         }
     }
@@ -41,8 +46,9 @@ impl NodeAddresses {
 /// Returns a stable ID for a configuration file: a hash of its path and its directory's device and inode. The ID survives an editor
 /// replacing the file, and differs for the same path in another container.
 pub(crate) fn config_id(file: &Path) -> Option<String> {
-    let real = file.canonicalize().ok()?;
-    let folder = real.parent()?.metadata().ok()?;
-    let place = format!("{} {} {}", folder.dev(), folder.ino(), real.display());
-    Some(HEXLOWER.encode(&Sha256::digest(place)))
+    let canonical_path = file.canonicalize().ok()?;
+    let folder_metadata = canonical_path.parent()?.metadata().ok()?;
+    let identity =
+        format!("{} {} {}", folder_metadata.dev(), folder_metadata.ino(), canonical_path.display());
+    Some(HEXLOWER.encode(&Sha256::digest(identity)))
 }

@@ -64,28 +64,28 @@ impl ListingTurn {
         &mut self,
         inventory: Inventory<'_>,
         kind: &'static dyn Preset,
-        kept: &KeptVersions,
+        kept_versions: &KeptVersions,
     ) -> Result<Arc<[NameRow]>, InventoryError> {
-        let change = kept.last_change();
-        if let Some(rows) = self.cached_rows(kind.about().name, change) {
+        let change_counter = kept_versions.last_change();
+        if let Some(rows) = self.cached_rows(kind.about().name, change_counter) {
             return Ok(rows);
         }
-        let rows: Arc<[NameRow]> = rows_of(inventory, kind, kept)?.into();
+        let rows: Arc<[NameRow]> = rows_of(inventory, kind, kept_versions)?.into();
         if !inventory.lacks_member() {
-            self.cache_rows(kind.about().name, change, &rows);
+            self.cache_rows(kind.about().name, change_counter, &rows);
         }
         Ok(rows)
     }
 
-    fn cached_rows(&self, kind: &str, change: u64) -> Option<Arc<[NameRow]>> {
-        let (made_at, rows) = self.0.get(kind)?;
-        (*made_at == change).then(|| rows.clone())
+    fn cached_rows(&self, kind: &str, change_counter: u64) -> Option<Arc<[NameRow]>> {
+        let (cached_counter, rows) = self.0.get(kind)?;
+        (*cached_counter == change_counter).then(|| rows.clone())
     }
 
-    fn cache_rows(&mut self, kind: &'static str, change: u64, rows: &Arc<[NameRow]>) {
+    fn cache_rows(&mut self, kind: &'static str, change_counter: u64, rows: &Arc<[NameRow]>) {
         let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_VERSIONS_TO_CACHE;
         // Start an expiry timer only for a new entry. Replacement rows expire with the timer that is already running.
-        if is_large && self.0.insert(kind, (change, rows.clone())).is_none() {
+        if is_large && self.0.insert(kind, (change_counter, rows.clone())).is_none() {
             let by_kind = OwnedMutexGuard::mutex(&self.0).clone();
             tokio::spawn(async move {
                 tokio::time::sleep(ROW_CACHE_TTL).await;
@@ -98,25 +98,25 @@ impl ListingTurn {
 fn rows_of(
     inventory: Inventory<'_>,
     kind: &'static dyn Preset,
-    kept: &KeptVersions,
+    kept_versions: &KeptVersions,
 ) -> Result<Vec<NameRow>, InventoryError> {
     let mut rows: Vec<NameRow> = Vec::new();
-    let mut current: Option<ArtifactName> = None;
-    let mut counted = HashSet::new();
+    let mut current_name: Option<ArtifactName> = None;
+    let mut counted_keys = HashSet::new();
     inventory.each(&ArtifactName::all(kind), |artifact| {
         let repository = &artifact.name.repository;
         // Compare the lengths too, because `selects` alone would treat `alpine` and `library/alpine` as the same repository.
-        let is_same = current.as_ref().is_some_and(|name| {
+        let is_same_repository = current_name.as_ref().is_some_and(|name| {
             name.repository.len() == repository.len() && name.selects(repository)
         });
-        if !is_same {
+        if !is_same_repository {
             let name = ArtifactName { version: None, ..artifact.name.clone() };
             rows.push(NameRow { name: name.to_string(), ..NameRow::default() });
-            current = Some(name);
-            counted.clear();
+            current_name = Some(name);
+            counted_keys.clear();
         }
         if let Some(row) = rows.last_mut() {
-            row.add(&artifact, kept, &mut counted);
+            row.add(&artifact, kept_versions, &mut counted_keys);
         }
     })?;
     Ok(rows)
@@ -126,38 +126,45 @@ impl NameRow {
     /// Whether any version in this row matches the lower-case `search`. It must be a substring of the artifact's name, or exactly the name
     /// with its version.
     pub(crate) fn matches_search(&self, search: &str) -> bool {
-        self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
+        self.spellings
+            .iter()
+            .any(|(name, versioned_name)| name.contains(search) || versioned_name == search)
     }
 
-    /// Adds a version to the row. `counted` holds the file keys seen so far, so that a file shared between versions counts once.
-    fn add(&mut self, artifact: &Artifact, kept: &KeptVersions, counted: &mut HashSet<String>) {
-        let versioned = artifact.versioned_name().to_string().to_lowercase();
-        self.spellings.push((artifact.name.to_string().to_lowercase(), versioned));
+    /// Adds a version to the row. `counted_keys` holds the file keys seen so far, so that a file shared between versions counts once.
+    fn add(
+        &mut self,
+        artifact: &Artifact,
+        kept_versions: &KeptVersions,
+        counted_keys: &mut HashSet<String>,
+    ) {
+        let versioned_name = artifact.versioned_name().to_string().to_lowercase();
+        self.spellings.push((artifact.name.to_string().to_lowercase(), versioned_name));
         self.versions += 1;
-        self.kept += usize::from(kept.until_ms(artifact).is_some());
+        self.kept += usize::from(kept_versions.until_ms(artifact).is_some());
         self.incomplete += usize::from(!artifact.is_complete());
         self.lost += usize::from(artifact.has_lost_lists || artifact.lost_files() > 0);
-        self.short_of_replicas += usize::from(kept.shortage(artifact).is_some());
+        self.short_of_replicas += usize::from(kept_versions.shortage(artifact).is_some());
         self.last_pulled_ms = self.last_pulled_ms.max(artifact.pulls.last_ms);
         for (key, bytes) in artifact.objects() {
-            if bytes > 0 && counted.insert(key.to_owned()) {
+            if bytes > 0 && counted_keys.insert(key.to_owned()) {
                 self.stored_bytes = self.stored_bytes.saturating_add(bytes);
             }
         }
-        let default = artifact.name.kind.default_version();
+        let default_tag = artifact.name.kind.default_version();
         let names = artifact.pointers.iter().chain(&artifact.revision);
-        self.labels.extend(names.max_by_key(|label| label_sort_key(label, default)).cloned());
-        self.labels.sort_by_key(|label| Reverse(label_sort_key(label, default)));
+        self.labels.extend(names.max_by_key(|label| label_sort_key(label, default_tag)).cloned());
+        self.labels.sort_by_key(|label| Reverse(label_sort_key(label, default_tag)));
         self.labels.truncate(MAX_LABELS);
     }
 }
 
 /// Returns the sort key for a version label. The default tag ranks highest, and commit hashes and digests lowest. Other labels compare by
 /// the numbers in them, so `v1.10` ranks above `v1.9`.
-fn label_sort_key(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
+fn label_sort_key(label: &str, default_tag: Option<&str>) -> (bool, bool, Vec<u64>) {
     let digits = label.split(|char: char| !char.is_ascii_digit());
     let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();
-    (Some(label) == default, label.len() < COMMIT_DIGITS, numbers)
+    (Some(label) == default_tag, label.len() < COMMIT_DIGITS, numbers)
 }
 
 #[cfg(test)]

@@ -13,28 +13,28 @@ use crate::config::settings::Network;
 pub(crate) struct ClientLists {
     /// Whether any `allow_clients` list has been configured since startup. Never reset, because a reload may leave the old routes and their
     /// lists active.
-    is_used: AtomicBool,
+    is_configured: AtomicBool,
     /// The networks of the allowed clients. An empty list allows all.
-    of_node: ArcSwap<Vec<Network>>,
+    allowed_networks: ArcSwap<Vec<Network>>,
 }
 
 impl ClientLists {
     /// Installs the `allow_clients` list from `routing`. Call this before the routes in `routing` become active.
     pub(crate) fn replace(&self, routing: &RoutingSettings) {
-        self.of_node.store(Arc::new(routing.allow_clients.clone()));
+        self.allowed_networks.store(Arc::new(routing.allow_clients.clone()));
         let has_list = !routing.allow_clients.is_empty()
             || routing.routes.iter().any(|route| route.allow_clients.is_some());
-        self.is_used.fetch_or(has_list, Ordering::SeqCst);
+        self.is_configured.fetch_or(has_list, Ordering::SeqCst);
     }
 
     /// Whether client addresses must be checked against `allow_clients`.
     pub(crate) fn are_used(&self) -> bool {
-        self.is_used.load(Ordering::Acquire)
+        self.is_configured.load(Ordering::Acquire)
     }
 
     /// Whether the node-wide list lets `client` access uploaded objects. An empty list allows every client.
     pub(crate) fn allows(&self, client: Option<IpAddr>) -> bool {
-        let list = self.of_node.load();
+        let list = self.allowed_networks.load();
         list.is_empty()
             || client.is_some_and(|client| list.iter().any(|network| network.contains(client)))
     }

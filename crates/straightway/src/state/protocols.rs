@@ -10,7 +10,7 @@ use crate::config::settings::Protocol;
 pub(crate) struct ProtocolTable {
     /// Entries of (key prefix, optional pattern for the rest of the key, protocols). The first match wins, and the last entry matches every
     /// key.
-    manners: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
+    entries: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
 }
 
 /// The protocols (such as Bazel or `--web`) enabled for one object key.
@@ -24,34 +24,34 @@ impl ProtocolTable {
     /// Builds the table from `settings`, or returns `None` if no protocol is enabled for any key.
     pub(crate) fn new(settings: &RoutingSettings) -> Option<Self> {
         let RoutingSettings { routes, web, protocol, allow_clients: _ } = settings;
-        let all = EnabledProtocols { web: *web, protocol: *protocol };
-        let by_route = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
+        let node_defaults = EnabledProtocols { web: *web, protocol: *protocol };
+        let route_entries = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);
-            let manner = EnabledProtocols {
-                web: route.web.unwrap_or(all.web),
-                protocol: route.protocol.or(all.protocol),
+            let protocols = EnabledProtocols {
+                web: route.web.unwrap_or(node_defaults.web),
+                protocol: route.protocol.or(node_defaults.protocol),
             };
             (
                 percent_decode_str(path).decode_utf8_lossy().into_owned(),
                 route.pattern.clone(),
-                manner,
+                protocols,
             )
         });
-        let manners: Vec<_> = by_route.chain([(String::new(), None, all)]).collect();
-        manners
+        let entries: Vec<_> = route_entries.chain([(String::new(), None, node_defaults)]).collect();
+        entries
             .iter()
-            .any(|(.., manner)| *manner != EnabledProtocols::default())
-            .then_some(Self { manners })
+            .any(|(.., protocols)| *protocols != EnabledProtocols::default())
+            .then_some(Self { entries })
     }
 
     /// The protocols that are enabled for a key.
     pub(crate) fn for_key(&self, key: &str) -> EnabledProtocols {
-        let fits = self.manners.iter().find(|(prefix, pattern, _)| {
+        let matching_entry = self.entries.iter().find(|(prefix, pattern, _)| {
             key.strip_prefix(prefix).is_some_and(|rest| {
                 pattern.as_ref().is_none_or(|pattern| pattern.fits(rest.as_bytes()))
             })
         });
-        fits.map(|(.., manner)| *manner).unwrap_or_default()
+        matching_entry.map(|(.., protocols)| *protocols).unwrap_or_default()
     }
 }
 

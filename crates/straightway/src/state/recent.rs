@@ -11,7 +11,7 @@ const RECENT_WINDOW: Duration = Duration::from_mins(15);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TroubleCounts {
     pub(crate) io_errors: u64,
-    pub(crate) damaged: u64,
+    pub(crate) checksum_failures: u64,
     pub(crate) index_evictions: u64,
 }
 
@@ -24,20 +24,20 @@ pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 struct Followed {
     /// The baseline for counting recent errors, whose number is `latest - quiet`. It is set to the counter's value whenever no error has
     /// occurred for [`RECENT_WINDOW`].
-    quiet: u64,
+    baseline: u64,
     latest: u64,
     /// The node's uptime when the counter last grew.
-    grown: Duration,
+    last_increase_at: Duration,
 }
 
 impl RecentTroubles {
     /// Samples the error counters in `cache` at the time `uptime`. Returns how much each has increased since it was last stable for
     /// [`RECENT_WINDOW`].
     pub(crate) fn sample(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
-        let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
+        let [io_errors, checksum_failures, index_evictions] = &mut *self.0.lock();
         TroubleCounts {
             io_errors: io_errors.sample(cache.io_errors, uptime),
-            damaged: damaged.sample(cache.checksum_failures, uptime),
+            checksum_failures: checksum_failures.sample(cache.checksum_failures, uptime),
             index_evictions: index_evictions.sample(cache.index_evictions, uptime),
         }
     }
@@ -45,14 +45,14 @@ impl RecentTroubles {
 
 impl Followed {
     fn sample(&mut self, count: u64, uptime: Duration) -> u64 {
-        if uptime >= self.grown + RECENT_WINDOW {
-            self.quiet = self.latest;
+        if uptime >= self.last_increase_at + RECENT_WINDOW {
+            self.baseline = self.latest;
         }
         if count > self.latest {
             self.latest = count;
-            self.grown = uptime;
+            self.last_increase_at = uptime;
         }
-        self.latest - self.quiet
+        self.latest - self.baseline
     }
 }
 

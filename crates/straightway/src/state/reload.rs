@@ -72,9 +72,9 @@ impl ReloadHandle {
             return false;
         };
         let sources = sources.lock_owned().await;
-        let read = tokio::task::spawn_blocking(move || sources.admin_tokens()).await;
+        let admin_tokens = tokio::task::spawn_blocking(move || sources.admin_tokens()).await;
         let tokens = Tokens::new(&AccessSettings {
-            tokens: read.unwrap_or_default(),
+            tokens: admin_tokens.unwrap_or_default(),
             ..AccessSettings::default()
         });
         tokens.has_any() && tokens.authorize(headers, GuardedAction::Manage).is_ok()
@@ -82,8 +82,8 @@ impl ReloadHandle {
 
     /// Requests a reload of the settings, and waits for the result.
     pub(crate) async fn request_reload(&self) -> ReloadOutcome {
-        let (answer, answered) = oneshot::channel();
-        self.sender.try_send(answer).map_err(|_| ReloadError::Busy)?;
-        answered.await.unwrap_or(Err(ReloadError::Busy))
+        let (reply_tx, reply_rx) = oneshot::channel();
+        self.sender.try_send(reply_tx).map_err(|_| ReloadError::Busy)?;
+        reply_rx.await.unwrap_or(Err(ReloadError::Busy))
     }
 }

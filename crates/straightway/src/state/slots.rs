@@ -24,12 +24,12 @@ impl ConnectionSlots {
 
     /// Changes the limit. Open connections stay: if there are more than the new limit, none is accepted until enough have ended.
     pub(crate) fn set_limit(&self, limit: usize) {
-        let new = clamp(limit);
+        let new_limit = clamp(limit);
         let mut limit = self.limit.lock();
-        if new > *limit {
-            self.permits.add_permits(new - *limit);
+        if new_limit > *limit {
+            self.permits.add_permits(new_limit - *limit);
         } else {
-            let surplus = *limit - new;
+            let surplus = *limit - new_limit;
             let in_use = surplus - self.permits.forget_permits(surplus);
             if in_use > 0 {
                 let permits = self.permits.clone();
@@ -37,14 +37,15 @@ impl ConnectionSlots {
                 // Retire the remaining surplus permits as connections close. The semaphore is fair, so this task gets them before later
                 // connections do.
                 tokio::spawn(async move {
-                    if let Ok(ended) = permits.acquire_many_owned(in_use.unwrap_or(u32::MAX)).await
+                    if let Ok(released_permits) =
+                        permits.acquire_many_owned(in_use.unwrap_or(u32::MAX)).await
                     {
-                        ended.forget();
+                        released_permits.forget();
                     }
                 });
             }
         }
-        *limit = new;
+        *limit = new_limit;
     }
 }
 

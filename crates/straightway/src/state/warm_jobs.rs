@@ -38,29 +38,29 @@ pub(crate) enum JobState {
 #[derive(Debug)]
 pub(crate) struct WarmJobs {
     /// The running and the ended jobs, the newest one first.
-    all: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
+    entries: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
     /// Limits the number of jobs that download concurrently to [`MAX_FETCHING`].
-    pub(crate) turns: Semaphore,
+    pub(crate) fetch_permits: Semaphore,
 }
 
 impl Default for WarmJobs {
     fn default() -> Self {
-        Self { all: Mutex::default(), turns: Semaphore::new(MAX_FETCHING) }
+        Self { entries: Mutex::default(), fetch_permits: Semaphore::new(MAX_FETCHING) }
     }
 }
 
 impl WarmJobs {
     /// Registers a new running job, dropping the oldest finished job if the list is full. Returns `None` if too many jobs are running.
     pub(crate) fn add(&self, names: Vec<String>) -> Option<Arc<Mutex<WarmJob>>> {
-        let mut all = self.all.lock();
+        let mut entries = self.entries.lock();
         let is_running = |job: &Arc<Mutex<WarmJob>>| job.lock().state == JobState::Running;
-        if all.iter().filter(|job| is_running(job)).count() >= MAX_RUNNING {
+        if entries.iter().filter(|job| is_running(job)).count() >= MAX_RUNNING {
             return None;
         }
-        let id = all.front().map_or(1, |job| job.lock().id + 1);
-        if all.len() >= MAX_JOBS {
-            let oldest = all.iter().rposition(|job| !is_running(job))?;
-            all.remove(oldest);
+        let id = entries.front().map_or(1, |job| job.lock().id + 1);
+        if entries.len() >= MAX_JOBS {
+            let oldest_finished = entries.iter().rposition(|job| !is_running(job))?;
+            entries.remove(oldest_finished);
         }
         let job = WarmJob {
             id,
@@ -70,13 +70,13 @@ impl WarmJobs {
             done_bytes: 0,
             error: None,
         };
-        all.push_front(Arc::new(Mutex::new(job)));
-        all.front().cloned()
+        entries.push_front(Arc::new(Mutex::new(job)));
+        entries.front().cloned()
     }
 
     /// A snapshot of all jobs, the newest one first.
     pub(crate) fn list(&self) -> Vec<WarmJob> {
-        self.all.lock().iter().map(|job| job.lock().clone()).collect()
+        self.entries.lock().iter().map(|job| job.lock().clone()).collect()
     }
 }
 

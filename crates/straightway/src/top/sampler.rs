@@ -27,11 +27,11 @@ pub(super) struct Sampler {
     level: AtomicU32,
     /// The state of a linear congruential random generator. Sampling every Nth request instead would miss URLs that clients request in a
     /// fixed order.
-    random: AtomicU64,
+    rng_state: AtomicU64,
     /// The number of requests sampled in the current period, modulo [`SAMPLES_PER_HALVING`].
-    samples: AtomicU64,
+    sample_count: AtomicU64,
     /// The sum of the weights of this period's samples, which estimates the number of requests.
-    requests: AtomicU64,
+    estimated_requests: AtomicU64,
 }
 
 impl Sampler {
@@ -41,13 +41,14 @@ impl Sampler {
     pub(super) fn sample_weight(&self, len: Option<u64>, is_miss: bool) -> Option<u64> {
         let mut level = self.level.load(Ordering::Relaxed);
         if level > 0 {
-            let size = len.unwrap_or(u64::MAX) >> SMALL_BODY_BITS;
-            let lower = u64::BITS - size.leading_zeros() + if is_miss { MISS_LEVELS } else { 0 };
-            level = level.saturating_sub(lower);
-            let random = self.random.load(Ordering::Relaxed);
+            let scaled_len = len.unwrap_or(u64::MAX) >> SMALL_BODY_BITS;
+            let level_reduction =
+                u64::BITS - scaled_len.leading_zeros() + if is_miss { MISS_LEVELS } else { 0 };
+            level = level.saturating_sub(level_reduction);
+            let random = self.rng_state.load(Ordering::Relaxed);
             let random =
                 random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-            self.random.store(random, Ordering::Relaxed);
+            self.rng_state.store(random, Ordering::Relaxed);
             if random.leading_zeros() < level {
                 return None;
             }
@@ -57,18 +58,18 @@ impl Sampler {
     }
 
     /// Ends the sampling period, and sets the next period's probability from the observed request rate.
-    pub(super) fn end_period(&self, lasted_ms: u64) {
-        let rate = self.requests.swap(0, Ordering::Relaxed) * 1000 / lasted_ms.max(1);
+    pub(super) fn end_period(&self, elapsed_ms: u64) {
+        let rate = self.estimated_requests.swap(0, Ordering::Relaxed) * 1000 / elapsed_ms.max(1);
         let level = rate.div_ceil(MAX_FULL_SAMPLING_RATE).next_power_of_two().ilog2();
         self.level.store(level.min(MAX_LEVEL), Ordering::Relaxed);
-        self.samples.store(0, Ordering::Relaxed);
+        self.sample_count.store(0, Ordering::Relaxed);
     }
 
     fn count_sample(&self, weight: u64) {
-        bump(&self.requests, weight);
-        let samples = self.samples.load(Ordering::Relaxed) + 1;
-        self.samples.store(samples % SAMPLES_PER_HALVING, Ordering::Relaxed);
-        if samples == SAMPLES_PER_HALVING {
+        bump(&self.estimated_requests, weight);
+        let sample_count = self.sample_count.load(Ordering::Relaxed) + 1;
+        self.sample_count.store(sample_count % SAMPLES_PER_HALVING, Ordering::Relaxed);
+        if sample_count == SAMPLES_PER_HALVING {
             let level = self.level.load(Ordering::Relaxed) + 1;
             self.level.store(level.min(MAX_LEVEL), Ordering::Relaxed);
         }

@@ -27,13 +27,13 @@ pub(crate) struct UrlCounts {
 pub(super) struct Sketch<T> {
     entries: BTreeMap<u64, Box<Entry<T>>>,
     /// The index of the current time bucket in each entry's `steps` ring buffer.
-    step: usize,
+    current_bucket: usize,
 }
 
 #[derive(Debug)]
 struct Entry<T> {
     item: T,
-    steps: [UrlCounts; WINDOW_BUCKETS],
+    buckets: [UrlCounts; WINDOW_BUCKETS],
     score: UrlCounts,
 }
 
@@ -48,33 +48,33 @@ impl UrlCounts {
 }
 
 impl AddAssign for UrlCounts {
-    fn add_assign(&mut self, more: Self) {
-        self.requests += more.requests;
-        self.bytes += more.bytes;
-        self.misses += more.misses;
+    fn add_assign(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.bytes += other.bytes;
+        self.misses += other.misses;
     }
 }
 
 impl<T> Default for Sketch<T> {
     fn default() -> Self {
-        Self { entries: BTreeMap::new(), step: 0 }
+        Self { entries: BTreeMap::new(), current_bucket: 0 }
     }
 }
 
 impl<T> Sketch<T> {
-    /// Adds `counts` to the entry for `hash`. Calls `item` only if the entry has to be created.
-    pub(super) fn add(&mut self, hash: u64, counts: UrlCounts, item: impl FnOnce() -> T) {
+    /// Adds `counts` to the entry for `hash`. Calls `make_item` only if the entry has to be created.
+    pub(super) fn add(&mut self, hash: u64, counts: UrlCounts, make_item: impl FnOnce() -> T) {
         if let Some(entry) = self.entries.get_mut(&hash) {
-            entry.steps[self.step] += counts;
+            entry.buckets[self.current_bucket] += counts;
             entry.score += counts;
             return;
         }
         if self.entries.len() >= CAPACITY {
             self.prune();
         }
-        let mut steps = [UrlCounts::default(); WINDOW_BUCKETS];
-        steps[self.step] = counts;
-        self.entries.insert(hash, Box::new(Entry { item: item(), steps, score: counts }));
+        let mut buckets = [UrlCounts::default(); WINDOW_BUCKETS];
+        buckets[self.current_bucket] = counts;
+        self.entries.insert(hash, Box::new(Entry { item: make_item(), buckets, score: counts }));
     }
 
     /// The item with this hash.
@@ -84,9 +84,9 @@ impl<T> Sketch<T> {
 
     /// Advances the sliding window by one time bucket, discarding the oldest bucket.
     pub(super) fn advance(&mut self) {
-        self.step = (self.step + 1) % WINDOW_BUCKETS;
+        self.current_bucket = (self.current_bucket + 1) % WINDOW_BUCKETS;
         self.entries.retain(|_, entry| {
-            entry.steps[self.step] = UrlCounts::default();
+            entry.buckets[self.current_bucket] = UrlCounts::default();
             // Cap the score at the current window's total, so that a formerly popular item does not keep surviving pruning.
             let total = entry.total();
             entry.score = entry.score.combine(total, u64::min);
@@ -101,15 +101,15 @@ impl<T> Sketch<T> {
 
     #[cold]
     fn prune(&mut self) {
-        let first_dropped = |measure: fn(&UrlCounts) -> u64| {
+        let cutoff_score = |metric: fn(&UrlCounts) -> u64| {
             let mut scores: Vec<u64> =
-                self.entries.values().map(|entry| measure(&entry.score)).collect();
+                self.entries.values().map(|entry| metric(&entry.score)).collect();
             *scores.select_nth_unstable_by(RETAINED_PER_METRIC, |score, other| other.cmp(score)).1
         };
         let floor = UrlCounts {
-            requests: first_dropped(|score| score.requests),
-            bytes: first_dropped(|score| score.bytes),
-            misses: first_dropped(|score| score.misses),
+            requests: cutoff_score(|score| score.requests),
+            bytes: cutoff_score(|score| score.bytes),
+            misses: cutoff_score(|score| score.misses),
         };
         self.entries.retain(|_, entry| {
             entry.score = entry.score.combine(floor, u64::saturating_sub);
@@ -120,9 +120,9 @@ impl<T> Sketch<T> {
 
 impl<T> Entry<T> {
     fn total(&self) -> UrlCounts {
-        self.steps
+        self.buckets
             .iter()
-            .fold(UrlCounts::default(), |sum, step| sum.combine(*step, u64::wrapping_add))
+            .fold(UrlCounts::default(), |sum, bucket| sum.combine(*bucket, u64::wrapping_add))
     }
 }
 

@@ -37,20 +37,21 @@ impl InProcess {
         path: &str,
         mut headers: HeaderMap,
     ) -> Result<NodeReply, Problem> {
-        let faulty = |what| Problem::new(StatusCode::BAD_REQUEST, format!("the {what} is faulty"));
+        let bad_request =
+            |what| Problem::new(StatusCode::BAD_REQUEST, format!("the {what} is faulty"));
         let no_route = || Problem::new(StatusCode::NOT_FOUND, "no route takes this path");
         let proxy = self.node.proxy().ok_or_else(no_route)?;
         if let Some(kind) = warming::requested_kind(&headers) {
             let path = warming::mirror_path(proxy, &self.host, kind);
             return Ok(warming::mirror_path_response(path).map(|()| stream::empty().boxed()));
         }
-        let uri: Uri = path.parse().map_err(|_| faulty("path"))?;
+        let uri: Uri = path.parse().map_err(|_| bad_request("path"))?;
         let route = proxy.routes.load().choose(&self.host, uri.path()).ok().flatten().cloned();
         let route =
             route.filter(|route| !route.settings.origins.is_empty()).ok_or_else(no_route)?;
-        headers.insert(HOST, self.host.parse().map_err(|_| faulty("host"))?);
-        let next = warming::requested_page(&headers);
-        if next.is_some() && route.settings.bucket.is_none() {
+        headers.insert(HOST, self.host.parse().map_err(|_| bad_request("host"))?);
+        let page_token = warming::requested_page(&headers);
+        if page_token.is_some() && route.settings.bucket.is_none() {
             return Ok(warming::mirror_path_response(None).map(|()| stream::empty().boxed()));
         }
         let is_check = headers.remove(COMMAND_HEADER).is_some();
@@ -58,8 +59,8 @@ impl InProcess {
         let is_https = self.node.url.starts_with("https:");
         let client = ClientInfo { is_https, token: self.token.clone(), ..ClientInfo::default() };
         let request = Arc::new(ProxyRequest::new(route, &self.host, method, uri, headers, client));
-        if let Some(next) = next {
-            return Ok(Response::new(warming::list_bucket(proxy, &request, &next).await?)
+        if let Some(page_token) = page_token {
+            return Ok(Response::new(warming::list_bucket(proxy, &request, &page_token).await?)
                 .map(single_chunk_stream));
         }
         if is_check {
@@ -72,9 +73,13 @@ impl InProcess {
         let node = self.node.clone();
         let path = shown(path);
         let chunks = stream::iter(body.into_delivery()).flatten().then(move |chunk| {
-            let broken = |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
-            let chunk =
-                if node.is_draining() { Err(WarmError::Stopped) } else { chunk.map_err(broken) };
+            let transfer_error =
+                |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
+            let chunk = if node.is_draining() {
+                Err(WarmError::Stopped)
+            } else {
+                chunk.map_err(transfer_error)
+            };
             async move {
                 // Yield after each chunk, because a cached body is always ready and would otherwise starve this thread's clients.
                 tokio::task::yield_now().await;
@@ -96,8 +101,8 @@ impl Transport for InProcess {
             if self.node.is_draining() {
                 return Err(WarmError::Stopped);
             }
-            let answer = self.answer(method, path, headers).await;
-            Ok(answer.unwrap_or_else(|problem| problem.into_response().map(single_chunk_stream)))
+            let result = self.answer(method, path, headers).await;
+            Ok(result.unwrap_or_else(|problem| problem.into_response().map(single_chunk_stream)))
         })
     }
 
@@ -134,8 +139,8 @@ impl Keeper for InProcess {
         )
     }
 
-    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
-        self.node.artifacts.keeps.end_lease(lease, &self.requester)
+    fn end_lease(&self, lease_id: u64) -> BoxFuture<'_, ()> {
+        self.node.artifacts.keeps.end_lease(lease_id, &self.requester)
     }
 
     fn all(&self) -> KeepAnswer<'_> {

@@ -45,15 +45,16 @@ impl Transport for HttpTransport {
         headers: HeaderMap,
     ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
         Box::pin(async move {
-            let reply = self.0.send(method, path, headers, None).await;
-            let mut reply = reply.map_err(|error| to_warm_error(path, error))?;
+            let response = self.0.send(method, path, headers, None).await;
+            let mut response = response.map_err(|error| to_warm_error(path, error))?;
             let mut head = Response::new(());
-            *head.status_mut() = reply.status;
-            *head.headers_mut() = std::mem::take(&mut reply.headers);
-            let chunks = stream::unfold((reply, path.to_owned()), |(mut reply, path)| async move {
-                let chunk = reply.chunk().await?;
-                Some((chunk.map_err(|error| to_warm_error(&path, error)), (reply, path)))
-            });
+            *head.status_mut() = response.status;
+            *head.headers_mut() = std::mem::take(&mut response.headers);
+            let chunks =
+                stream::unfold((response, path.to_owned()), |(mut response, path)| async move {
+                    let chunk = response.chunk().await?;
+                    Some((chunk.map_err(|error| to_warm_error(&path, error)), (response, path)))
+                });
             Ok(head.map(|()| chunks.boxed()))
         })
     }
@@ -78,12 +79,12 @@ impl Keeper for HttpTransport {
     }
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
-        let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-        let lock = lock.map(|lock| format!("&lock={}", encoded(lock))).unwrap_or_default();
+        let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let lock = lock.map(|lock| format!("&lock={}", encode(lock))).unwrap_or_default();
         Box::pin(request_json(
             &self.0,
             Method::DELETE,
-            format!("{KEEPS_ENDPOINT}?name={}{lock}", encoded(name)),
+            format!("{KEEPS_ENDPOINT}?name={}{lock}", encode(name)),
             None,
         ))
     }
@@ -93,12 +94,12 @@ impl Keeper for HttpTransport {
         Box::pin(request_json(&self.0, Method::POST, LEASES_ENDPOINT.to_owned(), Some(body.into())))
     }
 
-    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
+    fn end_lease(&self, lease_id: u64) -> BoxFuture<'_, ()> {
         Box::pin(
             request_json::<IgnoredAny>(
                 &self.0,
                 Method::DELETE,
-                format!("{LEASES_ENDPOINT}?lease={lease}"),
+                format!("{LEASES_ENDPOINT}?lease={lease_id}"),
                 None,
             )
             .map(drop),
@@ -116,12 +117,12 @@ async fn request_json<T: DeserializeOwned>(
     path: String,
     body: Option<Bytes>,
 ) -> Result<T, WarmError> {
-    let json = HeaderValue::from_static("application/json");
-    let headers: HeaderMap = body.iter().map(|_| (CONTENT_TYPE, json.clone())).collect();
+    let content_type = HeaderValue::from_static("application/json");
+    let headers: HeaderMap = body.iter().map(|_| (CONTENT_TYPE, content_type.clone())).collect();
     let body = body.map(|body| Full::new(body).map_err(|never| match never {}).boxed_unsync());
     let resource = path.split('?').next().unwrap_or_default();
-    let reply = admin.expect_success(method, resource, &path, headers, body).await;
-    let reply = reply.map_err(|error| match error {
+    let response = admin.expect_success(method, resource, &path, headers, body).await;
+    let response = response.map_err(|error| match error {
         ClientError::Refused { status: StatusCode::INSUFFICIENT_STORAGE, detail, .. } => {
             WarmError::NoRoom(detail)
         }
@@ -136,8 +137,8 @@ async fn request_json<T: DeserializeOwned>(
         }
         error => WarmError::Keeps(error.into()),
     })?;
-    let answer = serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await);
-    answer.map_err(|error| WarmError::NoAdmin(error.into()))
+    let parse_result = serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await);
+    parse_result.map_err(|error| WarmError::NoAdmin(error.into()))
 }
 
 fn to_warm_error(path: &str, source: ClientError) -> WarmError {

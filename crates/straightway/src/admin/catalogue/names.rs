@@ -42,14 +42,14 @@ enum Order {
 }
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePage, Problem> {
-    let mut chosen = String::new();
+    let mut kind_filter = String::new();
     let mut search = String::new();
     let mut order = Order::Name;
     let mut offset = 0;
     let mut limit = DEFAULT_LIMIT;
     for parameter in parameters(query) {
         match parameter? {
-            ("kind", value) => chosen = value,
+            ("kind", value) => kind_filter = value,
             ("search", value) => search = value.trim().to_lowercase(),
             ("sort", value) => order = Order::parse(&value)?,
             (name @ "offset", value) => offset = parse_number(name, &value)?,
@@ -62,23 +62,25 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
     if node.proxy().is_none() {
         return Ok(CataloguePage::default());
     }
-    let mut turn = timeout(QUEUE_TIMEOUT, node.catalogue.lock())
+    let mut row_cache = timeout(QUEUE_TIMEOUT, node.catalogue_rows.lock())
         .await
         .map_err(|_| Problem::busy("too many requests wait for the catalogue; try again"))?;
-    let kept = node.artifacts.keeps.versions();
+    let kept_versions = node.artifacts.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
         // List models first, so that thousands of packages do not bury them.
         kinds.sort_by_key(|kind| (!kind.is_hub(), !kind.has_blobs(), kind.about().name));
-        let lists = kinds.iter().map(|kind| turn.rows(inventory, *kind, &kept));
-        let lists = lists.collect::<Result<Vec<_>, _>>()?;
+        let rows_by_kind =
+            kinds.iter().map(|kind| row_cache.rows(inventory, *kind, &kept_versions));
+        let rows_by_kind = rows_by_kind.collect::<Result<Vec<_>, _>>()?;
         let mut rows: Vec<&NameRow> = Vec::new();
-        for (kind, list) in kinds.iter().zip(&lists) {
-            let found: Vec<_> = list.iter().filter(|row| row.matches_search(&search)).collect();
-            catalogue.kinds.insert(kind.about().name, found.len());
-            if chosen.is_empty() || chosen == kind.about().name {
-                rows.extend(found);
+        for (kind, kind_rows) in kinds.iter().zip(&rows_by_kind) {
+            let matching_rows: Vec<_> =
+                kind_rows.iter().filter(|row| row.matches_search(&search)).collect();
+            catalogue.kinds.insert(kind.about().name, matching_rows.len());
+            if kind_filter.is_empty() || kind_filter == kind.about().name {
+                rows.extend(matching_rows);
             }
         }
         order.sort(&mut rows);

@@ -39,22 +39,22 @@ pub(super) async fn answer(
     headers: &HeaderMap,
     query: &str,
 ) -> Result<VersionDetails, Problem> {
-    let mut typed = String::new();
+    let mut raw_name = String::new();
     let mut route = String::new();
     let mut host = String::new();
     for parameter in parameters(query) {
         match parameter? {
-            ("name", value) => typed = value,
+            ("name", value) => raw_name = value,
             ("route", value) => route = value,
             ("host", value) => host = value,
             (name, _) => return Err(unknown_parameter(name, "name, route and host")),
         }
     }
     let url = url_for(node, &host)?;
-    let name = node.artifacts.required_name(&typed, false)?;
-    let (mut found, _) = node.artifacts.find(&name).await?;
-    found.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
-    let artifact = found.pop().ok_or_else(|| no_match_error(&name))?;
+    let name = node.artifacts.required_name(&raw_name, false)?;
+    let (mut artifacts, _) = node.artifacts.find(&name).await?;
+    artifacts.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
+    let artifact = artifacts.pop().ok_or_else(|| no_match_error(&name))?;
     let mut details = VersionDetails {
         holds: node.artifacts.keeps.versions().hold_summaries(&artifact),
         mirror: url
@@ -74,11 +74,11 @@ pub(super) async fn answer(
         route: None,
         token: member_token(node, headers),
     };
-    let reading = Box::pin(async {
-        let _turn = CARD_PERMITS.acquire().await;
+    let read_card = Box::pin(async {
+        let _permit = CARD_PERMITS.acquire().await;
         ModelCard::read(proxy, &operator, &artifact, is_admin).await
     });
-    if let Ok(card) = timeout(CARD_TIMEOUT, reading).await {
+    if let Ok(card) = timeout(CARD_TIMEOUT, read_card).await {
         details.card_needs_token = card.is_none() && !is_admin;
         details.card = card;
     }
@@ -92,15 +92,17 @@ fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
     let settings = &model.route.settings;
     let repository = &model.name.repository;
     let revisions = model.revision.iter().chain(&model.pointers);
-    let cards = revisions.map(|revision| format!("{repository}/resolve/{revision}/README.md"));
+    let card_paths = revisions.map(|revision| format!("{repository}/resolve/{revision}/README.md"));
     let mut paths = Vec::new();
-    for below in cards.chain(model.documents.iter().map(|document| document.path.clone())) {
-        let Ok(uri) = format!("{}{below}", settings.path).parse::<Uri>() else { continue };
+    for relative_path in
+        card_paths.chain(model.documents.iter().map(|document| document.path.clone()))
+    {
+        let Ok(uri) = format!("{}{relative_path}", settings.path).parse::<Uri>() else { continue };
         paths.push(uri.path().to_owned());
         paths.extend(model.route.aliases(&uri));
     }
-    let respelled = node.tokens.private_case_variants(&paths);
-    paths.extend(respelled);
+    let case_variants = node.tokens.private_case_variants(&paths);
+    paths.extend(case_variants);
     if paths.iter().any(|path| node.tokens.is_private(path)) {
         return node
             .tokens

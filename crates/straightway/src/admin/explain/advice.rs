@@ -40,9 +40,14 @@ pub(super) fn build(finding: &RequestFinding, route: &Route, path: &str) -> Advi
     } else if let Some(reason) = finding.reason {
         // If the reason is only that nothing fresh is stored, advise on why the last response was not stored. The operator is most likely
         // asking about that request.
-        let last = finding.last.as_ref().filter(|last| !last.is_outdated);
-        let is_usual = matches!(reason, Reason::NotYetStored | Reason::Expired);
-        advisor.advise(last.filter(|_| is_usual).map_or(reason, |last| last.reason));
+        let last_response =
+            finding.last.as_ref().filter(|last_response| !last_response.is_outdated);
+        let is_ordinary_miss = matches!(reason, Reason::NotYetStored | Reason::Expired);
+        advisor.advise(
+            last_response
+                .filter(|_| is_ordinary_miss)
+                .map_or(reason, |last_response| last_response.reason),
+        );
     }
     if let Some(owner) = finding.owner.as_ref().filter(|owner| !owner.has_answered)
         && finding.stored.is_none()
@@ -108,8 +113,9 @@ impl Advisor<'_> {
     }
 
     fn advise_on_lifetime(&mut self, reason: Reason) {
-        let last = self.finding.last.as_ref().filter(|last| last.reason == reason);
-        let status = last.and_then(|last| last.status);
+        let last_response =
+            self.finding.last.as_ref().filter(|last_response| last_response.reason == reason);
+        let status = last_response.and_then(|last_response| last_response.status);
         let status = status.or(self.finding.stored.as_ref().map(|stored| stored.status));
         let is_mirror = self.route.settings.mirror.is_some();
         let is_folder = matches!(self.route.settings.origins[..], [OriginAddress::Folder(_)]);
@@ -151,37 +157,41 @@ impl Advisor<'_> {
         }
         // Treat a length of `max_object + 1` as unknown. A body without a stated length is only known to have exceeded the limit.
         let len = len.filter(|len| *len > max_object + 1);
-        let wanted = len.unwrap_or(
+        let suggested_limit = len.unwrap_or(
             (max_object * CACHE_SIZE_FACTOR).max(MIB).min(largest_possible).max(max_object + 1),
         );
-        let has_own = self.route.settings.max_object.is_some();
-        if wanted > largest_possible {
-            let size = size_text(wanted.saturating_mul(CACHE_SIZE_FACTOR));
-            let limit = size_text(wanted);
+        let has_route_limit = self.route.settings.max_object.is_some();
+        if suggested_limit > largest_possible {
+            let size = size_text(suggested_limit.saturating_mul(CACHE_SIZE_FACTOR));
+            let limit = size_text(suggested_limit);
             let flags = format!("--size {size} --max-object {limit}");
             self.add_sentence(format!("The cache is too small for it. Restart the node with {flags}, which keeps the stored objects."));
             self.advice.flags = Some(flags);
-        } else if !has_own {
-            let flags = format!("--max-object {}", size_text(wanted));
+        } else if !has_route_limit {
+            let flags = format!("--max-object {}", size_text(suggested_limit));
             self.add_sentence(format!(
                 "Restart the node with {flags}, or raise the limit of this route alone:"
             ));
             self.advice.flags = Some(flags);
         }
-        if has_own || wanted <= largest_possible {
-            self.suggest_setting(&format!("max_object = \"{}\"", size_text(wanted)));
+        if has_route_limit || suggested_limit <= largest_possible {
+            self.suggest_setting(&format!("max_object = \"{}\"", size_text(suggested_limit)));
         }
     }
 
     fn advise_on_credentials(&mut self) {
         self.add_sentence("If the response is the same for all users, have the origin send Cache-Control: public, max-age=600.");
         let names = self.finding.last.iter().flat_map(|last| &last.credentials);
-        let is_bare =
+        let is_bare_key =
             |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        let removed: Vec<_> = names.filter(is_bare).map(|name| format!("{name} = false")).collect();
-        if !removed.is_empty() {
+        let removal_entries: Vec<_> =
+            names.filter(is_bare_key).map(|name| format!("{name} = false")).collect();
+        if !removal_entries.is_empty() {
             self.add_sentence("If the origin does not need the credentials, keep them from it:");
-            self.suggest_setting(&format!("request_headers = {{ {} }}", removed.join(", ")));
+            self.suggest_setting(&format!(
+                "request_headers = {{ {} }}",
+                removal_entries.join(", ")
+            ));
         }
     }
 
@@ -206,8 +216,8 @@ impl Advisor<'_> {
         match table {
             _ if !self.route.may_be_of_flags() => {}
             Some(table) => {
-                let star = if flag == "--origin" { WILDCARD_WARNING } else { "" };
-                self.add_sentence(format!("If the route comes from {flag}, put this table into that file.{star}"));
+                let wildcard_warning = if flag == "--origin" { WILDCARD_WARNING } else { "" };
+                self.add_sentence(format!("If the route comes from {flag}, put this table into that file.{wildcard_warning}"));
                 self.advice.table = Some(format!("{table}{setting}\n"));
             }
             None => self.add_sentence(format!(

@@ -17,8 +17,8 @@ pub(super) struct NameFinding {
 }
 
 pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<NameFinding, Problem> {
-    let (mut found, _) = node.artifacts.find(name).await?;
-    let artifact = found.pop().ok_or_else(|| no_match_error(name))?;
+    let (mut artifacts, _) = node.artifacts.find(name).await?;
+    let artifact = artifacts.pop().ok_or_else(|| no_match_error(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
         (
             file.missing == Some(MissingReason::Lost),
@@ -67,11 +67,14 @@ fn state_of(artifact: &Artifact) -> String {
         };
         (count > 0).then(|| format!("{} {cause}", count_with_noun(count, "file")))
     });
-    let unlisted = (!artifact.is_listed).then(|| "the list of its files is not stored".to_owned());
-    let lost = artifact.has_lost_lists.then(|| "a list that leads to its files is lost".to_owned());
-    let by_digest =
+    let unlisted_cause =
+        (!artifact.is_listed).then(|| "the list of its files is not stored".to_owned());
+    let lost_list_cause =
+        artifact.has_lost_lists.then(|| "a list that leads to its files is lost".to_owned());
+    let digest_url_cause =
         artifact.lacks_digest_url.then(|| "the URL with its digest is not stored".to_owned());
-    let causes: Vec<_> = causes.chain(lost.or(unlisted).or(by_digest)).collect();
+    let causes: Vec<_> =
+        causes.chain(lost_list_cause.or(unlisted_cause).or(digest_url_cause)).collect();
     if causes.is_empty() {
         "is complete".to_owned()
     } else {

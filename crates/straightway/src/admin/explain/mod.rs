@@ -46,59 +46,56 @@ pub(super) struct Explanation {
 }
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
-    let question = ExplainRequest::parse(query, &node.url)?;
-    let Some(name) = parse_name_unless_key(node, &question.typed, false).await? else {
-        return explain_target(node, question).await;
+    let request = ExplainRequest::parse(query, &node.url)?;
+    let Some(name) = parse_name_unless_key(node, &request.input, false).await? else {
+        return explain_target(node, request).await;
     };
     let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
-    let mut explanation =
-        explain_target(node, ExplainRequest { typed: target, ..question }).await?;
+    let mut explanation = explain_target(node, ExplainRequest { input: target, ..request }).await?;
     explanation.summary = format!("{summary} {}", explanation.summary);
     explanation.advice.sentences.splice(..0, advice);
     Ok(explanation)
 }
 
-async fn explain_target(
-    node: &NodeState,
-    question: ExplainRequest,
-) -> Result<Explanation, Problem> {
+async fn explain_target(node: &NodeState, request: ExplainRequest) -> Result<Explanation, Problem> {
     if let Some(proxy) = node.proxy() {
         let routes = proxy.routes.load_full();
         // Try the operator's host first and then the host in the URL, because clients may reach the node by a different name.
-        let found = (routes.resolve(&question.typed, &question.host))
-            .or_else(|| routes.resolve(&question.typed, &host_in(&question.typed)?));
-        if let Some(found) = found {
-            return explain_route(node, proxy, question, found).await;
+        let resolved_key = (routes.resolve(&request.input, &request.host))
+            .or_else(|| routes.resolve(&request.input, &host_in(&request.input)?));
+        if let Some(resolved_key) = resolved_key {
+            return explain_route(node, proxy, request, resolved_key).await;
         }
-        let host = host_in(&question.typed).unwrap_or_else(|| question.host.clone());
-        let target = target_in(&question.typed);
+        let host = host_in(&request.input).unwrap_or_else(|| request.host.clone());
+        let target = target_in(&request.input);
         let path = target.split('?').next().unwrap_or_default();
         routes.choose(&host, path).map_err(|error| bad_request(error.to_string()))?;
     }
-    explain_own_object(node, &question.typed).await
+    explain_own_object(node, &request.input).await
 }
 
 async fn explain_route(
     node: &NodeState,
     proxy: &Arc<Proxy>,
-    ExplainRequest { typed, mut fields, .. }: ExplainRequest,
+    ExplainRequest { input, mut headers, .. }: ExplainRequest,
     ResolvedKey { key, host, target, .. }: ResolvedKey,
 ) -> Result<Explanation, Problem> {
     let uri: Uri = target.parse().map_err(|_| bad_request("this is not a path or URL"))?;
     let route = proxy.routes.load().choose(&host, uri.path()).ok().flatten().cloned();
     let route = route.ok_or_else(|| Problem::busy("the routes have just changed; ask again"))?;
-    let is_of_client = key != typed && host_in(&typed).is_some_and(|named| named == host);
-    let is_https = match fields.get("x-forwarded-proto") {
+    let is_client_url = key != input && host_in(&input).is_some_and(|url_host| url_host == host);
+    let is_https = match headers.get("x-forwarded-proto") {
         Some(scheme) => scheme == "https",
-        None => (if is_of_client { &typed } else { &node.url }).starts_with("https:"),
+        None => (if is_client_url { &input } else { &node.url }).starts_with("https:"),
     };
-    remove_hop_by_hop(&mut fields);
-    fields.remove(FROM_MEMBER);
+    remove_hop_by_hop(&mut headers);
+    headers.remove(FROM_MEMBER);
     // Remove `Authorization` if it holds one of the node's tokens, as the data listener does. Such a token is not meant for the origin.
     let token =
-        node.tokens.is_any_presented(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
+        node.tokens.is_any_presented(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
     let client = ClientInfo { is_https, token, ..ClientInfo::default() };
-    let request = ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), fields, client);
+    let request =
+        ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), headers, client);
     let finding = proxy.explain(&Arc::new(request)).await;
     let scheme = if is_https { "https" } else { "http" };
     Ok(Explanation {
@@ -118,15 +115,15 @@ async fn explain_route(
     })
 }
 
-async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Problem> {
-    let key = if is_url(typed) || typed.starts_with('/') {
-        let target = target_in(typed);
+async fn explain_own_object(node: &NodeState, input: &str) -> Result<Explanation, Problem> {
+    let key = if is_url(input) || input.starts_with('/') {
+        let target = target_in(input);
         let (path, query) =
             target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
         key::from_target(path, query).map_err(|error| bad_request(error.to_string()))?.into_owned()
     } else {
         // Turn the bare key into a path, so that it is validated like the path of a request.
-        let path = format!("/{}", typed.replace('%', "%25"));
+        let path = format!("/{}", input.replace('%', "%25"));
         key::from_target(&path, None).map_err(|error| bad_request(error.to_string()))?.into_owned()
     };
     let now = now_ms();
@@ -134,7 +131,9 @@ async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation
         status: 200,
         len: Some(meta.len),
         age_s: now.saturating_sub(meta.stored_ms) / 1000,
-        lifetime_s: meta.expires_ms.map(|end| end.saturating_sub(meta.stored_ms) / 1000),
+        lifetime_s: meta
+            .expires_ms
+            .map(|expires_ms| expires_ms.saturating_sub(meta.stored_ms) / 1000),
         lifetime_source: "PUT".to_owned(),
         is_fresh: true,
         is_soft_purged: false,
@@ -153,7 +152,7 @@ async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation
         (Served::Miss, summary, vec![advice.to_owned()])
     };
     Ok(Explanation {
-        url: redacted(typed).into_owned(),
+        url: redacted(input).into_owned(),
         route: None,
         key: redacted_key(&key),
         result,
@@ -168,10 +167,10 @@ async fn explain_own_object(node: &NodeState, typed: &str) -> Result<Explanation
 }
 
 /// Extracts the path and query, with a leading slash, from a URL or path that the user entered.
-fn target_in(typed: &str) -> String {
-    let rest = match typed.split_once("://").filter(|_| is_url(typed)) {
+fn target_in(input: &str) -> String {
+    let rest = match input.split_once("://").filter(|_| is_url(input)) {
         Some((_, rest)) => rest.split_once('/').map_or("", |(_, rest)| rest),
-        None => typed.strip_prefix('/').unwrap_or(typed),
+        None => input.strip_prefix('/').unwrap_or(input),
     };
     format!("/{rest}")
 }

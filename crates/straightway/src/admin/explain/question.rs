@@ -12,46 +12,46 @@ const MAX_FIELDS: usize = 100;
 #[derive(Debug)]
 pub(super) struct ExplainRequest {
     /// The path, URL or key that the user wants explained. A URL's fragment has been removed.
-    pub(super) typed: String,
+    pub(super) input: String,
     /// The host by which the operator reaches the node.
     pub(super) host: String,
-    pub(super) fields: HeaderMap,
+    pub(super) headers: HeaderMap,
 }
 
 impl ExplainRequest {
-    /// Parses the query of `/api/explain`. `node` is the URL of the node's data listener.
-    pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
-        let mut typed = String::new();
-        let mut host = host_in(node);
-        let mut fields = HeaderMap::new();
+    /// Parses the query of `/api/explain`. `node_url` is the URL of the node's data listener.
+    pub(super) fn parse(query: &str, node_url: &str) -> Result<Self, Problem> {
+        let mut input = String::new();
+        let mut host = host_in(node_url);
+        let mut headers = HeaderMap::new();
         for parameter in parameters(query) {
             let (name, value) = parameter?;
             match name {
-                "url" => typed = value,
+                "url" => input = value,
                 "host" => host = Some(value),
-                "header" if fields.len() >= MAX_FIELDS => {
+                "header" if headers.len() >= MAX_FIELDS => {
                     return Err(bad_request(format!("give at most {MAX_FIELDS} headers")));
                 }
                 "header" => {
                     let (name, value) = parse_header_line(&value).map_err(bad_request)?;
-                    fields.append(name, value);
+                    headers.append(name, value);
                 }
                 _ => return Err(unknown_parameter(name, "url, header and host")),
             }
         }
-        if let Some(key) = ResponseKey::of_response(&typed) {
+        if let Some(key) = ResponseKey::of_response(&input) {
             if key.form == KeyForm::Blob || key.is_shortened() {
                 return Err(bad_request(
                     "this key does not tell its URL; give the path that clients use",
                 ));
             }
-            typed.truncate(key.url.len());
+            input.truncate(key.url.len());
         }
-        if typed.is_empty() {
+        if input.is_empty() {
             return Err(bad_request("give a path, a URL or a key as url"));
         }
-        let named = fields.get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
-        Ok(Self { typed, host: named.or(host).unwrap_or_default(), fields })
+        let host_header = headers.get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
+        Ok(Self { input, host: host_header.or(host).unwrap_or_default(), headers })
     }
 }
 
@@ -66,6 +66,6 @@ pub(crate) fn parse_header_line(line: &str) -> Result<(HeaderName, HeaderValue),
 /// The host and port of a URL.
 pub(super) fn host_in(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
-    let start: Uri = format!("{scheme}://{}", rest.split(['/', '?']).next()?).parse().ok()?;
-    start.authority()?.as_str().rsplit('@').next().map(str::to_owned)
+    let base_uri: Uri = format!("{scheme}://{}", rest.split(['/', '?']).next()?).parse().ok()?;
+    base_uri.authority()?.as_str().rsplit('@').next().map(str::to_owned)
 }

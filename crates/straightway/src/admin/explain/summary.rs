@@ -8,9 +8,13 @@ use crate::config::units::{human_bytes, human_duration};
 
 pub(super) fn build(finding: &RequestFinding) -> String {
     let mut sentences = Vec::new();
-    let is_repeated =
-        |last: &UnstoredResponse| finding.error.is_some() && last.reason == Reason::OriginError;
-    let last = finding.last.as_ref().filter(|last| finding.reason.is_some() && !is_repeated(last));
+    let is_repeated = |last_response: &UnstoredResponse| {
+        finding.error.is_some() && last_response.reason == Reason::OriginError
+    };
+    let last_response = finding
+        .last
+        .as_ref()
+        .filter(|last_response| finding.reason.is_some() && !is_repeated(last_response));
     match (&finding.error, finding.reason) {
         (Some(error), _) if *error == OriginError::Offline.to_string() => {
             sentences.push(
@@ -21,9 +25,9 @@ pub(super) fn build(finding: &RequestFinding) -> String {
         (None, None) => sentences.push("The response comes from the cache.".to_owned()),
         (None, Some(reason))
             if finding.served != Served::Stale
-                && last.is_some_and(|last| last.reason == reason) => {}
+                && last_response.is_some_and(|last_response| last_response.reason == reason) => {}
         (None, Some(reason)) => {
-            let course = match finding.served {
+            let outcome = match finding.served {
                 Served::Stale => "The stored response is served stale",
                 Served::Revalidated => {
                     "The origin is asked whether the stored response has changed"
@@ -34,26 +38,30 @@ pub(super) fn build(finding: &RequestFinding) -> String {
                 }
                 _ => "The request goes to the origin",
             };
-            let purged =
+            let purge_cause =
                 finding.follows_soft_purge().then_some("a soft purge has made the response stale");
-            sentences
-                .push(format!("{course}, because {}.", purged.unwrap_or(describe_reason(reason))));
+            sentences.push(format!(
+                "{outcome}, because {}.",
+                purge_cause.unwrap_or(describe_reason(reason))
+            ));
         }
     }
     if finding.is_evicted() {
         sentences.push("It was stored, and was evicted to make room for other objects.".to_owned());
     }
-    sentences.extend(last.map(|last| describe_refusal(last, finding.max_object)));
+    sentences.extend(
+        last_response.map(|last_response| describe_refusal(last_response, finding.max_object)),
+    );
     if let Some(owner) = &finding.owner {
         let is_unknown = !owner.has_answered && finding.stored.is_none();
-        let rest = if is_unknown { ", but has not said what it has" } else { "" };
-        sentences.push(format!("The member {} owns this URL{rest}.", owner.name));
+        let suffix = if is_unknown { ", but has not said what it has" } else { "" };
+        sentences.push(format!("The member {} owns this URL{suffix}.", owner.name));
     }
     sentences.join(" ")
 }
 
-fn describe_refusal(last: &UnstoredResponse, max_object: u64) -> String {
-    let why = match (last.reason, last.status, last.len) {
+fn describe_refusal(response: &UnstoredResponse, max_object: u64) -> String {
+    let cause = match (response.reason, response.status, response.len) {
         (Reason::TooLarge, _, Some(len)) if len > max_object => format!(
             "it has {} or more, and the limit for an object is {}",
             human_bytes(len),
@@ -62,15 +70,15 @@ fn describe_refusal(last: &UnstoredResponse, max_object: u64) -> String {
         (Reason::Status | Reason::OriginError, Some(status), _) => {
             format!("the origin answered with the status {status}")
         }
-        (Reason::Credentials, ..) if !last.credentials.is_empty() => {
-            format!("{} ({})", describe_reason(last.reason), last.credentials.join(", "))
+        (Reason::Credentials, ..) if !response.credentials.is_empty() => {
+            format!("{} ({})", describe_reason(response.reason), response.credentials.join(", "))
         }
-        (reason, ..) if last.evidence.is_empty() => describe_reason(reason).to_owned(),
-        (reason, ..) => format!("{} ({})", describe_reason(reason), last.evidence),
+        (reason, ..) if response.evidence.is_empty() => describe_reason(reason).to_owned(),
+        (reason, ..) => format!("{} ({})", describe_reason(reason), response.evidence),
     };
-    let ago = human_duration(Duration::from_secs(last.ago_s));
-    let since = if last.is_outdated { " The routes were reloaded since." } else { "" };
-    format!("The last response, {ago} ago, was not stored, because {why}.{since}")
+    let age = human_duration(Duration::from_secs(response.ago_s));
+    let reload_note = if response.is_outdated { " The routes were reloaded since." } else { "" };
+    format!("The last response, {age} ago, was not stored, because {cause}.{reload_note}")
 }
 
 /// Describes `reason` as a clause that can follow the word "because".

@@ -17,41 +17,45 @@ pub(super) struct CounterRecord {
 }
 
 impl From<RoutingStats> for CounterRecord {
-    fn from(routed: RoutingStats) -> Self {
-        let routes = routed.by_route.into_iter().map(|route| (route.name, route.counts));
-        Self { origins: routed.served.origins, routes: routes.collect() }
+    fn from(routing_stats: RoutingStats) -> Self {
+        let routes = routing_stats.by_route.into_iter().map(|route| (route.name, route.counts));
+        Self { origins: routing_stats.served.origins, routes: routes.collect() }
     }
 }
 
 impl CounterRecord {
-    /// Returns the increase of each origin's counters since `before`. Omits origins that received no requests.
-    pub(super) fn origins_since(&self, before: &Self) -> BTreeMap<String, Value> {
-        let grown = self.origins.iter().map(|origin| {
-            let earlier = before.origins.iter().find(|earlier| earlier.origin == origin.origin);
+    /// Returns the increase of each origin's counters since `baseline`. Omits origins that received no requests.
+    pub(super) fn origins_since(&self, baseline: &Self) -> BTreeMap<String, Value> {
+        let increases = self.origins.iter().map(|origin| {
+            let earlier = baseline.origins.iter().find(|earlier| earlier.origin == origin.origin);
             earlier.map_or_else(|| origin.clone(), |earlier| origin.since(earlier))
         });
-        let asked = grown.filter(|origin| origin.requests > 0);
-        asked.map(|stats| (stats.origin.clone(), origin_json(&stats))).collect()
+        let active_origins = increases.filter(|origin| origin.requests > 0);
+        active_origins.map(|stats| (stats.origin.clone(), origin_json(&stats))).collect()
     }
 
     /// The increase of each route's counters since an earlier record. Counters that have not grown are left out.
-    pub(super) fn routes_since(&self, before: &Self) -> BTreeMap<String, Value> {
-        let none = RouteCounts::default();
-        let grown = self.routes.iter().map(|(name, counts)| {
-            let earlier = before.routes.iter().find(|(earlier, _)| earlier == name);
-            (name.to_string(), increase_json(counts, earlier.map_or(&none, |(_, counts)| counts)))
+    pub(super) fn routes_since(&self, baseline: &Self) -> BTreeMap<String, Value> {
+        let zero_counts = RouteCounts::default();
+        let increases = self.routes.iter().map(|(name, counts)| {
+            let earlier = baseline.routes.iter().find(|(earlier, _)| earlier == name);
+            (
+                name.to_string(),
+                increase_json(counts, earlier.map_or(&zero_counts, |(_, counts)| counts)),
+            )
         });
-        grown.collect()
+        increases.collect()
     }
 }
 
-fn increase_json(now: &RouteCounts, earlier: &RouteCounts) -> Value {
+fn increase_json(current: &RouteCounts, earlier: &RouteCounts) -> Value {
     let mut document = Map::new();
     for RouteMetric { stats, read, .. } in FAMILIES {
-        let pairs = read(now).into_iter().zip(read(earlier));
-        let grown = pairs.filter(|((_, now), (_, earlier))| now > earlier);
-        let counts: Value =
-            grown.map(|((label, now), (_, earlier))| (label, now - earlier)).collect();
+        let pairs = read(current).into_iter().zip(read(earlier));
+        let increased_pairs = pairs.filter(|((_, current), (_, earlier))| current > earlier);
+        let counts: Value = increased_pairs
+            .map(|((label, current), (_, earlier))| (label, current - earlier))
+            .collect();
         document.extend(stats.iter().map(|stat| (stat.name.to_owned(), counts.clone())));
     }
     document.into()

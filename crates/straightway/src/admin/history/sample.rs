@@ -31,20 +31,29 @@ const LATENCY_OFFSET: usize = COLUMNS.len() + RESULT_COUNT;
 const ORIGIN_LATENCY_OFFSET: usize = LATENCY_OFFSET + LATENCY_BOUNDS_NS.len() + 1;
 const VALUE_COUNT: usize = ORIGIN_LATENCY_OFFSET + ORIGIN_BOUNDS_US.len() + 1;
 
-fn server_errors(now: &StatsSnapshot) -> u64 {
-    let by_status = now.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
-    let statuses = &now.routes.served.statuses;
-    let more = statuses.iter().flat_map(|counts| ORIGIN_STATUSES.into_iter().zip(counts));
-    by_status.chain(more).filter(|(status, _)| *status >= 500).map(|(_, count)| count).sum()
+fn server_errors(snapshot: &StatsSnapshot) -> u64 {
+    let by_status =
+        snapshot.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
+    let statuses = &snapshot.routes.served.statuses;
+    let by_origin_status =
+        statuses.iter().flat_map(|counts| ORIGIN_STATUSES.into_iter().zip(counts));
+    by_status
+        .chain(by_origin_status)
+        .filter(|(status, _)| *status >= 500)
+        .map(|(_, count)| count)
+        .sum()
 }
 
-fn cached_bytes(now: &StatsSnapshot) -> u64 {
-    let sent = Served::ALL.into_iter().zip(now.routes.served.total.sent_bytes);
-    sent.filter(|(how, _)| how.is_from_cache()).map(|(_, bytes)| bytes).sum()
+fn cached_bytes(snapshot: &StatsSnapshot) -> u64 {
+    let bytes_by_result = Served::ALL.into_iter().zip(snapshot.routes.served.total.sent_bytes);
+    bytes_by_result
+        .filter(|(cache_result, _)| cache_result.is_from_cache())
+        .map(|(_, bytes)| bytes)
+        .sum()
 }
 
-fn sum_over_origins(now: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
-    now.routes.served.origins.iter().map(read).sum()
+fn sum_over_origins(snapshot: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
+    snapshot.routes.served.origins.iter().map(read).sum()
 }
 
 /// Counter values at one moment, or their increase between two moments. The array holds [`COLUMNS`], the requests per cache result, and the
@@ -59,37 +68,37 @@ impl Default for CounterValues {
 }
 
 impl CounterValues {
-    /// Reads the counter values from the snapshot `now`.
-    pub(super) fn from_snapshot(now: &StatsSnapshot) -> Self {
-        let mut origins = [0; ORIGIN_BOUNDS_US.len() + 1];
-        for origin in &now.routes.served.origins {
-            for (sum, count) in origins.iter_mut().zip(origin.latency) {
+    /// Reads the counter values from the snapshot `snapshot`.
+    pub(super) fn from_snapshot(snapshot: &StatsSnapshot) -> Self {
+        let mut origin_latency = [0; ORIGIN_BOUNDS_US.len() + 1];
+        for origin in &snapshot.routes.served.origins {
+            for (sum, count) in origin_latency.iter_mut().zip(origin.latency) {
                 *sum += count;
             }
         }
-        let columns = COLUMNS.iter().map(|(_, read)| read(now));
-        let results = now.routes.served.total.requests;
-        let mut figures = Self::default();
-        let values = columns.chain(results).chain(now.http.latency).chain(origins);
-        for (figure, value) in figures.0.iter_mut().zip(values) {
-            *figure = value;
+        let columns = COLUMNS.iter().map(|(_, read)| read(snapshot));
+        let results = snapshot.routes.served.total.requests;
+        let mut counters = Self::default();
+        let values = columns.chain(results).chain(snapshot.http.latency).chain(origin_latency);
+        for (counter, value) in counters.0.iter_mut().zip(values) {
+            *counter = value;
         }
-        figures
+        counters
     }
 
     /// The increase of the counters since an earlier moment.
     pub(super) fn since(&self, earlier: &Self) -> Self {
-        let mut grown = self.clone();
-        for (figure, before) in grown.0.iter_mut().zip(&earlier.0) {
-            *figure = figure.saturating_sub(*before);
+        let mut increase = self.clone();
+        for (counter, earlier_value) in increase.0.iter_mut().zip(&earlier.0) {
+            *counter = counter.saturating_sub(*earlier_value);
         }
-        grown
+        increase
     }
 
     /// Adds each value of `other` to the corresponding value of `self`.
     pub(super) fn add(&mut self, other: &Self) {
-        for (sum, grown) in self.0.iter_mut().zip(&other.0) {
-            *sum += grown;
+        for (sum, value) in self.0.iter_mut().zip(&other.0) {
+            *sum += value;
         }
     }
 
@@ -97,12 +106,12 @@ impl CounterValues {
     pub(super) fn named_values(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let names = COLUMNS.iter().map(|(name, _)| *name).chain(Served::ALL.map(Served::name));
         let latency = &self.0[LATENCY_OFFSET..ORIGIN_LATENCY_OFFSET];
-        let origins = &self.0[ORIGIN_LATENCY_OFFSET..];
+        let origin_latency = &self.0[ORIGIN_LATENCY_OFFSET..];
         let quantiles = [
             ("latency_p50_us", quantile(&LATENCY_BOUNDS_NS, latency, 500) / 1000),
             ("latency_p99_us", quantile(&LATENCY_BOUNDS_NS, latency, 990) / 1000),
-            ("origin_latency_p50_us", quantile(&ORIGIN_BOUNDS_US, origins, 500)),
-            ("origin_latency_p99_us", quantile(&ORIGIN_BOUNDS_US, origins, 990)),
+            ("origin_latency_p50_us", quantile(&ORIGIN_BOUNDS_US, origin_latency, 500)),
+            ("origin_latency_p99_us", quantile(&ORIGIN_BOUNDS_US, origin_latency, 990)),
         ];
         names.zip(self.0).chain(quantiles)
     }
@@ -112,8 +121,8 @@ impl CounterValues {
 impl CounterValues {
     /// Creates test values in which only the requests are counted.
     pub(super) fn counted(requests: u64) -> Self {
-        let mut figures = Self::default();
-        figures.0[0] = requests;
-        figures
+        let mut counters = Self::default();
+        counters.0[0] = requests;
+        counters
     }
 }

@@ -51,25 +51,36 @@ pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
 
 /// Collects the statistics of the routes that have an origin, with one entry per route name. Routes without counters of their own share a
 /// single entry.
-pub(in crate::admin) fn collect_stats(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
-    let mut named: Vec<NamedRoute> = Vec::new();
+pub(in crate::admin) fn collect_stats(
+    routes: &Routes,
+    served_stats: &ServedStats,
+) -> Vec<NamedRoute> {
+    let mut named_routes: Vec<NamedRoute> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
-        let (id, counts) = served.for_route(route.id());
-        let at = named.iter().position(|known| known.id == id).unwrap_or(named.len());
-        if at == named.len() {
+        let (id, counts) = served_stats.for_route(route.id());
+        let index =
+            named_routes.iter().position(|entry| entry.id == id).unwrap_or(named_routes.len());
+        if index == named_routes.len() {
             let is_mirror = route.settings.mirror.is_some() && id != RouteId::OTHER;
             let name = routes.name_of(id);
             let is_offline = route.settings.offline;
-            named.push(NamedRoute { id, name, is_mirror, is_offline, origins: Vec::new(), counts });
+            named_routes.push(NamedRoute {
+                id,
+                name,
+                is_mirror,
+                is_offline,
+                origins: Vec::new(),
+                counts,
+            });
         }
         for origin in &route.settings.origins {
             let origin = origin.name_in_statistics();
-            if !named[at].origins.contains(&origin) {
-                named[at].origins.push(origin);
+            if !named_routes[index].origins.contains(&origin) {
+                named_routes[index].origins.push(origin);
             }
         }
     }
-    named
+    named_routes
 }
 
 impl NamedRoute {

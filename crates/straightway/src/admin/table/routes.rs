@@ -13,7 +13,7 @@ use crate::state::NodeState;
 #[derive(Debug)]
 pub(in crate::admin) struct RoutingStats {
     /// How many routes the node has.
-    pub(in crate::admin) configured: usize,
+    pub(in crate::admin) route_count: usize,
     pub(in crate::admin) wrong_digests: u64,
     pub(in crate::admin) hashed_bytes: u64,
     pub(in crate::admin) background_tasks: usize,
@@ -26,7 +26,7 @@ pub(in crate::admin) type ResultCounts = (u64, u64);
 
 /// Statistics of all routes together, under `routes` in `/api/stats`.
 pub(in crate::admin) const ROUTING_STATS: &[Stat<RoutingStats>] = stats! {
-    Gauge configured "" "Routes that the node has." |s| s.configured as u64;
+    Gauge configured "" "Routes that the node has." |s| s.route_count as u64;
     Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
     Counter hashed_bytes "bytes" "Bytes of mirrors' files that were hashed and compared with their digests." |s| s.hashed_bytes;
     Gauge background_tasks "" "Requests to origins that no client waits for, such as revalidations and the lists that mirrors fetch." |s| s.background_tasks as u64;
@@ -62,7 +62,7 @@ impl RoutingStats {
         let proxy = node.proxy();
         let by_route = proxy.map(|proxy| by_route::collect_stats(&proxy.routes.load(), &served));
         Self {
-            configured: node.route_count(),
+            route_count: node.route_count(),
             wrong_digests: proxy.map_or(0, |proxy| proxy.wrong_digests()),
             hashed_bytes: proxy.map_or(0, |proxy| proxy.hashed_bytes()),
             background_tasks: proxy.map_or(0, |proxy| proxy.background_tasks()),
@@ -75,7 +75,7 @@ impl RoutingStats {
     pub(in crate::admin) fn results(&self) -> Vec<(String, ResultCounts)> {
         let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());
-        Served::ALL.into_iter().map(|how| how.name().to_owned()).zip(counts).collect()
+        Served::ALL.into_iter().map(|result| result.name().to_owned()).zip(counts).collect()
     }
 
     /// Builds the `routes` section of `/api/stats`.

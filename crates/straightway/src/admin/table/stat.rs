@@ -36,7 +36,7 @@ pub(super) fn group_json<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> 
 
 /// Converts `(reason, count)` pairs to a JSON object.
 pub(super) fn counts_json(counts: &[(&'static str, u64)]) -> Value {
-    counts.iter().map(|(why, count)| ((*why).to_owned(), Value::from(*count))).collect()
+    counts.iter().map(|(reason, count)| ((*reason).to_owned(), Value::from(*count))).collect()
 }
 
 pub(super) fn write_rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<S>]) {
@@ -44,22 +44,22 @@ pub(super) fn write_rows<S>(out: &mut String, prefix: &str, path: &str, table: &
 }
 
 /// Appends a Markdown row for each statistic in `table`, with its metric name `straightway_{prefix}_{name}` and its JSON path
-/// `{path}.{name}.{by}`. `by` is a placeholder for the label value, such as `REASON`, or empty if there is no label.
+/// `{path}.{name}.{by}`. `label` is a placeholder for the label value, such as `REASON`, or empty if there is no label.
 pub(super) fn write_labelled_rows<S>(
     out: &mut String,
     prefix: &str,
     path: &str,
-    by: &str,
+    label: &str,
     table: &[Stat<S>],
 ) {
-    let dot = if by.is_empty() { "" } else { "." };
+    let dot = if label.is_empty() { "" } else { "." };
     for Stat { name, unit, kind, help, .. } in table {
         let (kind, suffix) = match kind {
             Kind::Counter => ("counter", "_total"),
             Kind::Gauge => ("gauge", ""),
         };
         let row = format!(
-            "| `straightway_{prefix}_{name}{suffix}` | `{path}.{name}{dot}{by}` | {kind} | {unit} | {help} |\n"
+            "| `straightway_{prefix}_{name}{suffix}` | `{path}.{name}{dot}{label}` | {kind} | {unit} | {help} |\n"
         );
         out.push_str(&row);
     }

@@ -25,17 +25,17 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     }
     let read = |len| read_up_to(&mut &file, len).map_err(read_error_for(path));
     let skip = |len: u64| (&file).seek_relative(len.cast_signed()).map_err(read_error_for(path));
-    let places = scan(read, skip)?;
-    open_scanned_file(path, file, &places)
+    let locations = scan(read, skip)?;
+    open_scanned_file(path, file, &locations)
 }
 
 /// Reads the manifests of the bundle at `path`. `export` writes the manifests first, so only the beginning of an exported bundle is read.
 pub(super) fn read_contents(path: &Path) -> Result<BundleContents, SourceError> {
     if path.is_file() {
         let mut file = File::open(path).map_err(read_error_for(path))?;
-        let first = read_up_to(&mut file, 512).map_err(read_error_for(path))?;
-        if first == first_block() {
-            return read_head(path, Cursor::new(first).chain(file));
+        let header_block = read_up_to(&mut file, 512).map_err(read_error_for(path))?;
+        if header_block == first_block() {
+            return read_head(path, Cursor::new(header_block).chain(file));
         }
     }
     match open(path)? {
@@ -58,9 +58,9 @@ fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, Source
 /// Opens a bundle that is read from a pipe. A bundle written by `export` is streamed. Any other archive may have its index at the end, so
 /// it is first copied to a temporary file.
 fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
-    let first = read_up_to(&mut pipe, 512).map_err(read_error_for(path))?;
-    let is_export = first == first_block();
-    let mut pipe = Cursor::new(first).chain(pipe);
+    let header_block = read_up_to(&mut pipe, 512).map_err(read_error_for(path))?;
+    let is_export = header_block == first_block();
+    let mut pipe = Cursor::new(header_block).chain(pipe);
     if is_export {
         return Ok(BundleSource::Stream(path.to_owned(), Box::new(pipe)));
     }
@@ -74,68 +74,69 @@ fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource
         let copied = io::copy(&mut (&mut **pipe.borrow_mut()).take(len), &mut &spool);
         copied.map(drop).map_err(SourceError::Spool)
     };
-    let places = scan(read, skip)?;
-    open_scanned_file(path, spool, &places)
+    let locations = scan(read, skip)?;
+    open_scanned_file(path, spool, &locations)
 }
 
 fn scan(
     read: impl Fn(u64) -> Result<Vec<u8>, SourceError>,
     skip: impl Fn(u64) -> Result<(), SourceError>,
 ) -> Result<EntryPlaces, SourceError> {
-    let mut entries = EntryReader::default();
-    let mut places = EntryPlaces::new();
-    let mut at = 0;
-    let mut is_of_docker = false;
+    let mut entry_reader = EntryReader::default();
+    let mut locations = EntryPlaces::new();
+    let mut offset = 0;
+    let mut is_docker_archive = false;
     loop {
-        let wanted = entries.wanted() as u64;
-        at += wanted;
-        let (name, len) = match entries.feed(&read(wanted)?)? {
+        let read_len = entry_reader.wanted() as u64;
+        offset += read_len;
+        let (name, len) = match entry_reader.feed(&read(read_len)?)? {
             EntryStep::More => continue,
             EntryStep::File(name, len) => (name, len),
-            EntryStep::End if is_of_docker && !places.contains_key(&EntryName::Marker) => {
+            EntryStep::End if is_docker_archive && !locations.contains_key(&EntryName::Marker) => {
                 return Err(BundleError::DockerArchive.into());
             }
-            EntryStep::End => return Ok(places),
+            EntryStep::End => return Ok(locations),
         };
-        is_of_docker |= matches!(&name, EntryName::Other(path) if path.trim_start_matches("./") == "manifest.json");
+        is_docker_archive |= matches!(&name, EntryName::Other(path) if path.trim_start_matches("./") == "manifest.json");
         if matches!(name, EntryName::Marker | EntryName::Index) && len > MAX_DOCUMENT_BYTES {
             return Err(BundleError::entry(&name.to_string(), "is longer than 16 MiB").into());
         }
-        if !matches!(name, EntryName::Other(_)) && places.insert(name.clone(), (at, len)).is_some()
+        if !matches!(name, EntryName::Other(_))
+            && locations.insert(name.clone(), (offset, len)).is_some()
         {
             return Err(BundleError::entry(&name.to_string(), "is there twice").into());
         }
         skip(len)?;
-        at += len;
+        offset += len;
     }
 }
 
 fn open_scanned_file(
     path: &Path,
     file: File,
-    places: &EntryPlaces,
+    locations: &EntryPlaces,
 ) -> Result<BundleSource, SourceError> {
     let read = |name: &EntryName| {
-        let read = |&(at, len): &(u64, u64)| {
-            (&file).seek(SeekFrom::Start(at))?;
+        let read = |&(offset, len): &(u64, u64)| {
+            (&file).seek(SeekFrom::Start(offset))?;
             read_up_to(&mut &file, len.min(MAX_DOCUMENT_BYTES + 1))
         };
-        places.get(name).map(read).transpose().map_err(read_error_for(path))
+        locations.get(name).map(read).transpose().map_err(read_error_for(path))
     };
-    let required = |name: EntryName| {
+    let read_required = |name: EntryName| {
         read(&name)?.ok_or_else(|| SourceError::from(BundleError::Missing(name.to_string())))
     };
-    check_marker(&required(EntryName::Marker)?)?;
-    let index = required(EntryName::Index)?;
+    check_marker(&read_required(EntryName::Marker)?)?;
+    let index = read_required(EntryName::Index)?;
     let contents = BundleContents::read(index, ImportMode::Artifacts, |blob| {
         read(&EntryName::Blob(blob.hex.clone()))
     })?;
-    let place = |hex: &str| places.get(&EntryName::Blob(hex.to_owned()));
-    check_blobs(&contents, |hex| Some(place(hex)?.1))?;
+    let locate_blob = |hex: &str| locations.get(&EntryName::Blob(hex.to_owned()));
+    check_blobs(&contents, |hex| Some(locate_blob(hex)?.1))?;
     let offsets = contents
         .blobs
         .iter()
-        .filter_map(|blob| Some((blob.hex.clone(), place(&blob.hex)?.0)))
+        .filter_map(|blob| Some((blob.hex.clone(), locate_blob(&blob.hex)?.0)))
         .collect();
     Ok(BundleSource::Archive(path.to_owned(), contents, file, offsets))
 }

@@ -41,7 +41,7 @@ pub(super) fn open(
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
     let repositories = find_repositories(folder)?;
-    let mut all = Vec::new();
+    let mut all_snapshots = Vec::new();
     if repositories.is_empty() {
         return Err(SourceError::UnknownFolder(folder.to_owned()));
     }
@@ -54,9 +54,9 @@ pub(super) fn open(
         if mode == ImportMode::Blobs {
             // Small files must stay in their snapshots: the hub identifies them by Git SHA-1, so a mirror stores them by snapshot path.
             // Large files that are symlinked are listed separately below.
-            for (model, found) in &mut snapshots {
+            for (model, local_files) in &mut snapshots {
                 model.files.clear();
-                found.retain(|file| match &file.promised {
+                local_files.retain(|file| match &file.expected_digest {
                     Some(digest) => {
                         digest.algorithm() == Algorithm::GitSha1 || !file.path.is_symlink()
                     }
@@ -65,21 +65,24 @@ pub(super) fn open(
             }
             snapshots.extend(list_large_files(&path, &repository, scan)?);
         }
-        all.extend(snapshots);
+        all_snapshots.extend(snapshots);
     }
-    scan.set_progress_total(all.iter().flat_map(|(_, found)| found));
+    scan.set_progress_total(all_snapshots.iter().flat_map(|(_, local_files)| local_files));
     let mut models = Vec::new();
-    for (mut model, found) in all {
-        let listed = std::mem::replace(&mut model.files, scan.check(&found));
-        let entries: BTreeMap<_, _> = listed.iter().map(|file| (&file.name, &file.entry)).collect();
+    for (mut model, local_files) in all_snapshots {
+        let listed_files = std::mem::replace(&mut model.files, scan.check(&local_files));
+        let entries: BTreeMap<_, _> =
+            listed_files.iter().map(|file| (&file.name, &file.entry)).collect();
         for file in &mut model.files {
             file.entry = entries.get(&file.name).and_then(|entry| (*entry).clone());
         }
         if mode == ImportMode::Artifacts {
-            model.description = card::read_description(&found, scan);
+            model.description = card::read_description(&local_files, scan);
         }
-        let sound: HashSet<_> = model.files.iter().map(|file| file.name.clone()).collect();
-        model.files.extend(listed.into_iter().filter(|file| !sound.contains(&file.name)));
+        let verified_names: HashSet<_> = model.files.iter().map(|file| file.name.clone()).collect();
+        model
+            .files
+            .extend(listed_files.into_iter().filter(|file| !verified_names.contains(&file.name)));
         models.push(model);
     }
     scan.build_bundle(folder, models)
@@ -88,9 +91,9 @@ pub(super) fn open(
 /// Finds the cached repositories and returns each one's path and name. `folder` may be `HF_HOME`, `HF_HUB_CACHE` or a single repository's
 /// folder.
 pub(super) fn find_repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, SourceError> {
-    let top = folder.canonicalize().map_err(read_error_for(folder))?;
-    let below = |path: &Path| children(path).map_err(read_error_for(path));
-    let paths = [below(&top)?, below(&top.join("hub"))?, vec![top]].concat();
+    let root = folder.canonicalize().map_err(read_error_for(folder))?;
+    let children_of = |path: &Path| children(path).map_err(read_error_for(path));
+    let paths = [children_of(&root)?, children_of(&root.join("hub"))?, vec![root]].concat();
     let folders = paths.into_iter().filter(|path| path.is_dir());
     Ok(folders.filter_map(|path| repository_of(&path).map(|name| (path, name))).collect())
 }
@@ -103,18 +106,18 @@ fn list_large_files(
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
     let mut files = scan.list(&folder.join("blobs"), is_ignored)?;
-    let mut parts = Vec::new();
+    let mut groups = Vec::new();
     files.retain_mut(|file| {
-        file.promised = Digest::from_hex(Algorithm::Sha256, &file.name);
-        file.promised.is_some()
+        file.expected_digest = Digest::from_hex(Algorithm::Sha256, &file.name);
+        file.expected_digest.is_some()
     });
     while !files.is_empty() {
         // Use a placeholder commit, because these files are looked up by their SHA-256 alone.
         let model =
-            ArtifactRecord::new(KIND, repository.to_owned(), format!("{:040}", parts.len()));
-        parts.push((model, files.split_off(files.len().saturating_sub(MAX_FILES_PER_MANIFEST))));
+            ArtifactRecord::new(KIND, repository.to_owned(), format!("{:040}", groups.len()));
+        groups.push((model, files.split_off(files.len().saturating_sub(MAX_FILES_PER_MANIFEST))));
     }
-    Ok(parts)
+    Ok(groups)
 }
 
 fn list_snapshots(
@@ -124,26 +127,27 @@ fn list_snapshots(
 ) -> Result<Vec<Snapshot>, SourceError> {
     let refs = read_refs(folder, scan)?;
     let mut all = Vec::new();
-    for snapshot in scan.readable_children(&folder.join("snapshots")) {
-        let commit = name_of(&snapshot);
+    for snapshot_dir in scan.readable_children(&folder.join("snapshots")) {
+        let commit = name_of(&snapshot_dir);
         if !KIND.rules().is_version(commit) {
             continue;
         }
         let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
         model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
-        let listed = read_file_list(folder, &snapshot);
-        let mut found = scan.list(&snapshot, is_ignored)?;
-        found.retain_mut(|file| {
+        let file_list = read_file_list(folder, &snapshot_dir);
+        let mut local_files = scan.list(&snapshot_dir, is_ignored)?;
+        local_files.retain_mut(|file| {
             // Take the expected digest from the symlink's target, or else from the file list. On a file system without symlinks, the
             // Hugging Face client puts the file itself in the snapshot.
-            let linked =
+            let link_digest =
                 fs::read_link(&file.path).ok().and_then(|blob| parse_digest(name_of(&blob)));
-            let known = listed.as_ref().and_then(|all| all.get(&file.name));
-            file.promised = linked.or_else(|| known.map(|recorded| recorded.digest.clone()));
-            known.is_some() || listed.is_none()
+            let listed_file = file_list.as_ref().and_then(|all| all.get(&file.name));
+            file.expected_digest = link_digest
+                .or_else(|| listed_file.map(|recorded_file| recorded_file.digest.clone()));
+            listed_file.is_some() || file_list.is_none()
         });
-        model.files.extend(listed.into_iter().flat_map(BTreeMap::into_values));
-        all.push((model, found));
+        model.files.extend(file_list.into_iter().flat_map(BTreeMap::into_values));
+        all.push((model, local_files));
     }
     Ok(all)
 }
@@ -154,50 +158,50 @@ fn read_refs(
     scan: &mut FolderScan,
 ) -> Result<BTreeMap<String, Vec<String>>, SourceError> {
     let rules = KIND.rules();
-    let mut all = BTreeMap::<_, Vec<_>>::new();
+    let mut refs_by_commit = BTreeMap::<_, Vec<_>>::new();
     for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), is_ignored)? {
         let text = read_document(&path).ok().flatten().unwrap_or_default();
         let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
         if !rules.is_version(commit) {
             scan.leave_out(&path, "it names no commit");
         } else if rules.is_tag(&name) {
-            all.entry(commit.to_owned()).or_default().push(name);
+            refs_by_commit.entry(commit.to_owned()).or_default().push(name);
         }
     }
-    Ok(all)
+    Ok(refs_by_commit)
 }
 
 /// Reads the complete file list of a snapshot's commit, keyed by file name. `None` if the client has not cached a usable list.
 fn read_file_list(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
     let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
     let CachedTree { files } = serde_json::from_slice(&read_document(&path).ok()??).ok()?;
-    let listed = |(name, entry): (String, TreeEntry)| {
+    let to_recorded_file = |(name, entry): (String, TreeEntry)| {
         let digest =
             parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
-        let with_hash = entry.xet_hash.map(|hash| {
+        let xet_entry = entry.xet_hash.map(|hash| {
             [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()
         });
         Some((
             name.clone(),
             RecordedFile {
                 is_omitted,
-                entry: with_hash,
+                entry: xet_entry,
                 ..RecordedFile::new(name, entry.size, digest)
             },
         ))
     };
-    files.into_iter().map(listed).collect()
+    files.into_iter().map(to_recorded_file).collect()
 }
 
 fn is_ignored(path: &Path) -> bool {
     IGNORED_NAMES.contains(&name_of(path))
 }
 
-fn parse_digest(digits: &str) -> Option<Digest> {
+fn parse_digest(hex: &str) -> Option<Digest> {
     [Algorithm::Sha256, Algorithm::GitSha1]
         .into_iter()
-        .find_map(|algorithm| Digest::from_hex(algorithm, digits))
+        .find_map(|algorithm| Digest::from_hex(algorithm, hex))
 }
 
 /// Derives the repository name from a cache folder's name: `models--ORG--NAME` gives `ORG/NAME`.

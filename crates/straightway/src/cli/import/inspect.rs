@@ -54,12 +54,13 @@ struct Inspection<'a> {
 
 /// Checks a model's files. Returns an error if the model is broken, and otherwise any warnings.
 pub(super) fn inspect(folder: &Path, files: &FileLengths) -> Result<Vec<String>, SourceError> {
-    let judged = files.iter().filter_map(|(name, len)| {
-        let unread = |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
-        Some((name.clone(), check_file(folder, name, *len).unwrap_or_else(unread)?))
+    let file_findings = files.iter().filter_map(|(name, len)| {
+        let on_read_error =
+            |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
+        Some((name.clone(), check_file(folder, name, *len).unwrap_or_else(on_read_error)?))
     });
     let mut inspection =
-        Inspection { folder, files, findings: judged.collect(), shards: BTreeSet::new() };
+        Inspection { folder, files, findings: file_findings.collect(), shards: BTreeSet::new() };
     for name in files.keys().filter(|name| !is_hidden(name)) {
         inspection.read_index(name);
     }
@@ -84,10 +85,10 @@ impl Inspection<'_> {
         let shards: Vec<_> = match file.and_then(shards_in) {
             Ok(shards) => shards.iter().map(|shard| sibling_path(name, shard)).collect(),
             Err(error) => {
-                let why = format!("is no index in JSON and UTF-8 ({error})");
+                let reason = format!("is no index in JSON and UTF-8 ({error})");
                 let finding = match extension(stem) {
-                    "safetensors" | "bin" if !error.is_data() => Finding::Fault(why),
-                    "safetensors" => Finding::Doubt(why),
+                    "safetensors" | "bin" if !error.is_data() => Finding::Fault(reason),
+                    "safetensors" => Finding::Doubt(reason),
                     // Ignore the parse error, because datasets use similar names for other kinds of index.
                     _ => return,
                 };
@@ -98,9 +99,9 @@ impl Inspection<'_> {
         if !shards.iter().any(|shard| self.files.contains_key(shard))
             && self.has_preferred_weights(name, stem)
         {
-            let why =
+            let reason =
                 "has none of its shards, so clients can load only the other weights beside it";
-            self.findings.insert(name.to_owned(), Finding::Doubt(why.to_owned()));
+            self.findings.insert(name.to_owned(), Finding::Doubt(reason.to_owned()));
             return;
         }
         for shard in shards.iter().filter(|shard| !self.files.contains_key(*shard)) {
@@ -128,12 +129,12 @@ impl Inspection<'_> {
     fn check_torch_shards(&mut self) {
         for name in self.shards.iter().filter(|name| self.files.contains_key(*name)) {
             if matches!(extension(name), "bin" | "pt" | "pth")
-                && let Ok(start) = self.read_start(name, ZIP_START.len() as u64)
-                && !start.starts_with(ZIP_START)
-                && !start.starts_with(PICKLE_START)
+                && let Ok(magic) = self.read_start(name, ZIP_START.len() as u64)
+                && !magic.starts_with(ZIP_START)
+                && !magic.starts_with(PICKLE_START)
             {
-                let why = "is neither a zip archive nor a pickle".to_owned();
-                self.findings.entry(name.clone()).or_insert(Finding::Fault(why));
+                let reason = "is neither a zip archive nor a pickle".to_owned();
+                self.findings.entry(name.clone()).or_insert(Finding::Fault(reason));
             }
         }
     }
@@ -141,11 +142,12 @@ impl Inspection<'_> {
     /// Reports each model configuration file that has no weight files in or below its folder.
     fn check_weights_exist(&mut self) {
         let weights = self.files.keys().filter(|name| is_weights(name));
-        let folders: BTreeSet<_> = weights.flat_map(|name| Path::new(name).ancestors()).collect();
+        let weight_folders: BTreeSet<_> =
+            weights.flat_map(|name| Path::new(name).ancestors()).collect();
         for name in self.files.keys().filter(|name| !is_hidden(name)) {
-            if !folders.contains(Path::new(parent(name))) && self.describes_model(name) {
-                let why = "describes a model, but its folder has no weights".to_owned();
-                self.findings.entry(name.clone()).or_insert(Finding::Doubt(why));
+            if !weight_folders.contains(Path::new(parent(name))) && self.describes_model(name) {
+                let reason = "describes a model, but its folder has no weights".to_owned();
+                self.findings.entry(name.clone()).or_insert(Finding::Doubt(reason));
             }
         }
     }
@@ -174,44 +176,47 @@ impl Inspection<'_> {
     /// Checks for gaps among numbered weight shards that no index file lists. An interrupted copy can have shards but no index, because the
     /// index's name sorts after theirs.
     fn check_shard_series(&mut self) {
-        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut shards_by_series = BTreeMap::<_, BTreeMap<_, _>>::new();
         for name in
             self.files.keys().filter(|name| !is_hidden(name) && !self.shards.contains(*name))
         {
             if let Some((series, number)) = Series::parse(name) {
-                all.entry(series).or_default().insert(number, name);
+                shards_by_series.entry(series).or_default().insert(number, name);
             }
         }
-        for (series, present) in all {
-            let Some((lowest, first)) = present.first_key_value() else { continue };
+        for (series, present_shards) in shards_by_series {
+            let Some((lowest_number, first_shard)) = present_shards.first_key_value() else {
+                continue;
+            };
             // Treat the shards as the model only if there are no other weights beside them. Otherwise they may be left over from an earlier
             // checkpoint.
-            let is_model = self.is_valid_safetensors(first)
-                && !self.shards.iter().any(|shard| parent(shard) == parent(first))
+            let is_model = self.is_valid_safetensors(first_shard)
+                && !self.shards.iter().any(|shard| parent(shard) == parent(first_shard))
                 && !self.is_valid_safetensors(&format!("{}.safetensors", series.prefix));
             // Shard numbers start at 0 in datasets and at 1 in models.
-            let numbers = (usize::from(*lowest > 0)..).take(series.total);
-            let mut absent = numbers.filter(|number| !present.contains_key(number)).peekable();
-            let why = format!(
+            let numbers = (usize::from(*lowest_number > 0)..).take(series.shard_count);
+            let mut missing_numbers =
+                numbers.filter(|number| !present_shards.contains_key(number)).peekable();
+            let reason = format!(
                 "is absent, and only {} of {} shards are there",
-                present.len(),
-                series.total
+                present_shards.len(),
+                series.shard_count
             );
-            match absent.peek().copied() {
+            match missing_numbers.peek().copied() {
                 Some(_) if is_model => self.findings.extend(
-                    absent
+                    missing_numbers
                         .take(MAX_LISTED_FILES)
-                        .map(|number| (series.name(number), Finding::Fault(why.clone()))),
+                        .map(|number| (series.name(number), Finding::Fault(reason.clone()))),
                 ),
                 Some(number) => {
-                    self.findings.entry(series.name(number)).or_insert(Finding::Doubt(why));
+                    self.findings.entry(series.name(number)).or_insert(Finding::Doubt(reason));
                 }
                 None if is_model => {
-                    let why = format!(
+                    let reason = format!(
                         "is a shard that no index names; most clients need {}.safetensors.index.json",
                         series.prefix
                     );
-                    self.findings.insert(String::clone(first), Finding::Doubt(why));
+                    self.findings.insert(String::clone(first_shard), Finding::Doubt(reason));
                 }
                 None => {}
             }
@@ -221,21 +226,21 @@ impl Inspection<'_> {
     fn verdict(self) -> Result<Vec<String>, SourceError> {
         let mut faults = Vec::new();
         let mut warnings = Vec::new();
-        let sound =
+        let valid_weights =
             self.files.keys().filter(|name| is_weights(name) && !self.findings.contains_key(*name));
-        let sound_folders: BTreeSet<_> = sound.map(|name| parent(name)).collect();
+        let valid_folders: BTreeSet<_> = valid_weights.map(|name| parent(name)).collect();
         for (name, finding) in self.findings {
             match finding {
-                Finding::Cut(why)
-                    if is_weights(&name) && !sound_folders.contains(parent(&name)) =>
+                Finding::Cut(reason)
+                    if is_weights(&name) && !valid_folders.contains(parent(&name)) =>
                 {
-                    faults.push(format!("{name} {why}"));
+                    faults.push(format!("{name} {reason}"));
                 }
-                Finding::Doubt(why) | Finding::Cut(why) if !self.shards.contains(&name) => {
-                    warnings.push(format!("{name} {why}"));
+                Finding::Doubt(reason) | Finding::Cut(reason) if !self.shards.contains(&name) => {
+                    warnings.push(format!("{name} {reason}"));
                 }
-                Finding::Doubt(why) | Finding::Cut(why) | Finding::Fault(why) => {
-                    faults.push(format!("{name} {why}"));
+                Finding::Doubt(reason) | Finding::Cut(reason) | Finding::Fault(reason) => {
+                    faults.push(format!("{name} {reason}"));
                 }
             }
         }
@@ -243,8 +248,8 @@ impl Inspection<'_> {
             return Ok(warnings);
         }
         if faults.len() > MAX_LISTED_FILES {
-            let more = faults.split_off(MAX_LISTED_FILES).len();
-            faults.push(format!("and {more} more"));
+            let omitted_count = faults.split_off(MAX_LISTED_FILES).len();
+            faults.push(format!("and {omitted_count} more"));
         }
         Err(SourceError::BrokenModel(self.folder.to_owned(), faults.join("; ")))
     }
@@ -255,62 +260,62 @@ impl Inspection<'_> {
 struct Series<'a> {
     prefix: &'a str,
     digits: usize,
-    total: usize,
+    shard_count: usize,
     /// The part of the file name after `-of-`, such as `00004.safetensors`.
-    ending: &'a str,
+    suffix: &'a str,
 }
 
 impl<'a> Series<'a> {
     /// Parses a shard's name into its series and its number. `None` if the name has another form.
     fn parse(name: &'a str) -> Option<(Self, usize)> {
-        let (beginning, ending) = name.rsplit_once("-of-")?;
-        let (prefix, number) = beginning.rsplit_once('-')?;
-        let total = ending.split_once('.')?.0.parse().ok()?;
-        Some((Self { prefix, digits: number.len(), total, ending }, number.parse().ok()?))
+        let (numbered_prefix, suffix) = name.rsplit_once("-of-")?;
+        let (prefix, number) = numbered_prefix.rsplit_once('-')?;
+        let shard_count = suffix.split_once('.')?.0.parse().ok()?;
+        Some((Self { prefix, digits: number.len(), shard_count, suffix }, number.parse().ok()?))
     }
 
     fn name(&self, number: usize) -> String {
-        let Self { prefix, digits, ending, .. } = *self;
-        format!("{prefix}-{number:0digits$}-of-{ending}")
+        let Self { prefix, digits, suffix, .. } = *self;
+        format!("{prefix}-{number:0digits$}-of-{suffix}")
     }
 }
 
 fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>> {
-    let fault = |why: &str| Some(Finding::Fault(why.to_owned()));
-    let doubt = |why: &str| Some(Finding::Doubt(why.to_owned()));
-    let cut = |why: &str| Some(Finding::Cut(why.to_owned()));
+    let fault = |reason: &str| Some(Finding::Fault(reason.to_owned()));
+    let suspect = |reason: &str| Some(Finding::Doubt(reason.to_owned()));
+    let truncated = |reason: &str| Some(Finding::Cut(reason.to_owned()));
     let mut file = File::open(folder.join(name))?;
-    let start = read_up_to(&mut file, MAX_POINTER_BYTES)?;
-    let text = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start);
+    let first_bytes = read_up_to(&mut file, MAX_POINTER_BYTES)?;
+    let text = first_bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&first_bytes);
     if len <= MAX_POINTER_BYTES && text.starts_with(LFS_POINTER_START) {
         return Ok(fault("is only a pointer of Git LFS (run git lfs pull)"));
     }
     Ok(match &*extension(name).to_ascii_lowercase() {
-        "safetensors" if len == 0 => cut("is empty"),
+        "safetensors" if len == 0 => truncated("is empty"),
         "bin" | "pt" | "pth" | "ckpt" | "gguf" | "onnx" | "h5" | "msgpack" if len == 0 => {
-            doubt("is empty")
+            suspect("is empty")
         }
-        "safetensors" => match stated_length(start.as_slice().chain(file)) {
-            StatedLength::Bytes(stated) if stated == len => None,
-            StatedLength::Bytes(stated) => {
-                fault(&format!("has {len} bytes, but its header states {stated}"))
+        "safetensors" => match stated_length(first_bytes.as_slice().chain(file)) {
+            StatedLength::Bytes(declared_len) if declared_len == len => None,
+            StatedLength::Bytes(declared_len) => {
+                fault(&format!("has {len} bytes, but its header states {declared_len}"))
             }
             StatedLength::BeyondEnd => fault("ends within its header"),
-            StatedLength::NoHeader => doubt("has no readable safetensors header"),
+            StatedLength::NoHeader => suspect("has no readable safetensors header"),
         },
         "bin" | "pt" | "pth" | "ckpt"
-            if start.starts_with(ZIP_START) && !has_zip_end(&file, len)? =>
+            if first_bytes.starts_with(ZIP_START) && !has_zip_end(&file, len)? =>
         {
-            cut("is a zip archive without its end")
+            truncated("is a zip archive without its end")
         }
         "json" if is_configuration(name) && len <= MAX_DOCUMENT_BYTES => {
             // Report only truncated JSON. Other parse errors do not imply damage, because Python writes and accepts non-standard values
             // such as `NaN`.
             let parsed = serde_json::from_reader::<_, IgnoredAny>(BufReader::new(text.chain(file)));
-            parsed.err().filter(serde_json::Error::is_eof).and(doubt("ends within its JSON"))
+            parsed.err().filter(serde_json::Error::is_eof).and(suspect("ends within its JSON"))
         }
         "incomplete" | "part" | "partial" | "crdownload" | "aria2" => {
-            doubt("seems to belong to an unfinished download")
+            suspect("seems to belong to an unfinished download")
         }
         _ => None,
     })
@@ -318,8 +323,8 @@ fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>
 
 fn has_zip_end(mut file: &File, len: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(len.saturating_sub(MAX_ZIP_END_BYTES)))?;
-    let end = read_up_to(&mut file, MAX_ZIP_END_BYTES)?;
-    Ok(end.windows(ZIP_END.len()).any(|bytes| bytes == ZIP_END))
+    let tail = read_up_to(&mut file, MAX_ZIP_END_BYTES)?;
+    Ok(tail.windows(ZIP_END.len()).any(|bytes| bytes == ZIP_END))
 }
 
 fn is_configuration(name: &str) -> bool {
@@ -327,9 +332,9 @@ fn is_configuration(name: &str) -> bool {
 }
 
 fn is_weights(name: &str) -> bool {
-    WEIGHT_EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(extension(name)))
+    WEIGHT_EXTENSIONS.split(' ').any(|candidate| candidate.eq_ignore_ascii_case(extension(name)))
         && !is_hidden(name)
-        && !TRAINING_STATE_PREFIXES.iter().any(|start| base_name(name).starts_with(start))
+        && !TRAINING_STATE_PREFIXES.iter().any(|prefix| base_name(name).starts_with(prefix))
 }
 
 /// Strips the folder, shard number, variant and extensions from a file name: `unet/model.fp16.safetensors` gives `model`.

@@ -71,44 +71,45 @@ pub(super) struct ImportArgs {
 
 impl ImportArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let mode = self.mode().map_err(|why| Failure::Error(why.into()))?;
+        let mode = self.mode().map_err(|reason| Failure::Error(reason.into()))?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
-        let (source, ScanReport { left_out, warnings }) =
+        let (source, ScanReport { omitted_files, warnings }) =
             self.open(mode, global.quiet || global.json).await?;
         let bar = Arc::new(TransferBar::new(&name, global.quiet || global.json));
         if let Some(len) = source.len() {
             bar.total(len);
         }
         let (sender, mut receiver) = mpsc::channel(4);
-        let shown = bar.clone();
-        let pieces = stream::poll_fn(move |cx| receiver.poll_recv(cx))
-            .inspect(move |bytes: &bytes::Bytes| shown.advance(bytes.len() as u64));
-        let body = StreamBody::new(pieces.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
-        let (failure, mut failed) = tokio::sync::oneshot::channel();
+        let upload_bar = bar.clone();
+        let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx))
+            .inspect(move |bytes: &bytes::Bytes| upload_bar.advance(bytes.len() as u64));
+        let body = StreamBody::new(chunks.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+        let (error_sender, mut error_receiver) = tokio::sync::oneshot::channel();
         // Use a plain thread, because the runtime would wait for a `spawn_blocking` task. That task could still be blocked on an idle pipe
         // when the node rejects the import.
         std::thread::spawn(move || {
             // Report the error before dropping `sender`, which ends the request body. Otherwise the node's error about a truncated bundle
             // could hide the real cause.
             if let Err(error) = source.send(&sender) {
-                drop(failure.send(error));
+                drop(error_sender.send(error));
             }
         });
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-tar"))]);
         let target = self.request_target(global, mode);
-        let answer = client.expect_success(Method::POST, &name, &target, headers, Some(body)).await;
+        let response =
+            client.expect_success(Method::POST, &name, &target, headers, Some(body)).await;
         bar.finish();
-        if let Ok(error) = failed.try_recv() {
+        if let Ok(error) = error_receiver.try_recv() {
             return Err(error.into());
         }
-        let mut report: Value = serde_json::from_str(&answer?.text(MAX_REPORT_BYTES).await)?;
-        if let Some(fields) = report.as_object_mut().filter(|_| !left_out.is_empty()) {
-            fields.insert("left_out".to_owned(), serde_json::json!(left_out));
+        let mut report: Value = serde_json::from_str(&response?.text(MAX_REPORT_BYTES).await)?;
+        if let Some(fields) = report.as_object_mut().filter(|_| !omitted_files.is_empty()) {
+            fields.insert("left_out".to_owned(), serde_json::json!(omitted_files));
         }
-        if let Some(Value::Array(all)) = report.get_mut("warnings") {
-            all.extend(warnings.into_iter().map(Value::String));
+        if let Some(Value::Array(report_warnings)) = report.get_mut("warnings") {
+            report_warnings.extend(warnings.into_iter().map(Value::String));
         }
         if global.json {
             print_json(&report)?;
@@ -119,14 +120,15 @@ impl ImportArgs {
         {
             eprintln!("warning: {}", escape_controls(warning));
         }
-        if left_out.is_empty() {
+        if omitted_files.is_empty() {
             return Ok(());
         }
-        let bad = count_with_noun(left_out.len(), "bad file");
-        let is_unnamed = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
-        let result = if is_unnamed { ", so main has not moved" } else { "" };
+        let bad_files = count_with_noun(omitted_files.len(), "bad file");
+        let is_untagged = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
+        let consequence = if is_untagged { ", so main has not moved" } else { "" };
         Err(Failure::Error(
-            format!("{name} is imported without {bad}{result}; see the warnings above").into(),
+            format!("{name} is imported without {bad_files}{consequence}; see the warnings above")
+                .into(),
         ))
     }
 
@@ -146,18 +148,18 @@ impl ImportArgs {
         mode: ImportMode,
         quiet: bool,
     ) -> Result<(BundleSource, ScanReport), Failure> {
-        let from = self.from.clone();
+        let path = self.from.clone();
         let own_name = self.own_name.clone();
-        let opening = spawn_blocking(move || -> Result<_, SourceError> {
-            if !is_folder(&from) {
-                return Ok((archive::open(&from)?, ScanReport::default()));
+        let open_task = spawn_blocking(move || -> Result<_, SourceError> {
+            if !is_folder(&path) {
+                return Ok((archive::open(&path)?, ScanReport::default()));
             }
             let mut scan = FolderScan::new(TransferBar::new("checking", quiet));
-            let source = folder::open(&from, own_name, mode, &mut scan);
+            let source = folder::open(&path, own_name, mode, &mut scan);
             let report = scan.finish();
             Ok((source?, report))
         });
-        Ok(opening.await??)
+        Ok(open_task.await??)
     }
 
     fn request_target(&self, global: &GlobalOptions, mode: ImportMode) -> String {
@@ -168,10 +170,10 @@ impl ImportArgs {
             ("skip_missing", self.skip_missing.then(|| "true".to_owned())),
             ("blobs", (mode == ImportMode::Blobs).then(|| "true".to_owned())),
         ];
-        let parameter = |(name, value): (&str, Option<String>)| {
+        let encode_parameter = |(name, value): (&str, Option<String>)| {
             Some(format!("{name}={}", utf8_percent_encode(&value?, NON_ALPHANUMERIC)))
         };
-        let query: Vec<_> = parameters.into_iter().filter_map(parameter).collect();
+        let query: Vec<_> = parameters.into_iter().filter_map(encode_parameter).collect();
         format!("/api/import?{}", query.join("&"))
     }
 }
@@ -191,12 +193,12 @@ fn validate_keep_time(text: &str) -> Result<String, String> {
     }
 }
 
-fn is_folder(from: &Path) -> bool {
-    from.as_os_str() != "-" && from.is_dir()
+fn is_folder(path: &Path) -> bool {
+    path.as_os_str() != "-" && path.is_dir()
 }
 
 fn print_report(report: &Value) -> std::io::Result<()> {
-    let size = |of: &Value| human_bytes(of["bytes"].as_u64().unwrap_or_default());
+    let format_size = |entry: &Value| human_bytes(entry["bytes"].as_u64().unwrap_or_default());
     let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
     for artifact in artifacts {
         print_line(&line_of(artifact))?;
@@ -204,9 +206,9 @@ fn print_report(report: &Value) -> std::io::Result<()> {
     if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
         print_line(&format!("reused {} of earlier bundles", human_bytes(bytes)))?;
     }
-    let files = &report["files"];
+    let file_count = &report["files"];
     let plural = if report["files"] == 1 { "" } else { "s" };
     let note =
         if artifacts.is_empty() { "; a client gets one when the service names it" } else { "" };
-    print_line(&format!("imported {files} file{plural}, {}{note}", size(report)))
+    print_line(&format!("imported {file_count} file{plural}, {}{note}", format_size(report)))
 }

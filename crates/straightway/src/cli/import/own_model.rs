@@ -16,8 +16,8 @@ use super::source::{BundleSource, SourceError};
 const IGNORED_NAMES: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
 /// Parses the value of `--as`, such as `huggingface:ORG/MODEL`, and returns the repository name.
-pub(super) fn parse_repository(typed: &str) -> Result<String, &'static str> {
-    match typed.parse::<ArtifactName>().ok().filter(|name| name.kind.is_hub()) {
+pub(super) fn parse_repository(input: &str) -> Result<String, &'static str> {
+    match input.parse::<ArtifactName>().ok().filter(|name| name.kind.is_hub()) {
         Some(ArtifactName { repository, version: None, .. }) => Ok(repository),
         Some(_) => Err("leave out the revision, because the commit follows from the files"),
         None => Err("write huggingface:ORG/MODEL or huggingface:datasets/ORG/NAME"),
@@ -29,17 +29,17 @@ pub(super) fn open(
     repository: String,
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
-    let found = list_without_secrets(folder, scan)?;
-    let files = check_model(folder, &found, scan)?;
-    let hidden = files.iter().filter(|file| is_hidden(&file.name));
-    scan.warn(hidden.map(|file| {
+    let local_files = list_without_secrets(folder, scan)?;
+    let files = check_model(folder, &local_files, scan)?;
+    let hidden_files = files.iter().filter(|file| is_hidden(&file.name));
+    scan.warn(hidden_files.map(|file| {
         format!("the hidden file {} is published to all clients of the mirror", file.name)
     }));
     let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
     // Point `main` at this version only if no file was omitted, so that an incomplete version never replaces a working one. The node always
     // assigns `main` to a model's first version.
     let tags = scan.has_no_omissions().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
-    let description = card::read_description(&found, scan);
+    let description = card::read_description(&local_files, scan);
     scan.build_bundle(
         folder,
         vec![ArtifactRecord { tags, files, description, is_own: true, ..model }],
@@ -51,7 +51,7 @@ fn list_without_secrets(
     scan: &mut FolderScan,
 ) -> Result<Vec<FoundFile>, SourceError> {
     let mut warnings = Vec::new();
-    let found = scan.list(folder, |path| {
+    let local_files = scan.list(folder, |path| {
         let is_secret = holds_secrets(path);
         if is_secret {
             let name = path.strip_prefix(folder).unwrap_or(path).display();
@@ -61,24 +61,31 @@ fn list_without_secrets(
     })?;
     warnings.sort();
     scan.warn(warnings);
-    Ok(found)
+    Ok(local_files)
 }
 
 /// Checks that the files form a complete model, and hashes them.
 fn check_model(
     folder: &Path,
-    found: &[FoundFile],
+    local_files: &[FoundFile],
     scan: &mut FolderScan,
 ) -> Result<Vec<RecordedFile>, SourceError> {
-    let listed: FileLengths =
-        found.iter().filter_map(|file| Some((file.name.clone(), len_of(&file.path)?))).collect();
-    let doubts = inspect(folder, &listed)?;
-    scan.set_progress_total(found.iter());
-    let files = scan.check(found);
+    let listed_lengths: FileLengths = local_files
+        .iter()
+        .filter_map(|file| Some((file.name.clone(), len_of(&file.path)?)))
+        .collect();
+    let warnings = inspect(folder, &listed_lengths)?;
+    scan.set_progress_total(local_files.iter());
+    let files = scan.check(local_files);
     // Inspect the model again if the files have changed. Hashing takes minutes, during which a shard may be rewritten or turn out to be
     // unreadable.
-    let hashed: FileLengths = files.iter().map(|file| (file.name.clone(), file.size)).collect();
-    scan.warn(if hashed == listed { doubts } else { inspect(folder, &hashed)? });
+    let hashed_lengths: FileLengths =
+        files.iter().map(|file| (file.name.clone(), file.size)).collect();
+    scan.warn(if hashed_lengths == listed_lengths {
+        warnings
+    } else {
+        inspect(folder, &hashed_lengths)?
+    });
     Ok(files)
 }
 

@@ -24,17 +24,17 @@ pub(super) struct FoundFile {
     pub(super) name: String,
     pub(super) path: PathBuf,
     /// The digest that the file must have, if one is known.
-    pub(super) promised: Option<Digest>,
+    pub(super) expected_digest: Option<Digest>,
 }
 
 /// The state of the scan that finds and hashes the files of one folder.
 pub(super) struct FolderScan {
     bar: TransferBar,
-    entries: usize,
+    entry_count: usize,
     /// The files hashed so far, keyed by symlink target and expected digest. This avoids rehashing files that several snapshots share.
-    hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
+    hashed_files: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
     /// The local path of each blob, keyed by the blob's digest.
-    paths: BTreeMap<String, PathBuf>,
+    blob_paths: BTreeMap<String, PathBuf>,
     report: ScanReport,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct FolderScan {
 #[derive(Default)]
 pub(super) struct ScanReport {
     /// The files omitted from the import, each with the reason.
-    pub(super) left_out: BTreeMap<String, String>,
+    pub(super) omitted_files: BTreeMap<String, String>,
     /// Problems that do not fail the import.
     pub(super) warnings: Vec<String>,
 }
@@ -51,9 +51,9 @@ impl FolderScan {
     pub(super) fn new(bar: TransferBar) -> Self {
         Self {
             bar,
-            entries: 0,
-            hashed: HashMap::new(),
-            paths: BTreeMap::new(),
+            entry_count: 0,
+            hashed_files: HashMap::new(),
+            blob_paths: BTreeMap::new(),
             report: ScanReport::default(),
         }
     }
@@ -68,31 +68,31 @@ impl FolderScan {
     }
 
     pub(super) fn has_no_omissions(&self) -> bool {
-        self.report.left_out.is_empty()
+        self.report.omitted_files.is_empty()
     }
 
-    pub(super) fn leave_out(&mut self, path: &Path, why: impl Display) {
+    pub(super) fn leave_out(&mut self, path: &Path, reason: impl Display) {
         let path = path.display().to_string();
-        let warning = escape_controls(&format!("{path} is left out: {why}"));
-        if self.report.left_out.insert(path, why.to_string()).is_none() {
+        let warning = escape_controls(&format!("{path} is left out: {reason}"));
+        if self.report.omitted_files.insert(path, reason.to_string()).is_none() {
             self.bar.suspend(|| eprintln!("warning: {warning}"));
         }
     }
 
-    /// Recursively lists the files in `top`, sorted by name, skipping the paths for which `is_ignored` is true. Follows symbolic links to
+    /// Recursively lists the files in `root`, sorted by name, skipping the paths for which `is_ignored` is true. Follows symbolic links to
     /// files, but not to folders.
     pub(super) fn list(
         &mut self,
-        top: &Path,
+        root: &Path,
         mut is_ignored: impl FnMut(&Path) -> bool,
     ) -> Result<Vec<FoundFile>, SourceError> {
         let mut files = Vec::new();
-        let mut pending = vec![(top.to_owned(), String::new())];
-        while let Some((folder, prefix)) = pending.pop() {
+        let mut pending_folders = vec![(root.to_owned(), String::new())];
+        while let Some((folder, prefix)) = pending_folders.pop() {
             for path in self.readable_children(&folder) {
-                self.entries += 1;
-                if self.entries > MAX_ENTRIES {
-                    return Err(SourceError::TooManyFiles(top.to_owned()));
+                self.entry_count += 1;
+                if self.entry_count > MAX_ENTRIES {
+                    return Err(SourceError::TooManyFiles(root.to_owned()));
                 }
                 let name = format!("{prefix}{}", name_of(&path));
                 let is_usable = is_path(&name) && encoded_path(&name).len() <= MAX_ENCODED_BYTES;
@@ -102,7 +102,7 @@ impl FolderScan {
                         self.leave_out(&path, "clients cannot ask for this name; rename it");
                     }
                     Ok(metadata) if metadata.is_file() => {
-                        files.push(FoundFile { name, path, promised: None });
+                        files.push(FoundFile { name, path, expected_digest: None });
                     }
                     Ok(metadata) if !metadata.is_dir() => {
                         self.leave_out(&path, "it is a device, a pipe or a socket");
@@ -110,7 +110,7 @@ impl FolderScan {
                     Ok(_) if path.is_symlink() => {
                         self.leave_out(&path, "it is a link to a folder; copy that folder here");
                     }
-                    Ok(_) => pending.push((path, name + "/")),
+                    Ok(_) => pending_folders.push((path, name + "/")),
                     Err(error) => self.leave_out(&path, error),
                 }
             }
@@ -143,7 +143,7 @@ impl FolderScan {
         folder: &Path,
         models: Vec<ArtifactRecord>,
     ) -> Result<BundleSource, SourceError> {
-        if self.paths.is_empty() {
+        if self.blob_paths.is_empty() {
             return Err(SourceError::NoFiles(folder.to_owned()));
         }
         let mut layout = LayoutWriter::default();
@@ -152,49 +152,57 @@ impl FolderScan {
         {
             layout.add_artifact(model)?;
         }
-        Ok(BundleSource::Folder(layout.finish()?, std::mem::take(&mut self.paths)))
+        Ok(BundleSource::Folder(layout.finish()?, std::mem::take(&mut self.blob_paths)))
     }
 
-    fn check_one(&mut self, found: &FoundFile) -> io::Result<RecordedFile> {
-        let key = (found.path.canonicalize()?, found.promised.clone());
-        if let Some(known) = self.hashed.get(&key) {
-            self.bar.advance(known.size);
-            return Ok(RecordedFile { name: found.name.clone(), ..known.clone() });
+    fn check_one(&mut self, local_file: &FoundFile) -> io::Result<RecordedFile> {
+        let key = (local_file.path.canonicalize()?, local_file.expected_digest.clone());
+        if let Some(hashed_file) = self.hashed_files.get(&key) {
+            self.bar.advance(hashed_file.size);
+            return Ok(RecordedFile { name: local_file.name.clone(), ..hashed_file.clone() });
         }
-        let file = self.hash(found)?;
-        self.paths.extend(file.blob.clone().map(|hex| (hex, found.path.clone())));
-        self.hashed.insert(key, file.clone());
+        let file = self.hash(local_file)?;
+        self.blob_paths.extend(file.blob.clone().map(|hex| (hex, local_file.path.clone())));
+        self.hashed_files.insert(key, file.clone());
         Ok(file)
     }
 
-    fn hash(&self, FoundFile { name, path, promised }: &FoundFile) -> io::Result<RecordedFile> {
-        let state =
+    fn hash(
+        &self,
+        FoundFile { name, path, expected_digest }: &FoundFile,
+    ) -> io::Result<RecordedFile> {
+        let len_and_mtime =
             || fs::metadata(path).map(|metadata| (metadata.len(), metadata.modified().ok()));
-        let (len, modified) = state()?;
-        let other = promised.clone().filter(|digest| digest.algorithm() != Algorithm::Sha256);
-        let wanted = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other);
+        let (len, modified) = len_and_mtime()?;
+        let other_digest =
+            expected_digest.clone().filter(|digest| digest.algorithm() != Algorithm::Sha256);
+        let algorithms = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other_digest);
         let mut hashers: Vec<_> =
-            wanted.filter_map(|algorithm| algorithm.hasher(Some(len))).collect();
+            algorithms.filter_map(|algorithm| algorithm.hasher(Some(len))).collect();
         let mut file = File::open(path)?.take(len);
         loop {
-            let piece = read_up_to(&mut file, READ_BYTES)?;
-            if piece.is_empty() {
+            let chunk = read_up_to(&mut file, READ_BYTES)?;
+            if chunk.is_empty() {
                 break;
             }
             for hasher in &mut hashers {
-                hasher.update(&piece);
+                hasher.update(&chunk);
             }
-            self.bar.advance(piece.len() as u64);
+            self.bar.advance(chunk.len() as u64);
         }
-        if file.limit() > 0 || state()? != (len, modified) {
+        if file.limit() > 0 || len_and_mtime()? != (len, modified) {
             return Err(io::Error::other("it has changed while it was read"));
         }
         let digest = hashers.last().map(Hasher::actual);
-        let digest =
-            digest.filter(|actual| promised.as_ref().is_none_or(|promised| promised == actual));
-        let wrong = || io::Error::other("it does not have its digest; download it again");
+        let digest = digest.filter(|actual| {
+            expected_digest.as_ref().is_none_or(|expected_digest| expected_digest == actual)
+        });
+        let mismatch_error = || io::Error::other("it does not have its digest; download it again");
         let blob = hashers.first().map(|sha256| sha256.actual().hex());
-        Ok(RecordedFile { blob, ..RecordedFile::new(name.clone(), len, digest.ok_or_else(wrong)?) })
+        Ok(RecordedFile {
+            blob,
+            ..RecordedFile::new(name.clone(), len, digest.ok_or_else(mismatch_error)?)
+        })
     }
 }
 

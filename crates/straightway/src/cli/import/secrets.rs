@@ -31,8 +31,9 @@ pub(super) fn holds_secrets(path: &Path) -> bool {
 fn is_secret(path: &Path) -> bool {
     let name = name_of(path).to_ascii_lowercase();
     let (_, extension) = name.rsplit_once('.').unwrap_or_default();
-    let mut rests = SECRET_NAME_STEMS.split(' ').filter_map(|stem| name.strip_prefix(stem));
-    let has_stem = rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '-', '_', '~', ' ']));
+    let mut suffixes = SECRET_NAME_STEMS.split(' ').filter_map(|stem| name.strip_prefix(stem));
+    let has_stem =
+        suffixes.any(|suffix| suffix.is_empty() || suffix.starts_with(['.', '-', '_', '~', ' ']));
     has_stem && !PUBLIC_EXTENSIONS.contains(&extension)
         || SECRET_FILE_NAMES.contains(&name.as_str()) && !path.is_dir()
         || extension == "json" && JSON_PREFIXES.iter().any(|prefix| name.starts_with(prefix))

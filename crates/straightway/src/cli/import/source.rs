@@ -62,18 +62,18 @@ impl BundleSource {
         }
     }
 
-    /// Sends the bundle to the channel `to`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
-    pub(super) fn send(self, to: &Sender<Bytes>) -> Result<(), SourceError> {
+    /// Sends the bundle to the channel `sender`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
+    pub(super) fn send(self, sender: &Sender<Bytes>) -> Result<(), SourceError> {
         match self {
             Self::Stream(path, mut input) => {
-                copy(&mut input, u64::MAX, to).map(drop).map_err(read_error_for(&path))
+                copy(&mut input, u64::MAX, sender).map(drop).map_err(read_error_for(&path))
             }
-            Self::Archive(path, contents, file, offsets) => send_all(&contents, to, |hex| {
-                let at = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Cut)?);
-                let file = file.try_clone().and_then(|mut file| file.seek(at).map(|_| file));
+            Self::Archive(path, contents, file, offsets) => send_all(&contents, sender, |hex| {
+                let position = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Cut)?);
+                let file = file.try_clone().and_then(|mut file| file.seek(position).map(|_| file));
                 Ok((&path, file.map_err(read_error_for(&path))?))
             }),
-            Self::Folder(contents, paths) => send_all(&contents, to, |hex| {
+            Self::Folder(contents, paths) => send_all(&contents, sender, |hex| {
                 let path = paths.get(hex).ok_or(BundleError::Cut)?;
                 Ok((path, File::open(path).map_err(read_error_for(path))?))
             }),
@@ -83,47 +83,47 @@ impl BundleSource {
 
 fn send_all<'a>(
     contents: &BundleContents,
-    to: &Sender<Bytes>,
-    open: impl Fn(&str) -> Result<(&'a PathBuf, File), SourceError>,
+    sender: &Sender<Bytes>,
+    open_blob: impl Fn(&str) -> Result<(&'a PathBuf, File), SourceError>,
 ) -> Result<(), SourceError> {
     let mut framing = contents.head();
     for blob in &contents.blobs {
         framing.extend(EntryName::Blob(blob.hex.clone()).header(blob.len));
-        if to
+        if sender
             .blocking_send(std::mem::replace(&mut framing, padding(blob.len).into()).into())
             .is_err()
         {
             return Ok(());
         }
-        let (path, mut file) = open(&blob.hex)?;
-        if copy(&mut file, blob.len, to).map_err(read_error_for(path))? != blob.len
-            && !to.is_closed()
+        let (path, mut file) = open_blob(&blob.hex)?;
+        if copy(&mut file, blob.len, sender).map_err(read_error_for(path))? != blob.len
+            && !sender.is_closed()
         {
             return Err(SourceError::Changed(path.clone()));
         }
     }
     framing.extend(END_OF_ARCHIVE);
-    drop(to.blocking_send(framing.into()));
+    drop(sender.blocking_send(framing.into()));
     Ok(())
 }
 
 /// Copies up to `max_bytes` bytes from the reader to the channel, and returns the number of bytes read. Stops early if the channel is
 /// closed.
-fn copy(from: &mut impl Read, max_bytes: u64, to: &Sender<Bytes>) -> io::Result<u64> {
-    let mut sent = 0;
+fn copy(reader: &mut impl Read, max_bytes: u64, sender: &Sender<Bytes>) -> io::Result<u64> {
+    let mut bytes_read = 0;
     loop {
-        let piece = read_up_to(from, READ_BYTES.min(max_bytes - sent))?;
-        sent += piece.len() as u64;
-        if piece.is_empty() || to.blocking_send(piece.into()).is_err() {
-            return Ok(sent);
+        let chunk = read_up_to(reader, READ_BYTES.min(max_bytes - bytes_read))?;
+        bytes_read += chunk.len() as u64;
+        if chunk.is_empty() || sender.blocking_send(chunk.into()).is_err() {
+            return Ok(bytes_read);
         }
     }
 }
 
 /// Reads `len` bytes, or fewer if the input ends first.
-pub(super) fn read_up_to(from: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_up_to(reader: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(usize::try_from(len.min(READ_BYTES)).unwrap_or_default());
-    from.take(len).read_to_end(&mut bytes)?;
+    reader.take(len).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 

@@ -92,15 +92,15 @@ impl<'de> Visitor<'de> for DataLength {
         struct Tensor {
             data_offsets: (u64, u64),
         }
-        let mut end = 0_u64;
+        let mut end_offset = 0_u64;
         while let Some(name) = map.next_key::<String>()? {
             if name == "__metadata__" {
                 map.next_value::<IgnoredAny>()?;
             } else {
-                end = end.max(map.next_value::<Tensor>()?.data_offsets.1);
+                end_offset = end_offset.max(map.next_value::<Tensor>()?.data_offsets.1);
             }
         }
-        Ok(end)
+        Ok(end_offset)
     }
 }
 

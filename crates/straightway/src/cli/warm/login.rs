@@ -36,7 +36,8 @@ pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, C
 }
 
 fn parse_credentials<'a>(key: &'static str, text: &'a str) -> Result<Credentials<'a>, ConfigError> {
-    Credentials::read(text).map_err(|why| ConfigError::Value { key, message: format!("it {why}") })
+    Credentials::read(text)
+        .map_err(|reason| ConfigError::Value { key, message: format!("it {reason}") })
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -76,17 +76,19 @@ struct Terminal<'a> {
 impl WarmArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = HttpTransport(listeners::data_read_client(global, self.token_file.as_ref())?);
-        let read = |text: &str| WarmTarget::read(clean(text), &client);
-        let typed: Result<Vec<_>, _> = self.targets.iter().map(|text| read(text)).collect();
-        let mut targets = typed.map_err(|message| ConfigError::Value { key: "warm", message })?;
-        let (listed, lock) = self.files.read(read)?;
-        targets.extend(listed);
+        let parse_target = |text: &str| WarmTarget::read(clean(text), &client);
+        let argument_targets: Result<Vec<_>, _> =
+            self.targets.iter().map(|text| parse_target(text)).collect();
+        let mut targets =
+            argument_targets.map_err(|message| ConfigError::Value { key: "warm", message })?;
+        let (file_targets, lock) = self.files.read(parse_target)?;
+        targets.extend(file_targets);
         targets.extend(lock.packages.into_iter().map(Box::new).map(WarmTarget::Locked));
         let options = self.options(&targets, &client)?;
-        let keeping = match self.keep {
-            Some(time) => Some((
+        let keep_options = match self.keep {
+            Some(keep_time) => Some((
                 HttpTransport(listeners::admin_client(global, self.token_file.as_ref()).await?),
-                time,
+                keep_time,
             )),
             None => None,
         };
@@ -95,8 +97,10 @@ impl WarmArgs {
             terminal.warn(text);
         }
         let mut warming = Warming::new(&client, targets, &options, &terminal);
-        let result = match &keeping {
-            Some((admin, time)) => warming.run_keeping(admin, *time, Box::pin(stop_signal())).await,
+        let result = match &keep_options {
+            Some((admin, keep_time)) => {
+                warming.run_keeping(admin, *keep_time, Box::pin(stop_signal())).await
+            }
             None => warming.run().await,
         };
         terminal.bar.lock().finish();
@@ -105,14 +109,14 @@ impl WarmArgs {
             result => result?,
         }
         // Tell the node which files were selected. This is unnecessary with `--keep`, whose request already lists the selected files.
-        if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
+        if let Some(choice) = warming.choice().filter(|_| keep_options.is_none()) {
             let admin =
                 listeners::admin_client(global, self.token_file.as_ref()).await.map(HttpTransport);
-            let noted = match admin {
+            let report_result = match admin {
                 Ok(admin) => admin.report_choice(&choice).await.map_err(Failure::from),
                 Err(failure) => Err(failure),
             };
-            if let Err(Failure::Error(cause)) = noted {
+            if let Err(Failure::Error(cause)) = report_result {
                 terminal.warn(&format!("ls and export will miss the other files, because the admin listener has not taken the choice ({cause}); check --admin-url and --token-file"));
             }
         }
@@ -133,7 +137,7 @@ impl WarmArgs {
     ) -> Result<WarmOptions, ConfigError> {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
-        let has_release = targets.iter().any(WarmTarget::is_python);
+        let has_python_release = targets.iter().any(WarmTarget::is_python);
         let has_folder = targets.iter().any(|target| target.folder().is_some());
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
@@ -142,14 +146,15 @@ impl WarmArgs {
             let message = "--keep 0 releases a version with all its files; leave the patterns out";
             return Err(ConfigError::Value { key, message: message.into() });
         }
-        if !selection.is_everything() && !has_model && !has_release && !has_folder {
+        if !selection.is_everything() && !has_model && !has_python_release && !has_folder {
             let message = "it chooses among the files of huggingface: and pypi: names and of a bucket's /FOLDER/, and there is none; quote a pattern, so that the shell leaves it alone";
             return Err(ConfigError::Value { key, message: message.into() });
         }
-        let folder = |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
+        let to_folder_path =
+            |path: &String| format!("/{}/", path.trim_matches('/')).replacen("//", "/", 1);
         let indexes = self.index.iter().map(|text| match WarmTarget::read(text, node) {
-            _ if !has_release => Err("it is for pypi: names, and there is none".to_owned()),
-            Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(folder(&path)),
+            _ if !has_python_release => Err("it is for pypi: names, and there is none".to_owned()),
+            Ok(WarmTarget::Path(path)) if !path.contains('?') => Ok(to_folder_path(&path)),
             _ => Err("write the path or URL of the index at the node, such as /pytorch/cu128/"
                 .to_owned()),
         });
@@ -162,7 +167,10 @@ impl WarmArgs {
             selection,
             with_needed: self.with_needed,
             indexes,
-            huggingface_path: self.huggingface_path.as_ref().map(|path| encoded(&folder(path))),
+            huggingface_path: self
+                .huggingface_path
+                .as_ref()
+                .map(|path| encoded(&to_folder_path(path))),
             hub_login: if has_model { login::for_hub()? } else { None },
             registry_login: if has_image { login::for_registry(login_file)? } else { None },
             jobs: self.jobs.into(),
@@ -184,12 +192,12 @@ async fn stop_signal() {
 }
 
 impl WarmObserver for Terminal<'_> {
-    fn begin(&self, files: usize, bytes: Option<u64>) {
+    fn begin(&self, file_count: usize, total_bytes: Option<u64>) {
         let mut bar = self.bar.lock();
         bar.finish();
-        *bar = match bytes {
-            Some(bytes) => TransferBar::for_files(files, bytes, self.global.quiet),
-            None => TransferBar::new(&format!("{files} files"), self.global.quiet),
+        *bar = match total_bytes {
+            Some(total_bytes) => TransferBar::for_files(file_count, total_bytes, self.global.quiet),
+            None => TransferBar::new(&format!("{file_count} files"), self.global.quiet),
         };
     }
 

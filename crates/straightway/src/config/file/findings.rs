@@ -43,71 +43,72 @@ impl From<NotText> for ConfigFinding {
 #[derive(Debug)]
 pub(super) struct ConfigFindings<'a> {
     text: &'a str,
-    all: Vec<ConfigFinding>,
+    entries: Vec<ConfigFinding>,
 }
 
 impl<'a> ConfigFindings<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Self { text, all: Vec::new() }
+        Self { text, entries: Vec::new() }
     }
 
-    /// Records an error at the byte range `at` of the file.
-    pub(super) fn add_error(&mut self, at: &Range<usize>, message: impl Into<String>) {
-        self.add_finding(at, message.into(), false, None);
+    /// Records an error at the byte range `span` of the file.
+    pub(super) fn add_error(&mut self, span: &Range<usize>, message: impl Into<String>) {
+        self.add_finding(span, message.into(), false, None);
     }
 
     /// Records that the value of a setting is wrong.
-    pub(super) fn add_setting_error(&mut self, at: &Range<usize>, name: &str, message: String) {
-        self.add_finding(at, message, false, Some(name.to_owned()));
+    pub(super) fn add_setting_error(&mut self, span: &Range<usize>, name: &str, message: String) {
+        self.add_finding(span, message, false, Some(name.to_owned()));
     }
 
-    /// Records a warning at the byte range `at` of the file.
-    pub(super) fn add_warning(&mut self, at: &Range<usize>, message: impl Into<String>) {
-        self.add_finding(at, message.into(), true, None);
+    /// Records a warning at the byte range `span` of the file.
+    pub(super) fn add_warning(&mut self, span: &Range<usize>, message: impl Into<String>) {
+        self.add_finding(span, message.into(), true, None);
     }
 
-    /// Records that the setting `name` caused the errors and warnings at the byte range `at`. They are discarded if a flag or environment
+    /// Records that the setting `name` caused the errors and warnings at the byte range `span`. They are discarded if a flag or environment
     /// variable overrides that setting.
-    pub(super) fn attribute_to_setting(&mut self, at: &Range<usize>, name: &str) {
-        let place = self.line_and_column(at.start);
-        let here = |finding: &&mut ConfigFinding| (finding.line, finding.column) == place;
-        self.all
+    pub(super) fn attribute_to_setting(&mut self, span: &Range<usize>, name: &str) {
+        let position = self.line_and_column(span.start);
+        let is_at_position =
+            |finding: &&mut ConfigFinding| (finding.line, finding.column) == position;
+        self.entries
             .iter_mut()
-            .filter(here)
+            .filter(is_at_position)
             .for_each(|finding| finding.setting = Some(name.to_owned()));
     }
 
     fn add_finding(
         &mut self,
-        at: &Range<usize>,
+        span: &Range<usize>,
         message: String,
         is_warning: bool,
         setting: Option<String>,
     ) {
-        let (line, column) = self.line_and_column(at.start);
-        self.all.push(ConfigFinding { line, column, message, is_warning, setting });
+        let (line, column) = self.line_and_column(span.start);
+        self.entries.push(ConfigFinding { line, column, message, is_warning, setting });
     }
 
     /// Returns the number of errors recorded so far, excluding warnings.
     pub(super) fn error_count(&self) -> usize {
-        self.all.iter().filter(|finding| !finding.is_warning).count()
+        self.entries.iter().filter(|finding| !finding.is_warning).count()
     }
 
-    /// Returns the number of the line in which the byte range `at` starts.
-    pub(super) fn line(&self, at: &Range<usize>) -> usize {
-        self.line_and_column(at.start).0
+    /// Returns the number of the line in which the byte range `span` starts.
+    pub(super) fn line(&self, span: &Range<usize>) -> usize {
+        self.line_and_column(span.start).0
     }
 
     /// Returns all errors and warnings, sorted by their position in the file.
     pub(super) fn finish(mut self) -> Vec<ConfigFinding> {
-        self.all.sort_by_key(|finding| (finding.line, finding.column));
-        self.all
+        self.entries.sort_by_key(|finding| (finding.line, finding.column));
+        self.entries
     }
 
     /// Line and column of an offset in the text.
     pub(super) fn line_and_column(&self, offset: usize) -> (usize, usize) {
-        let before = self.text.get(..offset).unwrap_or(self.text);
-        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
+        let preceding_text = self.text.get(..offset).unwrap_or(self.text);
+        let line_start = preceding_text.rfind('\n').map_or(0, |newline| newline + 1);
+        (preceding_text.matches('\n').count() + 1, preceding_text[line_start..].chars().count() + 1)
     }
 }

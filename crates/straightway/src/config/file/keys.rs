@@ -42,27 +42,29 @@ const KEY_SYNONYMS: &[(&str, &[&str])] = &[
     ("stall_timeout", &["between_bytes_timeout"]),
 ];
 
-/// Builds the error message for an unknown configuration key, suggesting a similar `known` key if possible.
-pub(super) fn unknown_key_message(key: &str, known: &[&str]) -> String {
-    let typed = key.to_ascii_lowercase().replace('-', "_");
-    let same = KEY_SYNONYMS
+/// Builds the error message for an unknown configuration key, suggesting a similar `known_keys` key if possible.
+pub(super) fn unknown_key_message(key: &str, known_keys: &[&str]) -> String {
+    let normalized_key = key.to_ascii_lowercase().replace('-', "_");
+    let synonym = KEY_SYNONYMS
         .iter()
-        .find(|(_, names)| names.contains(&typed.as_str()))
+        .find(|(_, names)| names.contains(&normalized_key.as_str()))
         .map(|(name, _)| *name);
-    let meant = same.filter(|name| known.contains(name)).or_else(|| closest_match(&typed, known));
-    match meant {
-        Some(meant) if !may_suggest(meant) => {
+    let suggestion = synonym
+        .filter(|name| known_keys.contains(name))
+        .or_else(|| closest_match(&normalized_key, known_keys));
+    match suggestion {
+        Some(suggestion) if !may_suggest(suggestion) => {
             format!("{key:?} is not known here; see serve --help for the settings")
         }
-        Some(meant) => format!("{key:?} is not known here; {meant:?} may be meant"),
-        None => format!("{key:?} is not known here; known are {}", known.join(", ")),
+        Some(suggestion) => format!("{key:?} is not known here; {suggestion:?} may be meant"),
+        None => format!("{key:?} is not known here; known are {}", known_keys.join(", ")),
     }
 }
 
-/// Finds the `known` key that is most similar to `typed`, if it is close enough to suggest a typo.
-fn closest_match<'a>(typed: &str, known: &[&'a str]) -> Option<&'a str> {
-    let distance = |name: &str| strsim::osa_distance(typed, name);
-    let nearest = known.iter().copied().min_by_key(|name| distance(name))?;
+/// Finds the `known_keys` key that is most similar to `input`, if it is close enough to suggest a typo.
+fn closest_match<'a>(input: &str, known_keys: &[&'a str]) -> Option<&'a str> {
+    let distance = |name: &str| strsim::osa_distance(input, name);
+    let nearest = known_keys.iter().copied().min_by_key(|name| distance(name))?;
     (distance(nearest) <= nearest.len().div_ceil(4)).then_some(nearest)
 }
 

@@ -194,23 +194,23 @@ const CONNECTION_HEADERS: &[&str] = &[
 const CACHE_MANAGED_HEADERS: &[&str] =
     &["if-match", "if-modified-since", "if-none-match", "if-range", "if-unmodified-since", "range"];
 
-/// Parses one `[[route]]` table and records its problems in `found`. The result is valid only if no error was recorded. `node_keys` lists
+/// Parses one `[[route]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys` lists
 /// the top-level settings, which get a specific error if they appear in the table.
 pub(super) fn read(
     table: &DeTable<'_>,
-    at: &Range<usize>,
+    span: &Range<usize>,
     node_keys: &[&str],
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) -> RouteSettings {
     let mut route = RouteSettings::new(Vec::new());
     if let Some(name) = table.get("mirror") {
         if let Some(value) = table.get("origin") {
-            read_origins(&mut route, value, found);
+            read_origins(&mut route, value, findings);
         }
         // Skip the mirror if `origin` is invalid, so that the same mistake is not reported again as a missing origin.
         if !route.origins.is_empty() || !table.contains_key("origin") {
-            let given = std::mem::take(&mut route.origins);
-            assign(&mut route, name, found, |name| mirror_route(name, given.clone()));
+            let explicit_origins = std::mem::take(&mut route.origins);
+            assign(&mut route, name, findings, |name| mirror_route(name, explicit_origins.clone()));
         }
     }
     for (key, value) in table {
@@ -219,45 +219,47 @@ pub(super) fn read(
             continue;
         }
         if let Some((_, read)) = KEYS.iter().find(|(key, _)| *key == name) {
-            read(&mut route, value, found);
+            read(&mut route, value, findings);
         } else if node_keys.contains(&name) {
-            found.add_error(
+            findings.add_error(
                 &key.span(),
                 format!("{name:?} is a setting of the node; write it above the first [[route]]"),
             );
         } else {
-            let known: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
-            found.add_error(&key.span(), keys::unknown_key_message(name, &known));
+            let known_keys: Vec<&str> = KEYS.iter().map(|(key, _)| *key).collect();
+            findings.add_error(&key.span(), keys::unknown_key_message(name, &known_keys));
         }
     }
-    check_route_kind(table, at, found);
+    check_route_kind(table, span, findings);
     if let Some(file) = table.get("credentials_file").filter(|_| !table.contains_key("s3_region")) {
-        assign(&mut route.credentials, file, found, transport::read_credentials);
+        assign(&mut route.credentials, file, findings, transport::read_credentials);
     }
-    bucket::check(&mut route, table, found);
-    transport::read_tls(&mut route, table, found);
-    mirror::check(&mut route, table, found);
-    report_unused_keys(&route, table, found);
+    bucket::check(&mut route, table, findings);
+    transport::read_tls(&mut route, table, findings);
+    mirror::check(&mut route, table, findings);
+    report_unused_keys(&route, table, findings);
     if !route.cache {
-        report_caching_keys(table, found);
+        report_caching_keys(table, findings);
         // Clear these two caching settings, because they would change response headers even with caching off.
         route.immutable = false;
         route.unkeyed_query = Vec::new();
     }
-    if let (Some(_), Some(both)) = (table.get("query"), table.get("ignore_query")) {
-        found
-            .add_error(&both.span(), "query and ignore_query exclude each other; keep one of them");
+    if let (Some(_), Some(ignore_query)) = (table.get("query"), table.get("ignore_query")) {
+        findings.add_error(
+            &ignore_query.span(),
+            "query and ignore_query exclude each other; keep one of them",
+        );
     }
     route
 }
 
 /// Checks that a route's keys fit its kind. A proxy route sets `origin` or `mirror`, and a route for uploaded objects sets `web` or
 /// `protocol`. Records an error if the route is of neither kind, or has a key of the other kind.
-fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
+fn check_route_kind(table: &DeTable<'_>, span: &Range<usize>, findings: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
-        found.add_error(
-            at,
+        findings.add_error(
+            span,
             "the route has no origin; add one, such as origin = \"https://files.example\"",
         );
         return;
@@ -265,7 +267,7 @@ fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFi
     for (key, _) in table {
         let name: &str = key.get_ref();
         if has_origin && matches!(name, "web" | "protocol") {
-            found.add_error(
+            findings.add_error(
                 &key.span(),
                 format!("{name} is for objects of the node itself; leave it out of a route with an origin"),
             );
@@ -273,7 +275,7 @@ fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFi
             && KEYS.iter().any(|(key, _)| *key == name)
             && !KEYS_WITHOUT_ORIGIN.contains(&name)
         {
-            found.add_error(
+            findings.add_error(
                 &key.span(),
                 format!("{name} needs an origin, which this route does not have; add one, or leave it out"),
             );
@@ -282,28 +284,37 @@ fn check_route_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFi
 }
 
 /// Reports configuration keys that have no effect, because another key is missing or overrides them.
-fn report_unused_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
-    let follows = route.follow_redirects || table.contains_key("mirror");
-    let logs_in =
+fn report_unused_keys(
+    route: &RouteSettings,
+    table: &DeTable<'_>,
+    findings: &mut ConfigFindings<'_>,
+) {
+    let follows_redirects = route.follow_redirects || table.contains_key("mirror");
+    let sets_authorization =
         route.request_headers.set.iter().any(|(name, _)| name == http::header::AUTHORIZATION);
-    for (key, is_idle, why) in [
-        ("allow_hosts", !follows, "without follow_redirects = true; add that"),
+    for (key, is_unused, reason) in [
+        ("allow_hosts", !follows_redirects, "without follow_redirects = true; add that"),
         ("next_origin", route.origins.len() == 1, "with one origin; add another"),
-        ("credentials_file", logs_in, "beside authorization in request_headers; leave one out"),
+        (
+            "credentials_file",
+            sets_authorization,
+            "beside authorization in request_headers; leave one out",
+        ),
     ] {
-        if let Some(value) = table.get(key).filter(|_| is_idle && !route.origins.is_empty()) {
-            found.add_warning(&value.span(), format!("{key} has no effect {why}"));
+        if let Some(value) = table.get(key).filter(|_| is_unused && !route.origins.is_empty()) {
+            findings.add_warning(&value.span(), format!("{key} has no effect {reason}"));
         }
     }
 }
 
 /// Reports caching-related configuration keys in a route that does not cache.
-fn report_caching_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
+fn report_caching_keys(table: &DeTable<'_>, findings: &mut ConfigFindings<'_>) {
     for (key, _) in table {
         let name: &str = key.get_ref();
         if CACHING_KEYS.contains(&name) {
-            let why = format!("{name} has no effect beside cache = false; leave one of them out");
-            found.add_warning(&key.span(), why);
+            let warning =
+                format!("{name} has no effect beside cache = false; leave one of them out");
+            findings.add_warning(&key.span(), warning);
         }
     }
 }
@@ -311,33 +322,33 @@ fn report_caching_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
 /// Parses a route's boolean `cache` key. The error message also mentions the top-level `cache` setting, which the user may have put below a
 /// `[[route]]` header by mistake.
 fn parse_cache(text: &str) -> Result<bool, String> {
-    parse_bool(text).map_err(|why| {
-        format!("{why}; to name the cache file, write cache above the first [[route]]")
+    parse_bool(text).map_err(|reason| {
+        format!("{reason}; to name the cache file, write cache above the first [[route]]")
     })
 }
 
-fn read_origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
-    let origins = read_strings(value, found);
+fn read_origins(route: &mut RouteSettings, value: &Value<'_>, findings: &mut ConfigFindings<'_>) {
+    let origins = read_strings(value, findings);
     if origins.is_empty() && value.get_ref().is_array() {
-        found.add_error(&value.span(), "the list of origins is empty; add one");
+        findings.add_error(&value.span(), "the list of origins is empty; add one");
     }
-    for (origin, at) in origins {
+    for (origin, span) in origins {
         match origin.parse() {
             Ok(origin) => {
-                warn_of_missing_folder(&origin, &at, found);
+                warn_of_missing_folder(&origin, &span, findings);
                 route.origins.push(origin);
             }
-            Err(message) => found.add_error(&at, message),
+            Err(message) => findings.add_error(&span, message),
         }
     }
 }
 
-fn read_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_query(route: &mut RouteSettings, value: &Value<'_>, findings: &mut ConfigFindings<'_>) {
     if value.get_ref().is_array() {
-        route.query = QueryRule::Only(read_names(value, found));
+        route.query = QueryRule::Only(read_names(value, findings));
         return;
     }
-    assign(&mut route.query, value, found, |text| match &*text.to_ascii_lowercase() {
+    assign(&mut route.query, value, findings, |text| match &*text.to_ascii_lowercase() {
         "all" => Ok(QueryRule::All),
         "ignore" => Ok(QueryRule::Ignore),
         _ => Err(format!(
@@ -349,18 +360,20 @@ fn read_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFi
 fn read_unkeyed_query(
     route: &mut RouteSettings,
     value: &Value<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) {
     if !value.get_ref().is_array() {
-        return assign(&mut route.unkeyed_query, value, found, |text| {
-            let all = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
-            all.ok_or_else(|| format!("write \"all\", or a list of parameters, such as [{text:?}]"))
+        return assign(&mut route.unkeyed_query, value, findings, |text| {
+            let wildcard = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
+            wildcard.ok_or_else(|| {
+                format!("write \"all\", or a list of parameters, such as [{text:?}]")
+            })
         });
     }
-    for (name, at) in read_strings(value, found) {
+    for (name, span) in read_strings(value, findings) {
         if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains('*') {
-            found.add_error(
-                &at,
+            findings.add_error(
+                &span,
                 "write the name of a parameter, or its beginning and a star, such as \"X-Amz-*\"",
             );
         }
@@ -368,13 +381,17 @@ fn read_unkeyed_query(
     }
 }
 
-fn read_next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_next_origin(
+    route: &mut RouteSettings,
+    value: &Value<'_>,
+    findings: &mut ConfigFindings<'_>,
+) {
     route.next_origin = NextOrigin::default();
-    for (name, at) in read_strings(value, found) {
+    for (name, span) in read_strings(value, findings) {
         match &*name.trim().to_ascii_lowercase() {
             "5xx" => route.next_origin.after_failure = true,
             "404" => route.next_origin.after_not_found = true,
-            _ => found.add_error(&at, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
+            _ => findings.add_error(&span, "write \"5xx\" (which includes 429), \"404\" (which includes 410), a list of both, or []"),
         }
     }
 }
@@ -383,13 +400,13 @@ fn read_name_patterns(
     route: &RouteSettings,
     key: &str,
     value: &Value<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) -> Vec<NamePattern> {
     if route.mirror.is_none() {
-        let why = format!(
+        let message = format!(
             "{key} lists models, images or packages, and needs mirror; for addresses, write allow_clients"
         );
-        found.add_error(&value.span(), why);
+        findings.add_error(&value.span(), message);
         return Vec::new();
     }
     let read = |text: &str| match text.parse::<Network>() {
@@ -398,42 +415,44 @@ fn read_name_patterns(
         )),
         Err(_) => route.name_pattern(text),
     };
-    let texts = read_strings(value, found).into_iter();
+    let texts = read_strings(value, findings).into_iter();
     texts
-        .filter_map(|(text, at)| read(&text).map_err(|why| found.add_error(&at, why)).ok())
+        .filter_map(|(text, span)| {
+            read(&text).map_err(|message| findings.add_error(&span, message)).ok()
+        })
         .collect()
 }
 
 fn read_allow_clients(
     route: &mut RouteSettings,
     value: &Value<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) {
     let networks = route.allow_clients.insert(Vec::new());
-    let texts = read_strings(value, found);
+    let texts = read_strings(value, findings);
     if texts.is_empty() && value.get_ref().is_array() {
-        found.add_warning(
+        findings.add_warning(
             &value.span(),
             "an empty list admits no client; leave the key out to admit all",
         );
     }
-    for (text, at) in texts {
+    for (text, span) in texts {
         for entry in text.split(',') {
             match entry.trim().parse::<Network>() {
                 Ok(network) => networks.push(network.addresses()),
-                Err(message) => found.add_error(&at, message),
+                Err(message) => findings.add_error(&span, message),
             }
         }
     }
 }
 
-fn read_no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
+fn read_no_proxy(route: &mut RouteSettings, value: &Value<'_>, findings: &mut ConfigFindings<'_>) {
     let entries = route.no_proxy.insert(Vec::new());
-    for (text, at) in read_strings(value, found) {
+    for (text, span) in read_strings(value, findings) {
         for entry in text.split(',').filter(|entry| !entry.trim().is_empty()) {
             match entry.parse() {
                 Ok(entry) => entries.push(entry),
-                Err(message) => found.add_error(&at, message),
+                Err(message) => findings.add_error(&span, message),
             }
         }
     }
@@ -443,7 +462,7 @@ fn read_no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut Confi
 pub(super) fn assign<T>(
     target: &mut T,
     value: &Value<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
     read: impl Fn(&str) -> Result<T, String>,
 ) {
     let result = match scalar_to_string(value.get_ref()) {
@@ -452,14 +471,14 @@ pub(super) fn assign<T>(
     };
     match result {
         Ok(value) => *target = value,
-        Err(message) => found.add_error(&value.span(), message),
+        Err(message) => findings.add_error(&value.span(), message),
     }
 }
 
 /// Reads a string or an array of strings, and returns each string with its source span.
 pub(super) fn read_strings(
     value: &Value<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) -> Vec<(String, Range<usize>)> {
     let single = std::slice::from_ref(value);
     let values = value.get_ref().as_array().map_or(single, |list| list);
@@ -467,14 +486,16 @@ pub(super) fn read_strings(
     for value in values {
         match value.get_ref().as_str() {
             Some(text) => texts.push((text.to_owned(), value.span())),
-            None => found.add_error(&value.span(), "this takes text in quotes, or a list of texts"),
+            None => {
+                findings.add_error(&value.span(), "this takes text in quotes, or a list of texts")
+            }
         }
     }
     texts
 }
 
-fn read_names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> {
-    read_strings(value, found).into_iter().map(|(name, _)| name).collect()
+fn read_names(value: &Value<'_>, findings: &mut ConfigFindings<'_>) -> Vec<String> {
+    read_strings(value, findings).into_iter().map(|(name, _)| name).collect()
 }
 
 /// Parses a route's `path` into a literal prefix and, if it contains `*`, a wildcard pattern.
@@ -513,16 +534,18 @@ fn check_path(text: &str) -> Result<(), String> {
     if text.parse::<PathAndQuery>().is_err() {
         return Err(format!("{text:?} holds characters that no path has; leave them out"));
     }
-    let is_dots =
-        |part: &str| percent_decode_str(part).eq(*b".") || percent_decode_str(part).eq(*b"..");
-    if text.contains("//") || text.split('/').any(is_dots) {
+    let is_dot_segment = |segment: &str| {
+        percent_decode_str(segment).eq(*b".") || percent_decode_str(segment).eq(*b"..")
+    };
+    if text.contains("//") || text.split('/').any(is_dot_segment) {
         return Err(format!(
             "{text:?} holds empty or dot segments; write the path that it leads to"
         ));
     }
-    let plain = |at: usize| percent_decode_str(&text[at..]).next().filter(|byte| *byte != b'%');
-    let is_needless = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    if text.match_indices('%').any(|(at, _)| plain(at).is_some_and(is_needless)) {
+    let decoded_byte =
+        |index: usize| percent_decode_str(&text[index..]).next().filter(|byte| *byte != b'%');
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    if text.match_indices('%').any(|(index, _)| decoded_byte(index).is_some_and(is_unreserved)) {
         return Err(format!(
             "{text:?} encodes letters or digits, which clients send as they are; write them so"
         ));
@@ -533,40 +556,40 @@ fn check_path(text: &str) -> Result<(), String> {
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err("0 leaves the origin no time; write a duration such as 30s".into()),
-        time => Ok(time),
+        timeout => Ok(timeout),
     }
 }
 
-/// Parses changes to request headers (if `of_request`) or response headers. `{ a = "value", b = false }` sets `a` and removes `b`.
+/// Parses changes to request headers (if `is_request`) or response headers. `{ a = "value", b = false }` sets `a` and removes `b`.
 fn read_header_changes(
     value: &Value<'_>,
-    of_request: bool,
-    found: &mut ConfigFindings<'_>,
+    is_request: bool,
+    findings: &mut ConfigFindings<'_>,
 ) -> FieldChanges {
     let mut changes = FieldChanges::default();
     let Some(table) = value.get_ref().as_table() else {
-        found.add_error(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");
+        findings.add_error(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");
         return changes;
     };
     for (key, value) in table {
-        let name = match parse_header_name(key.get_ref(), of_request) {
+        let name = match parse_header_name(key.get_ref(), is_request) {
             Ok(name) => name,
             Err(message) => {
-                found.add_error(&key.span(), message);
+                findings.add_error(&key.span(), message);
                 continue;
             }
         };
         match (value.get_ref(), scalar_to_string(value.get_ref())) {
             (DeValue::Boolean(false), _) => changes.remove.push(name),
             (DeValue::Boolean(true), _) | (_, None) => {
-                found.add_error(
+                findings.add_error(
                     &value.span(),
                     "write the value in quotes, or false to remove the header",
                 );
             }
             (_, Some(text)) => match HeaderValue::from_str(&text) {
                 Ok(text) => changes.set.push((name, text)),
-                Err(_) => found.add_error(
+                Err(_) => findings.add_error(
                     &value.span(),
                     "a header's value holds no line breaks or control characters",
                 ),
@@ -576,7 +599,7 @@ fn read_header_changes(
     changes
 }
 
-fn parse_header_name(text: &str, of_request: bool) -> Result<HeaderName, String> {
+fn parse_header_name(text: &str, is_request: bool) -> Result<HeaderName, String> {
     let name =
         HeaderName::try_from(text).map_err(|_| format!("{text:?} is not the name of a header"))?;
     if CONNECTION_HEADERS.contains(&name.as_str()) {
@@ -584,12 +607,12 @@ fn parse_header_name(text: &str, of_request: bool) -> Result<HeaderName, String>
             "{name} belongs to one connection and is made by the node; leave it out"
         ));
     }
-    if of_request && name == http::header::HOST {
+    if is_request && name == http::header::HOST {
         return Err(
             "the host has a key of its own; write host_header = \"NAME\" in the route".into()
         );
     }
-    if of_request && CACHE_MANAGED_HEADERS.contains(&name.as_str()) {
+    if is_request && CACHE_MANAGED_HEADERS.contains(&name.as_str()) {
         return Err(format!("{name} is set by the node from the stored response; leave it out"));
     }
     Ok(name)

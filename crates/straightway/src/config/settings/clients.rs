@@ -98,8 +98,8 @@ impl FromStr for RequestRate {
 
     /// Reads `10`, `10/s`, `600/m` or `1000/h`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let plain = clean(text).to_ascii_lowercase();
-        let (count, unit) = plain.split_once('/').unwrap_or((&plain, "s"));
+        let normalized = clean(text).to_ascii_lowercase();
+        let (count, unit) = normalized.split_once('/').unwrap_or((&normalized, "s"));
         // Also accept the nginx notation `10r/s`.
         let count = count.trim().trim_end_matches('r').parse().ok();
         let period = match unit.trim() {

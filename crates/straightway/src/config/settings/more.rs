@@ -38,7 +38,7 @@ pub struct MoreSettings {
     /// Whether an existing cache keeps its size. If true, [`NodeSettings::size`](super::NodeSettings::size) applies only to a new cache.
     pub keep_size: bool,
     /// The size of a cache file that has no explicit size, as a percentage of the free disk space. Used only with [`Self::keep_size`].
-    pub(crate) size_share: Option<u8>,
+    pub(crate) size_percent: Option<u8>,
     /// All cache files and block devices. If empty, the node uses only [`NodeSettings::cache`](super::NodeSettings::cache).
     pub(crate) disks: Vec<DiskSettings>,
     /// Memory limit for the bodies of large objects, in bytes. `None` derives the limit from the cache size and the system's memory.
@@ -109,7 +109,7 @@ impl KeptHeaders {
         let header = HeaderName::try_from(name)
             .map_err(|_| format!("{name:?} is not the name of a header; write one name"))?;
         let name = header.as_str();
-        let why = if is_credential(name) {
+        let reason = if is_credential(name) {
             "carries credentials, which every reader of the object would get"
         } else if is_request_only(name) {
             "is about one request or connection, not about the object"
@@ -121,7 +121,7 @@ impl KeptHeaders {
             }
             return Ok(());
         };
-        Err(format!("{name} {why}; leave it out"))
+        Err(format!("{name} {reason}; leave it out"))
     }
 
     /// Whether the header `name` is in this list of headers to store.
@@ -161,7 +161,7 @@ pub(crate) fn is_credential(name: &str) -> bool {
 
 fn is_request_only(name: &str) -> bool {
     REQUEST_ONLY_HEADERS.contains(&name)
-        || REQUEST_ONLY_PREFIXES.iter().any(|start| name.starts_with(start))
+        || REQUEST_ONLY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Name prefixes of headers that describe only one request, and so must not be stored with an object.

@@ -14,7 +14,7 @@ pub(crate) struct PeerSettings {
 impl PeerSettings {
     /// Builds the peer list from the host names and the shared secret. Returns `None` if neither is set, and an error if only one is set.
     pub(crate) fn list(&self) -> Result<Option<PeerList>, ClusterError> {
-        let what = match (&self.secret, self.names.is_empty()) {
+        let message = match (&self.secret, self.names.is_empty()) {
             (None, true) => return Ok(None),
             (Some(secret), false) => {
                 return PeerList::new(self.names.clone(), secret.clone()).map(Some);
@@ -24,6 +24,6 @@ impl PeerSettings {
                 "needs cluster_secret_file; make one with `openssl rand -hex 32`, and give it to all nodes"
             }
         };
-        Err(ClusterError::Config { what: what.to_owned() })
+        Err(ClusterError::Config { what: message.to_owned() })
     }
 }

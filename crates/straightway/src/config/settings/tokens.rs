@@ -61,11 +61,12 @@ impl TokenSettings {
     /// Whether the token grants nothing: it is read-only and covers none of the `private` paths, which are the only paths that need a token
     /// for reading.
     pub fn is_needless(&self, private: &[PathPrefix]) -> bool {
-        let meets = |allowed: &PathPrefix, other: &PathPrefix| {
-            allowed.0.starts_with(&other.0) || other.0.starts_with(&allowed.0)
+        let overlaps = |token_path: &PathPrefix, other: &PathPrefix| {
+            token_path.0.starts_with(&other.0) || other.0.starts_with(&token_path.0)
         };
         let reads_private = |private: &PathPrefix| {
-            self.paths.is_empty() || self.paths.iter().any(|allowed| meets(allowed, private))
+            self.paths.is_empty()
+                || self.paths.iter().any(|token_path| overlaps(token_path, private))
         };
         self.access == TokenAccess::Read && !private.iter().any(reads_private)
     }
@@ -96,8 +97,8 @@ impl FromStr for PathPrefix {
         let path = percent_decode_str(text)
             .decode_utf8()
             .map_err(|_| format!("{text:?} is not UTF-8 when it is decoded; write it as text"))?;
-        let has_dots = path.split('/').any(|part| matches!(part, "." | ".."));
-        if has_dots || path.contains("//") || path.contains(['?', '#', ';', '\\']) {
+        let has_dot_segments = path.split('/').any(|segment| matches!(segment, "." | ".."));
+        if has_dot_segments || path.contains("//") || path.contains(['?', '#', ';', '\\']) {
             return Err(format!(
                 "{text:?} can be read in several ways; write a path without empty and dot segments, ?, #, ; and \\"
             ));

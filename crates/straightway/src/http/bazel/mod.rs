@@ -37,8 +37,8 @@ const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495
 /// otherwise, also for other keys and unparsable results. Marks the outputs as recently used.
 pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<bool, Problem> {
     let Some(outputs_prefix) = output_prefix_of(key) else { return Ok(true) };
-    let Some(result) = read(exchange, key).await? else { return Ok(true) };
-    let Some(ActionOutputs { mut files, directories }) = result::outputs(&result) else {
+    let Some(action_result) = read(exchange, key).await? else { return Ok(true) };
+    let Some(ActionOutputs { mut files, directories }) = result::outputs(&action_result) else {
         return Ok(true);
     };
     let prefix = &outputs_prefix;
@@ -49,15 +49,17 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
     for tree in directories.iter().filter(|tree| !tree.is_empty()) {
         // The `Tree` message that lists a directory's files is itself an output, so it must exist too.
         files.push(*tree);
-        let Some(list) = read(exchange, &tree.key(prefix)).await? else { continue };
-        match result::files_of_tree(&list) {
-            Some(more) if files.len() + more.len() <= MAX_OUTPUTS => files.extend(more),
+        let Some(tree_message) = read(exchange, &tree.key(prefix)).await? else { continue };
+        match result::files_of_tree(&tree_message) {
+            Some(tree_files) if files.len() + tree_files.len() <= MAX_OUTPUTS => {
+                files.extend(tree_files)
+            }
             _ => return Ok(true),
         }
     }
     let files: HashSet<OutputDigest> = files.into_iter().filter(|file| !file.is_empty()).collect();
-    for (at, file) in files.into_iter().enumerate() {
-        if at % LOOKUPS_PER_YIELD == LOOKUPS_PER_YIELD - 1 {
+    for (index, file) in files.into_iter().enumerate() {
+        if index % LOOKUPS_PER_YIELD == LOOKUPS_PER_YIELD - 1 {
             // Yield explicitly. Lookups never wait while the metadata is in memory, so this loop could starve the thread's other
             // connections.
             tokio::task::yield_now().await;
@@ -72,14 +74,15 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
 
 /// Whether `key` names the zero-length output, `cas/` followed by [`EMPTY_SHA256`].
 pub(super) fn is_empty_output(key: &str) -> bool {
-    key.strip_suffix(EMPTY_SHA256).is_some_and(|place| place == "cas/" || place.ends_with("/cas/"))
+    key.strip_suffix(EMPTY_SHA256)
+        .is_some_and(|prefix| prefix == "cas/" || prefix.ends_with("/cas/"))
 }
 
 /// Maps an action result's key to the key prefix of its outputs: `PREFIX/ac/HASH` becomes `PREFIX/cas/`. Returns `None` for other keys.
 fn output_prefix_of(key: &str) -> Option<String> {
-    let (place, _) = key.rsplit_once('/')?;
+    let (folder, _) = key.rsplit_once('/')?;
     let prefix =
-        place.strip_suffix("ac").filter(|prefix| prefix.is_empty() || prefix.ends_with('/'))?;
+        folder.strip_suffix("ac").filter(|prefix| prefix.is_empty() || prefix.ends_with('/'))?;
     Some(format!("{prefix}cas/"))
 }
 

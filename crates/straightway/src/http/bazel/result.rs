@@ -69,14 +69,16 @@ pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
 /// malformed.
 #[expect(clippy::option_option, reason = "a message may lack the field, or be malformed")]
 fn digest_in(message: &[u8], number: u64) -> Option<Option<OutputDigest>> {
-    let mut found = None;
+    let mut last_digest = None;
     for field in Fields(message) {
         match field? {
-            (at, Value::Bytes(digest)) if at == number => found = Some(read_digest(digest)?),
+            (field_number, Value::Bytes(digest)) if field_number == number => {
+                last_digest = Some(read_digest(digest)?)
+            }
             _ => {}
         }
     }
-    Some(found)
+    Some(last_digest)
 }
 
 fn read_digest(message: &[u8]) -> Option<OutputDigest> {
@@ -135,9 +137,9 @@ impl<'a> Fields<'a> {
     }
 
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
+        let (bytes, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
-        Some(taken)
+        Some(bytes)
     }
 
     /// Reads a protobuf varint of at most ten bytes, seven bits each.

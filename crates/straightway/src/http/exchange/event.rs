@@ -13,13 +13,13 @@ pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
         target: path_and_query(&record.target),
         route: record.route.as_deref().map(str::to_owned),
         status: record.status.as_u16(),
-        result: record.served.map(Served::name),
+        result: record.cache_result.map(Served::name),
         reason: record.reason.map(Reason::name),
         bytes: record.bytes,
-        took_us: u64::try_from(record.took.as_micros()).unwrap_or(u64::MAX),
-        complete: record.complete,
+        took_us: u64::try_from(record.duration.as_micros()).unwrap_or(u64::MAX),
+        complete: record.is_complete,
         client: record.peer.map(|peer| peer.ip().to_canonical()),
-        token: record.token.as_deref().map(str::to_owned),
+        token: record.token_name.as_deref().map(str::to_owned),
         is_for_admins: true,
     }
 }

@@ -21,10 +21,10 @@ impl Exchange {
     /// Records which cached object is being sent. The periodic timeout check uses this to notice when the cache needs to reclaim the
     /// object's disk space.
     pub(crate) fn set_object(&self, object: Option<Object>) {
-        if let Some(former) = std::mem::replace(&mut *self.sending.lock(), object) {
+        if let Some(previous_object) = std::mem::replace(&mut *self.pinned_object.lock(), object) {
             // Memory-mapped bytes of the previous object may still be queued for sending. Register the object, so that the cache can still
             // find it to verify those bytes.
-            former.lend();
+            previous_object.lend();
         }
     }
 
@@ -41,13 +41,18 @@ impl Exchange {
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
     ) -> io::Result<SendOutcome> {
-        let way = self.read_path().unwrap_or(ReadPath::Pread);
-        let sending = self.node.storage.send(self.sending.lock().as_ref(), socket, slices, way)?;
-        if matches!(sending, SendOutcome::FromDisk(_)) {
+        let read_path = self.read_path().unwrap_or(ReadPath::Pread);
+        let outcome = self.node.storage.send(
+            self.pinned_object.lock().as_ref(),
+            socket,
+            slices,
+            read_path,
+        )?;
+        if matches!(outcome, SendOutcome::FromDisk(_)) {
             self.mark_cold();
             self.reset_send_timeout();
         }
-        Ok(sending)
+        Ok(outcome)
     }
 
     /// Copies a memory-mapped `slice` out of the cache file and verifies its checksum. May return only a prefix of the slice.
@@ -55,18 +60,18 @@ impl Exchange {
         &self,
         slice: &[u8],
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
-        self.node.storage.copy_mapped(self.sending.lock().clone(), slice)
+        self.node.storage.copy_mapped(self.pinned_object.lock().clone(), slice)
     }
 
     /// Whether this stalled response should unpin its cached object, because the cache needs the space. If so, the caller must copy the
     /// queued bytes out of the cache and poll the body, which lets the body release the object.
     pub(crate) fn is_asked_to_unpin(&self) -> bool {
-        self.unpin.load(Ordering::Relaxed)
+        self.should_unpin.load(Ordering::Relaxed)
     }
 
     /// Clears the request to unpin the cached object, after the caller has copied the queued bytes out of the cache.
     pub(crate) fn clear_unpin_request(&self) {
-        self.unpin.store(false, Ordering::Relaxed);
+        self.should_unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {
             // The body has already ended and will not be polled again, so release the object here.
             self.set_object(None);
@@ -75,22 +80,23 @@ impl Exchange {
 
     /// Whether the response must be aborted, because the cache is reclaiming the object's space and there is no origin to continue from.
     pub(super) fn is_revoked(&self) -> bool {
-        self.sending.lock().as_ref().is_some_and(Object::is_revoked) && self.route.how().is_none()
+        self.pinned_object.lock().as_ref().is_some_and(Object::is_revoked)
+            && self.route_outcome.how().is_none()
     }
 
     /// Asks a stalled proxied response to release its pinned object if cache writes are waiting for space. Returns `true` if it asked.
     pub(super) fn ask_to_unpin(&self, now_ms: u64) -> bool {
-        let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
-        let is_due = stalled_ms != 0
-            && self.route.how().is_some()
-            && (self.sending.lock().as_ref().is_some_and(Object::is_revoked)
+        let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
+        let should_unpin = stalled_since_ms != 0
+            && self.route_outcome.how().is_some()
+            && (self.pinned_object.lock().as_ref().is_some_and(Object::is_revoked)
                 // A large response is stored as several objects that only the body knows, so their pins cannot be checked here. Go by the
                 // stall time instead.
-                || now_ms.saturating_sub(stalled_ms) > UNPIN_AFTER_STALL_MS
+                || now_ms.saturating_sub(stalled_since_ms) > UNPIN_AFTER_STALL_MS
                     && self.node.storage.is_short_of_space());
-        if is_due {
-            self.unpin.store(true, Ordering::Relaxed);
+        if should_unpin {
+            self.should_unpin.store(true, Ordering::Relaxed);
         }
-        is_due
+        should_unpin
     }
 }

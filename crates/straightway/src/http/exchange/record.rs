@@ -13,27 +13,30 @@ use crate::served::{RouteOutcome, Served};
 
 impl Exchange {
     /// Records the outcome of a proxied request, such as hit or miss. Call it once per request, when the response head is known.
-    pub(crate) fn record_outcome(&self, route: RouteId, how: Served, reason: Option<Reason>) {
-        let waited = how.waits_for_origin().then(|| self.elapsed());
-        let outcome = RouteOutcome { route, how, reason };
-        self.route.set(outcome, waited);
+    pub(crate) fn record_outcome(&self, route: RouteId, result: Served, reason: Option<Reason>) {
+        let origin_time = result.waits_for_origin().then(|| self.elapsed());
+        let outcome = RouteOutcome { route, served: result, reason };
+        self.route_outcome.set(outcome, origin_time);
         self.counters().count_served(outcome);
     }
 
     /// Starts the request's access log record. Returns `None` if the access log is off and no client is watching the live request feed.
     pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<RequestRecord>> {
-        if !self.node.access.is_on() && !self.node.feed.has_watchers() {
+        if !self.node.access_logger.is_on() && !self.node.feed.has_watchers() {
             return None;
         }
         let token = self.node.tokens.presented_name(&request.headers);
-        Some(Box::new(RequestRecord { token, ..RequestRecord::new(request, self.is_stream) }))
+        Some(Box::new(RequestRecord {
+            token_name: token,
+            ..RequestRecord::new(request, self.is_stream)
+        }))
     }
 
     /// Stores the request's access log record until the response has been sent.
     pub(crate) fn store_record(&self, mut record: Box<RequestRecord>, status: StatusCode) {
         record.status = status;
-        if let Some(note) = &self.s3 {
-            record.token = note.lock().token_name.take();
+        if let Some(s3_state) = &self.s3 {
+            record.token_name = s3_state.lock().token_name.take();
         }
         // Set the client's address only now. When the record was created, the forwarding headers of a trusted proxy had not been evaluated
         // yet.
@@ -42,22 +45,22 @@ impl Exchange {
         self.has_record.store(true, Ordering::Relaxed);
     }
 
-    /// Fills in and publishes the current request's access log record, if there is one. `complete` says whether the whole response was
+    /// Fills in and publishes the current request's access log record, if there is one. `is_complete` says whether the whole response was
     /// sent.
-    pub(super) fn finish_record(&self, complete: bool) {
+    pub(super) fn finish_record(&self, is_complete: bool) {
         if !self.has_record.load(Ordering::Relaxed) {
             return;
         }
         self.has_record.store(false, Ordering::Relaxed);
         let Some(mut record) = self.record.lock().take() else { return };
-        record.bytes = self.sent.load(Ordering::Relaxed);
-        record.took = self.elapsed();
-        record.complete = complete;
-        if let Some(RouteOutcome { route, how, reason }) = self.route.outcome() {
+        record.bytes = self.sent_bytes.load(Ordering::Relaxed);
+        record.duration = self.elapsed();
+        record.is_complete = is_complete;
+        if let Some(RouteOutcome { route, served: result, reason }) = self.route_outcome.outcome() {
             record.route = self.node.proxy().map(|proxy| proxy.routes.load().name_of(route));
-            record.served = Some(how);
+            record.cache_result = Some(result);
             record.reason = reason;
-            record.origin = self.route.origin_time();
+            record.origin_wait = self.route_outcome.origin_time();
         }
         self.publish_record(*record);
     }
@@ -67,8 +70,8 @@ impl Exchange {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));
         }
-        if self.node.access.is_on() {
-            self.node.access.log(record);
+        if self.node.access_logger.is_on() {
+            self.node.access_logger.log(record);
         }
     }
 

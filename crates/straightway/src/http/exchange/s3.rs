@@ -14,7 +14,7 @@ pub(super) struct S3Note {
     /// The combined outcome (hit, miss, ...) of the internal metadata requests made to the mirror for this S3 request.
     outcome: Option<RouteOutcome>,
     /// Dropped when the response ends, which completes [`Exchange::s3_response_ended`].
-    sending: Option<oneshot::Sender<()>>,
+    end_sender: Option<oneshot::Sender<()>>,
 }
 
 impl Exchange {
@@ -30,42 +30,46 @@ impl Exchange {
 
     /// Records the name of the token that signed the S3 request, for the access log.
     pub(crate) fn record_signer(&self, name: &str) {
-        if let Some(note) = &self.s3 {
-            note.lock().token_name = Some(name.into());
+        if let Some(s3_state) = &self.s3 {
+            s3_state.lock().token_name = Some(name.into());
         }
     }
 
-    /// Records the outcome `step` of one internal mirror request. An S3 request can make several of these, and the latest outcome normally
+    /// Records the outcome `step_outcome` of one internal mirror request. An S3 request can make several of these, and the latest outcome normally
     /// replaces the previous one. A hit is the exception: it replaces only a failure, so that it cannot hide a miss.
-    pub(crate) fn record_s3_step(&self, step: RouteOutcome) {
-        let Some(note) = &self.s3 else { return };
-        let outcome = &mut note.lock().outcome;
-        if step.how != Served::Hit || outcome.is_none_or(|earlier| earlier.how == Served::Failed) {
-            *outcome = Some(step);
+    pub(crate) fn record_s3_step(&self, step_outcome: RouteOutcome) {
+        let Some(s3_state) = &self.s3 else { return };
+        let outcome = &mut s3_state.lock().outcome;
+        if step_outcome.served != Served::Hit
+            || outcome.is_none_or(|earlier| earlier.served == Served::Failed)
+        {
+            *outcome = Some(step_outcome);
         }
     }
 
     /// Counts the S3 request in its route's statistics, using the combined outcome (such as hit or miss) of its internal mirror requests.
     /// Does nothing if the request was already counted when the file's body was served.
     pub(crate) fn count_s3_steps(&self) {
-        let outcome = self.s3.as_ref().and_then(|note| note.lock().outcome.take());
-        if let (Some(RouteOutcome { route, how, reason }), None) = (outcome, self.route.outcome()) {
-            self.record_outcome(route, how, reason);
+        let outcome = self.s3.as_ref().and_then(|s3_state| s3_state.lock().outcome.take());
+        if let (Some(RouteOutcome { route, served: result, reason }), None) =
+            (outcome, self.route_outcome.outcome())
+        {
+            self.record_outcome(route, result, reason);
         }
     }
 
     /// Returns a receiver that resolves when the current S3 response has been sent or aborted.
     pub(crate) fn s3_response_ended(&self) -> oneshot::Receiver<()> {
-        let (sending, ended) = oneshot::channel();
-        if let Some(note) = &self.s3 {
-            note.lock().sending = Some(sending);
+        let (end_sender, end_receiver) = oneshot::channel();
+        if let Some(s3_state) = &self.s3 {
+            s3_state.lock().end_sender = Some(end_sender);
         }
-        ended
+        end_receiver
     }
 
     pub(super) fn end_s3_response(&self) {
-        if let Some(note) = &self.s3 {
-            *note.lock() = S3Note::default();
+        if let Some(s3_state) = &self.s3 {
+            *s3_state.lock() = S3Note::default();
         }
     }
 }

@@ -10,7 +10,7 @@ impl Exchange {
     /// Decides whether to sample the current request for the hottest-URL statistics. `len` is the response body's length, if known.
     #[inline]
     pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
-        self.counters().top.sample(len, is_miss)
+        self.counters().top_urls.sample(len, is_miss)
     }
 
     /// Adds a sampled request to the hottest-URL statistics. `hash` must be the [`url_hash`](straightway_proxy::url_hash) of the request's
@@ -29,26 +29,28 @@ impl Exchange {
             let (host, target) = url();
             RequestedUrl::new(route, self.is_https(), host, target)
         };
-        if let Some(transfer) = self.counters().top.count(sample, hash, url) {
+        if let Some(transfer) = self.counters().top_urls.count(sample, hash, url) {
             *self.transfer.lock() = Some(transfer);
             self.has_transfer.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Adds the newly sent bytes of a large sampled body to the hottest-URL statistics. `is_over` is true if the transfer has ended.
+    /// Adds the newly sent bytes of a large sampled body to the hottest-URL statistics. `is_finished` is true if the transfer has ended.
     #[inline]
-    pub(super) fn count_progress(&self, is_over: bool) {
+    pub(super) fn count_progress(&self, is_finished: bool) {
         if self.has_transfer.load(Ordering::Relaxed) {
-            self.count_transfer(is_over);
+            self.count_transfer(is_finished);
         }
     }
 
-    fn count_transfer(&self, is_over: bool) {
+    fn count_transfer(&self, is_finished: bool) {
         let mut transfer = self.transfer.lock();
         if let Some(transfer) = transfer.as_mut() {
-            self.counters().top.count_progress(transfer, self.sent.load(Ordering::Relaxed));
+            self.counters()
+                .top_urls
+                .count_progress(transfer, self.sent_bytes.load(Ordering::Relaxed));
         }
-        if is_over {
+        if is_finished {
             *transfer = None;
             self.has_transfer.store(false, Ordering::Relaxed);
         }

@@ -62,84 +62,87 @@ pub(super) async fn batch(
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let body = read_body(exchange, body, MAX_BODY_BYTES).await?;
-    let refused = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
+    let unprocessable = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
     let batch: Batch = serde_json::from_slice(&body)
-        .map_err(|error| refused(format!("this is no batch request of git-lfs: {error}")))?;
+        .map_err(|error| unprocessable(format!("this is no batch request of git-lfs: {error}")))?;
     if batch.objects.len() > MAX_OBJECTS {
-        return Err(refused(format!("send at most {MAX_OBJECTS} objects in a request")));
+        return Err(unprocessable(format!("send at most {MAX_OBJECTS} objects in a request")));
     }
     if batch.hash_algo.is_some_and(|algorithm| algorithm != "sha256") {
         let detail = "objects are named by their SHA-256 here; leave out hash_algo";
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    let place = Place::from_request(exchange, parts)?;
-    let permit = |act: GuardedAction<'_>| {
-        authorize(exchange.node(), &parts.headers, act).map_err(|problem| {
-            let scheme = HeaderValue::from_static("Basic realm=\"straightway\"");
-            problem.with(HeaderName::from_static("lfs-authenticate"), scheme)
+    let link_base = Place::from_request(exchange, parts)?;
+    let check_permission = |action: GuardedAction<'_>| {
+        authorize(exchange.node(), &parts.headers, action).map_err(|problem| {
+            let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
+            problem.with(HeaderName::from_static("lfs-authenticate"), challenge)
         })
     };
     if batch.operation == Operation::Upload {
-        permit(GuardedAction::Write(&place.path))?;
+        check_permission(GuardedAction::Write(&link_base.path_prefix))?;
     }
     let mut objects = Vec::with_capacity(batch.objects.len());
-    for wanted in &batch.objects {
+    for requested_object in &batch.objects {
         // Authorize each object separately. Its path is not under the batch endpoint's path, so different permissions may apply.
-        if parse_sha256(&wanted.oid).is_some() {
-            permit(GuardedAction::Read(&format!("{}{}", place.path, wanted.oid)))?;
+        if parse_sha256(&requested_object.oid).is_some() {
+            check_permission(GuardedAction::Read(&format!(
+                "{}{}",
+                link_base.path_prefix, requested_object.oid
+            )))?;
         }
-        objects.push(place.find(exchange, batch.operation, wanted).await?);
+        objects.push(link_base.find(exchange, batch.operation, requested_object).await?);
     }
-    let answer = json!({ "transfer": "basic", "objects": objects, "hash_algo": "sha256" });
-    Ok(document_response(StatusCode::OK, MEDIA_TYPE, answer.to_string()))
+    let document = json!({ "transfer": "basic", "objects": objects, "hash_algo": "sha256" });
+    Ok(document_response(StatusCode::OK, MEDIA_TYPE, document.to_string()))
 }
 
 /// The base URL for the download and upload links in a batch response.
 struct Place {
     /// The node's base URL as seen by the client.
-    node: String,
+    node_url: String,
     /// The path prefix to which LFS object IDs are appended. Ends with a slash.
-    path: String,
+    path_prefix: String,
 }
 
 impl Place {
     fn from_request(exchange: &Exchange, parts: &Parts) -> Result<Self, Problem> {
-        let named = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
-        let host = parts.uri.authority().map(Authority::as_str).or(named).unwrap_or_default();
+        let host_header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+        let host = parts.uri.authority().map(Authority::as_str).or(host_header).unwrap_or_default();
         if host.is_empty() || !has_host_characters(host) {
             let detail = "the Host header is no host; send a name, and a port if needed";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
         let scheme = if exchange.is_https() { "https" } else { "http" };
         let path = parts.uri.path().strip_suffix(BATCH_PATH_SUFFIX).unwrap_or_default();
-        let node = public::attached_url(parts)
+        let node_url = public::attached_url(parts)
             .map_or_else(|| format!("{scheme}://{host}"), ToString::to_string);
-        Ok(Self { node, path: format!("{path}/") })
+        Ok(Self { node_url, path_prefix: format!("{path}/") })
     }
 
-    /// Looks up the `wanted` object and builds its entry in the batch response.
+    /// Looks up the `requested_object` object and builds its entry in the batch response.
     async fn find(
         &self,
         exchange: &Exchange,
         operation: Operation,
-        wanted: &Wanted,
+        requested_object: &Wanted,
     ) -> Result<Value, Problem> {
-        let Wanted { oid, size } = wanted;
-        let failed = |code: u16, message: &str| json!({ "oid": oid, "size": size, "error": { "code": code, "message": message } });
+        let Wanted { oid, size } = requested_object;
+        let error_entry = |code: u16, message: &str| json!({ "oid": oid, "size": size, "error": { "code": code, "message": message } });
         let Some(digest) = parse_sha256(oid) else {
-            return Ok(failed(422, "the oid is no SHA-256 in lower case"));
+            return Ok(error_entry(422, "the oid is no SHA-256 in lower case"));
         };
-        let path = format!("{}{oid}", self.path);
+        let path = format!("{}{oid}", self.path_prefix);
         let key = key::from_target(&path, None)?;
-        let found = exchange.node().objects.stat(&key).await?;
-        let is_there = found.is_some_and(|object| object.len == *size);
-        let href = format!("{}{path}", self.node);
+        let stored_object = exchange.node().objects.stat(&key).await?;
+        let is_stored = stored_object.is_some_and(|object| object.len == *size);
+        let href = format!("{}{path}", self.node_url);
         Ok(match operation {
-            Operation::Download if is_there => {
+            Operation::Download if is_stored => {
                 json!({ "oid": oid, "size": size, "actions": { "download": { "href": href } } })
             }
-            Operation::Download => failed(404, "the object is not stored here"),
-            Operation::Upload if is_there => json!({ "oid": oid, "size": size }),
+            Operation::Download => error_entry(404, "the object is not stored here"),
+            Operation::Upload if is_stored => json!({ "oid": oid, "size": size }),
             Operation::Upload => {
                 // Have the client send the object ID as `Repr-Digest`, so that the node verifies that the upload matches its ID.
                 let header = json!({ (REPR_DIGEST.as_str()): digest::format(&digest) });

@@ -15,8 +15,8 @@ use crate::http::request_body::RequestBody;
 pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
     match key::from_target(path, None) {
         Ok(key) => {
-            let resolved = key::normalize(&key);
-            Ok(std::iter::once(key.into_owned()).chain(resolved).collect())
+            let normalized_key = key::normalize(&key);
+            Ok(std::iter::once(key.into_owned()).chain(normalized_key).collect())
         }
         Err(KeyError::Empty) => Ok(vec![String::new()]),
         Err(error) => Err(error.into()),

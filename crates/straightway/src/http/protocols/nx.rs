@@ -24,9 +24,9 @@ pub(in crate::http) fn forbid_overwrite(node: &NodeState, parts: &mut Parts) -> 
 
 /// Maps the result of a `PUT` to the status codes that Nx expects: 200 on success, and 409 if the entry exists.
 pub(in crate::http) fn map_put_result(
-    stored: Result<Response<Body>, Problem>,
+    put_result: Result<Response<Body>, Problem>,
 ) -> Result<Response<Body>, Problem> {
-    match stored {
+    match put_result {
         Ok(mut response) => {
             *response.status_mut() = StatusCode::OK;
             Ok(response)

@@ -38,7 +38,7 @@ pub(super) async fn answer(
     for key in keys {
         match answer_key(exchange, method, uri, headers, key).await {
             Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
-            answer => return answer,
+            result => return result,
         }
     }
     Err(Problem::not_found())
@@ -55,9 +55,9 @@ async fn answer_key(
 ) -> Result<Response<Body>, Problem> {
     let is_folder = key.is_empty() || key.ends_with('/');
     if is_folder || uri.query().is_some() {
-        let meant = if is_folder { format!("{key}index.html") } else { key.clone() };
-        if may_read(exchange.node(), headers, &meant) {
-            match object::serve_key(exchange, method, headers, meant.into()).await {
+        let file_key = if is_folder { format!("{key}index.html") } else { key.clone() };
+        if may_read(exchange.node(), headers, &file_key) {
+            match object::serve_key(exchange, method, headers, file_key.into()).await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
                 Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
@@ -67,14 +67,15 @@ async fn answer_key(
     }
     let objects = &exchange.node().objects;
     if is_folder {
-        let after = uri.query().and_then(parse_cursor);
-        let mut folder = objects.list_folder(&key, after.as_deref(), MAX_PAGE_ENTRIES).await?;
-        let is_there = !folder.children.is_empty() || folder.next.is_some() || after.is_some();
+        let cursor = uri.query().and_then(parse_cursor);
+        let mut folder = objects.list_folder(&key, cursor.as_deref(), MAX_PAGE_ENTRIES).await?;
+        let has_entries =
+            !folder.children.is_empty() || folder.next_cursor.is_some() || cursor.is_some();
         folder.children.retain(|child| {
             let slash = if child.object.is_none() { "/" } else { "" };
             may_show(exchange.node(), headers, &format!("{key}{}{slash}", child.name))
         });
-        return if is_there || key.is_empty() || objects.is_folder(&key).await? {
+        return if has_entries || key.is_empty() || objects.is_folder(&key).await? {
             Ok(listing_response(
                 &key,
                 &folder,
@@ -102,12 +103,12 @@ const JSON: &str = "application/json";
 
 /// Extracts the pagination cursor from the query's `after=` parameter.
 fn parse_cursor(query: &str) -> Option<String> {
-    let after = query.split('&').find_map(|parameter| parameter.strip_prefix("after="))?;
-    Some(percent_decode_str(after).decode_utf8_lossy().into_owned())
+    let cursor = query.split('&').find_map(|parameter| parameter.strip_prefix("after="))?;
+    Some(percent_decode_str(cursor).decode_utf8_lossy().into_owned())
 }
 
 fn listing_response(key: &str, folder: &FolderPage, as_json: bool) -> Response<Body> {
-    let next = folder.next.as_ref().map(|next| format!("?after={}", encode_segment(next)));
+    let next = folder.next_cursor.as_ref().map(|next| format!("?after={}", encode_segment(next)));
     let mut response = if as_json {
         let list: Vec<Value> = folder.children.iter().map(entry_to_json).collect();
         document_response(StatusCode::OK, JSON, Value::from(list).to_string())
@@ -132,7 +133,7 @@ fn entry_to_json(child: &FolderEntry) -> Value {
     }
 }
 
-fn render_html(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
+fn render_html(key: &str, folder: &FolderPage, next_page_url: Option<&str>) -> String {
     let title = escape_markup(key);
     let mut page = format!(
         "<!DOCTYPE html>\n<html><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
@@ -156,25 +157,25 @@ fn render_html(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
             );
         }
         let width = child.name.chars().count() + slash.len();
-        let gap = NAME_WIDTH.saturating_sub(width) + 1;
+        let padding = NAME_WIDTH.saturating_sub(width) + 1;
         let (date, size) = match &child.object {
             Some(object) => (short_date(object.last_modified_ms), object.len.to_string()),
             None => ("-".to_owned(), "-".to_owned()),
         };
-        let _ = writeln!(page, "{:gap$}{date:17} {size:>19}", "");
+        let _ = writeln!(page, "{:padding$}{date:17} {size:>19}", "");
     }
     page.push_str("</pre><hr>");
-    if let Some(next) = next {
-        let _ = write!(page, "<a rel=\"next\" href=\"{next}\">Next page</a>");
+    if let Some(next_page_url) = next_page_url {
+        let _ = write!(page, "<a rel=\"next\" href=\"{next_page_url}\">Next page</a>");
     }
     page.push_str("</body></html>\n");
     page
 }
 
 /// Formats a Unix time in milliseconds like `02-Jan-2026 03:04`, as in the lists of other servers.
-fn short_date(ms: u64) -> String {
+fn short_date(unix_ms: u64) -> String {
     // The ranges below index an HTTP date such as `Fri, 02 Jan 2026 03:04:05 GMT`.
-    let date = format_date(ms);
+    let date = format_date(unix_ms);
     let part = |range| date.get(range).unwrap_or_default();
     format!("{}-{}-{} {}", part(5..7), part(8..11), part(12..16), part(17..22))
 }
@@ -190,7 +191,7 @@ mod tests {
             FolderEntry { name, object: None },
             FolderEntry { name: "..".into(), object: None },
         ];
-        let folder = FolderPage { children, next: Some("a&b/".into()) };
+        let folder = FolderPage { children, next_cursor: Some("a&b/".into()) };
         let page = render_html("d<x>/", &folder, Some("?after=a%26b%2F"));
         assert!(page.contains("<title>Index of /d&#60;x&#62;/</title>"), "{page}");
         let link = "<a href=\"%3Cb%3E%26%221%22.txt/\">&#60;b&#62;&#38;&#34;1&#34;.txt/</a>";

@@ -56,8 +56,8 @@ pub(super) async fn propfind(
     let node = exchange.node();
     read_body(exchange, body, MAX_BODY_BYTES).await?;
     for key in keys {
-        if let Some(answer) = describe(node, parts, key, depth).await? {
-            return Ok(answer);
+        if let Some(response) = describe(node, parts, key, depth).await? {
+            return Ok(response);
         }
     }
     Err(Problem::not_found())
@@ -72,11 +72,11 @@ async fn describe(
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &node.objects;
     let headers = &parts.headers;
-    let mut answer = Answer::new(public::attached_url(parts).map_or("", PublicUrl::prefix));
+    let mut multistatus = Answer::new(public::attached_url(parts).map_or("", PublicUrl::prefix));
     if !key.is_empty() && !key.ends_with('/') {
         if let Some(object) = objects.stat(&key).await? {
-            answer.add(&key, Some(&object));
-            return Ok(Some(answer.finish()));
+            multistatus.add(&key, Some(&object));
+            return Ok(Some(multistatus.finish()));
         }
         key.push('/');
     }
@@ -90,11 +90,11 @@ async fn describe(
         // RFC 4918 §9.1 allows a server to refuse infinite depth.
         return Err(Problem::new(StatusCode::FORBIDDEN, "send Depth: 0 or Depth: 1"));
     }
-    answer.add(&key, None);
+    multistatus.add(&key, None);
     if depth == Depth::One {
-        answer.add_children(objects, &key, |child| may_show(node, headers, child)).await?;
+        multistatus.add_children(objects, &key, |child| may_show(node, headers, child)).await?;
     }
-    Ok(Some(answer.finish()))
+    Ok(Some(multistatus.finish()))
 }
 
 /// The WebDAV `Depth` header: how many folder levels a request covers. It is ignored for an object (RFC 4918 §10.2).
@@ -195,9 +195,9 @@ impl Answer {
         key: &str,
         may_show: impl Fn(&str) -> bool,
     ) -> Result<(), Problem> {
-        let mut after = None;
+        let mut cursor = None;
         loop {
-            let folder = objects.list_folder(key, after.as_deref(), BATCH_ENTRIES).await?;
+            let folder = objects.list_folder(key, cursor.as_deref(), BATCH_ENTRIES).await?;
             for child in &folder.children {
                 // Skip these names, because clients would resolve their links to a place outside the folder (RFC 4918 §8.3).
                 if matches!(child.name.as_str(), "" | "." | "..") {
@@ -214,8 +214,8 @@ impl Answer {
                 let detail = "the folder has more objects than one answer holds; list a folder below it, or use --web";
                 return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail));
             }
-            after = folder.next;
-            if after.is_none() {
+            cursor = folder.next_cursor;
+            if cursor.is_none() {
                 return Ok(());
             }
         }

@@ -18,12 +18,12 @@ use crate::served::Served;
 /// regular path, which fills that table.
 pub(in crate::http) async fn answer(
     exchange: &Arc<Exchange>,
-    origins: &Arc<Proxy>,
+    proxy: &Arc<Proxy>,
     parts: &mut Parts,
 ) -> Option<Response<Body>> {
-    let (HotHit { status, fields, body, route, hash }, of_mirror) =
-        origins.find_hot(parts, exchange.is_https())?;
-    let (mut body, len, stored) = match body {
+    let (HotHit { status, fields, body, route, hash }, mirror_hit) =
+        proxy.find_hot(parts, exchange.is_https())?;
+    let (mut body, len, stored_range) = match body {
         HotBody::Stored(_, range) if range.is_empty() => (Body::Empty, 0, None),
         HotBody::Stored(object, range) => {
             let body = stored_body(exchange, &object, range.clone()).await.ok()?;
@@ -34,17 +34,17 @@ pub(in crate::http) async fn answer(
             (body_in_memory(exchange, bytes), len, None)
         }
     };
-    let result = of_mirror.as_ref().map(|hit| hit.result);
+    let result = mirror_hit.as_ref().map(|hit| hit.result);
     if let Some(sample) = exchange.sample(Some(len), false) {
         let Parts { uri, headers, .. } = &*parts;
         let url = || (host_of(uri, headers), uri.path_and_query().map_or("", PathAndQuery::as_str));
         exchange.count_url(sample, Some(route), hash, url);
     }
-    if let Some(hit) = &of_mirror {
-        origins.count_pull(hit, exchange.client_ip());
+    if let Some(hit) = &mirror_hit {
+        proxy.count_pull(hit, exchange.client_ip());
     }
-    if let (Body::Object(_), Some(stored)) = (&body, stored) {
-        body = with_lazy_fallback(exchange, origins, parts, of_mirror, stored, body);
+    if let (Body::Object(_), Some(stored_range)) = (&body, stored_range) {
+        body = with_lazy_fallback(exchange, proxy, parts, mirror_hit, stored_range, body);
     }
     match result {
         Some(result) => exchange.record_outcome(route, result.served, result.reason),
@@ -62,16 +62,16 @@ fn with_lazy_fallback(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
     parts: &mut Parts,
-    of_mirror: Option<Arc<MirrorHit>>,
+    mirror_hit: Option<Arc<MirrorHit>>,
     (object, range): (Object, Range<u64>),
     body: Body,
 ) -> Body {
     let parts = std::mem::replace(parts, Request::new(()).into_parts().0);
-    let client = exchange.clone();
+    let client_exchange = exchange.clone();
     let proxy = origins.clone();
     with_fallback(exchange, body, move || {
-        let route = find_route(client.node(), &proxy, &parts).ok()??;
-        let request = build_request(&client, route, parts);
-        proxy.stored_body(request, of_mirror.as_deref(), object, range)
+        let route = find_route(client_exchange.node(), &proxy, &parts).ok()??;
+        let request = build_request(&client_exchange, route, parts);
+        proxy.stored_body(request, mirror_hit.as_deref(), object, range)
     })
 }

@@ -28,7 +28,7 @@ pub(super) async fn respond(
     request: &ProxyRequest,
     response: Result<ProxyResponse, ProxyError>,
 ) -> Result<Option<Response<Body>>, Problem> {
-    exchange.interim.close_and_drain().await;
+    exchange.interim_queue.close_and_drain().await;
     let ProxyResponse { head, body, result } = {
         let mut response = response.map_err(|error| record_failure(exchange, request, &error))?;
         use_public_links(&mut response, request);
@@ -38,9 +38,9 @@ pub(super) async fn respond(
         ProxyBody::Empty => head.map(|()| Body::Empty),
         ProxyBody::Unsatisfiable(len) => {
             let mut response = Problem::unsatisfiable(len).into_response();
-            let mut fields = head.into_parts().0.headers;
-            fields.remove(http::header::CONTENT_TYPE);
-            response.headers_mut().extend(fields);
+            let mut headers = head.into_parts().0.headers;
+            headers.remove(http::header::CONTENT_TYPE);
+            response.headers_mut().extend(headers);
             response
         }
         ProxyBody::Stored(stored) => {
@@ -90,17 +90,18 @@ pub(super) fn stored_body<'a>(
 pub(super) fn with_fallback(
     exchange: &Arc<Exchange>,
     body: Body,
-    stored: impl FnOnce() -> Option<StoredBody> + Send + 'static,
+    make_stored_body: impl FnOnce() -> Option<StoredBody> + Send + 'static,
 ) -> Body {
     let Body::Object(body) = body else { return body };
-    let fallback =
-        Box::new(move |sent| Some(Box::new(stored()?.rest(sent)?) as Box<dyn BodySource>));
+    let fallback = Box::new(move |sent_bytes| {
+        Some(Box::new(make_stored_body()?.rest(sent_bytes)?) as Box<dyn BodySource>)
+    });
     Body::Arriving(Box::new(ArrivingBody::with_fallback(exchange.clone(), body, fallback)))
 }
 
 /// Adds the request to the hottest-URL statistics. `len` is the response body's length, if known.
-fn count_url(exchange: &Exchange, request: &ProxyRequest, how: Served, len: Option<u64>) {
-    if let Some(sample) = exchange.sample(len, !how.is_from_cache()) {
+fn count_url(exchange: &Exchange, request: &ProxyRequest, served: Served, len: Option<u64>) {
+    if let Some(sample) = exchange.sample(len, !served.is_from_cache()) {
         let (host, target) = request.client_url();
         let hash = url_hash(host.as_bytes(), target);
         exchange.count_url(sample, Some(request.route().id()), hash, || (host, target));

@@ -17,27 +17,27 @@ use crate::state::NodeState;
 /// Returns the proxy route that matches the request, if any.
 pub(in crate::http) fn find_route(
     node: &NodeState,
-    origins: &Proxy,
+    proxy: &Proxy,
     parts: &Parts,
 ) -> Result<Option<Arc<Route>>, Problem> {
-    let refused = |detail| Problem::new(StatusCode::BAD_REQUEST, detail);
+    let bad_request = |detail| Problem::new(StatusCode::BAD_REQUEST, detail);
     if !host::has_single_host(parts) {
-        return Err(refused("send one Host header".to_owned()));
+        return Err(bad_request("send one Host header".to_owned()));
     }
     let host = host_of(&parts.uri, &parts.headers);
     // Reject a malformed host, because origins may interpret it in different ways (RFC 9112 §3.2).
     if !is_host(host) {
-        return Err(refused(
+        return Err(bad_request(
             "the Host header is no host; send a name, and a port if needed".to_owned(),
         ));
     }
-    let routes = origins.routes.load();
+    let routes = proxy.routes.load();
     let route = routes.choose(host, parts.uri.path());
-    let route = route.map_err(|error| refused(error.to_string()))?;
+    let route = route.map_err(|error| bad_request(error.to_string()))?;
     // Ignore a route without origins. It applies to objects uploaded to this node, which are not proxied.
     let route = route.filter(|route| !route.settings.origins.is_empty());
-    let is_open = route.is_some_and(|route| route.settings.host.is_none());
-    if is_open && !host::is_served(&parts.uri, &node.requests.hosts) {
+    let matches_any_host = route.is_some_and(|route| route.settings.host.is_none());
+    if matches_any_host && !host::is_served(&parts.uri, &node.request_settings.hosts) {
         return Err(host::misdirected());
     }
     Ok(route.cloned())
@@ -67,7 +67,7 @@ pub(in crate::http) fn build_request(
         None
     };
     let host = host_of(&uri, &headers).to_owned();
-    let ListenerSettings { data, plain, .. } = &exchange.node().listeners;
+    let ListenerSettings { data, plain_data: plain, .. } = &exchange.node().listeners;
     let is_listener = |address| data.contains(&address) || plain.contains(&address);
     let client = ClientInfo {
         names_listener: method == Method::POST && host.parse().is_ok_and(is_listener),
@@ -95,6 +95,6 @@ fn is_host(text: &str) -> bool {
 
 /// Returns the request's `host[:port]` from the URI, or else from the `Host` header. Returns an empty string if both lack it.
 pub(in crate::http) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
-    let named = headers.get(HOST).and_then(|host| host.to_str().ok());
-    uri.authority().map(Authority::as_str).or(named).unwrap_or_default()
+    let host_header = headers.get(HOST).and_then(|host| host.to_str().ok());
+    uri.authority().map(Authority::as_str).or(host_header).unwrap_or_default()
 }

@@ -17,7 +17,7 @@ pub(super) struct ForwardedBody {
     pub(super) body: RequestBody,
     /// Detects that the client disconnected before the origin responded. In that case the channel closes without a message, and this body
     /// fails. Reading `body` cannot detect the disconnect, because hyper reports no error for a stream that this node resets.
-    pub(super) has_left: Option<oneshot::Receiver<()>>,
+    pub(super) connected_rx: Option<oneshot::Receiver<()>>,
 }
 
 impl http_body::Body for ForwardedBody {
@@ -29,13 +29,13 @@ impl http_body::Body for ForwardedBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        if let Some(has_left) = &mut this.has_left
-            && let Poll::Ready(answered) = Pin::new(has_left).poll(cx)
+        if let Some(connected_rx) = &mut this.connected_rx
+            && let Poll::Ready(signal) = Pin::new(connected_rx).poll(cx)
         {
-            if answered.is_err() {
+            if signal.is_err() {
                 return Poll::Ready(Some(Err("the client has left".into())));
             }
-            this.has_left = None;
+            this.connected_rx = None;
         }
         let frame = Pin::new(&mut this.body).poll_frame(cx);
         match &frame {

@@ -46,12 +46,12 @@ impl<'a> MirrorBucket<'a> {
         let routes = proxy.routes.load();
         let bucket_of = |route: &Arc<Route>| {
             let preset = route.preset().filter(|preset| preset.is_hub())?;
-            let chosen = routes.choose(host, &route.settings.path).ok()??;
+            let matched_route = routes.choose(host, &route.settings.path).ok()??;
             let name = match route.settings.path.trim_matches('/') {
                 "" => preset.about().name.to_owned(),
                 path => path.replace('/', "-"),
             };
-            Arc::ptr_eq(route, chosen).then(|| Self {
+            Arc::ptr_eq(route, matched_route).then(|| Self {
                 name,
                 exchange,
                 proxy,
@@ -72,19 +72,19 @@ impl<'a> MirrorBucket<'a> {
     /// Checks that the bucket is visible to the client, which requires read access to at least one path in it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
         let Err(refusal) = self.check_reader("") else { return Ok(()) };
-        let paths = self
+        let boundary_paths = self
             .exchange
             .node()
             .tokens
             .access_boundaries(&self.build_parts(Method::GET, "")?.headers);
-        let is_open = |path: &str| {
+        let is_readable = |path: &str| {
             let target = text::encode_path(path).to_string();
             self.build_parts(Method::GET, &target).is_ok_and(|parts| self.route_of(&parts).is_ok())
                 && self.check_reader(&target).is_ok()
         };
-        let mut inside =
-            paths.iter().filter_map(|path| path.strip_prefix(&self.route.settings.path));
-        if inside.any(is_open) { Ok(()) } else { Err(refusal) }
+        let mut paths_in_bucket =
+            boundary_paths.iter().filter_map(|path| path.strip_prefix(&self.route.settings.path));
+        if paths_in_bucket.any(is_readable) { Ok(()) } else { Err(refusal) }
     }
 
     /// Checks that the client may list the files of the model revision in `folder`.
@@ -95,21 +95,21 @@ impl<'a> MirrorBucket<'a> {
     /// Checks that the client may list the files of `revision`, which requires read access to those files. If the hub's listing endpoint is
     /// private, the client also needs a token for either that endpoint or the files.
     fn check_list(&self, repository: &HubRepository, revision: &str) -> Result<(), S3Error> {
-        let files = format!("{}{revision}/", repository.files_path());
-        self.check_reader(&files)?;
+        let files_path = format!("{}{revision}/", repository.files_path());
+        self.check_reader(&files_path)?;
         let Err(refusal) = self.check_reader(&repository.list_path(revision)) else {
             return Ok(());
         };
-        let Parts { uri, headers, .. } = self.build_parts(Method::GET, &files)?;
+        let Parts { uri, headers, .. } = self.build_parts(Method::GET, &files_path)?;
         let tokens = &self.exchange.node().tokens;
         tokens.authorize_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
     }
 
     /// Checks that the node's private paths and `allow_clients` lists let the client read `target`.
     pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
-        let refused =
+        let rejection =
             admission::check_reader(self.exchange, &self.build_parts(Method::GET, target)?);
-        match (refused, &self.login.bearer) {
+        match (rejection, &self.login.bearer) {
             (None, _) => Ok(()),
             (Some(problem), Err(error)) if problem.status() == StatusCode::UNAUTHORIZED => {
                 Err(error.clone())
@@ -171,20 +171,21 @@ impl<'a> MirrorBucket<'a> {
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
-            let Some((moved, asked)) = self.parse_redirect(response.headers()) else {
+            let Some((redirect_target, hub_request)) = self.parse_redirect(response.headers())
+            else {
                 return Err(refusal::from_response(response.status(), response.headers()));
             };
-            match asked.question {
-                HubQuestion::File(_) => self.check_reader(&moved)?,
-                _ => self.check_list(&asked.repository, &asked.revision)?,
+            match hub_request.question {
+                HubQuestion::File(_) => self.check_reader(&redirect_target)?,
+                _ => self.check_list(&hub_request.repository, &hub_request.revision)?,
             }
-            target = moved;
+            target = redirect_target;
         }
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
     }
 
-    pub(super) fn record_step(&self, how: Served, reason: Option<Reason>) {
-        self.exchange.record_s3_step(RouteOutcome { route: self.route.id(), how, reason });
+    pub(super) fn record_step(&self, served: Served, reason: Option<Reason>) {
+        self.exchange.record_s3_step(RouteOutcome { route: self.route.id(), served, reason });
     }
 
     /// Serves a `HEAD` request from this thread's cache of recent responses, or returns `None`. This speeds up S3 range reads, each of
@@ -193,8 +194,8 @@ impl<'a> MirrorBucket<'a> {
         if parts.method != Method::HEAD {
             return None;
         }
-        let (hit, of_mirror) = self.proxy.find_hot(parts, self.exchange.is_https())?;
-        let result = of_mirror.filter(|_| hit.status == StatusCode::OK)?.result;
+        let (hit, mirror_hit) = self.proxy.find_hot(parts, self.exchange.is_https())?;
+        let result = mirror_hit.filter(|_| hit.status == StatusCode::OK)?.result;
         self.record_step(result.served, result.reason);
         let mut head = Response::new(Bytes::new());
         *head.headers_mut() = hit.fields;
@@ -203,8 +204,8 @@ impl<'a> MirrorBucket<'a> {
 
     /// Parses a redirect's `Location` header. Returns the target relative to the mirror's path, and the model hub request that it
     /// represents. Returns `None` unless it is a hub request within this mirror.
-    fn parse_redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
-        let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
+    fn parse_redirect(&self, headers: &HeaderMap) -> Option<(String, HubRequest)> {
+        let location: Uri = headers.get(LOCATION)?.to_str().ok()?.parse().ok()?;
         if location.authority().is_some_and(|host| host.as_str() != self.host) {
             return None;
         }

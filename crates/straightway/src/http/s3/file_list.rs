@@ -15,10 +15,10 @@ pub(super) struct FileList<'a> {
     repository: &'a HubRepository,
     commit: &'a str,
     /// The path and query of the next page, or `None` after the last page.
-    next: Option<String>,
-    pages: usize,
+    next_target: Option<String>,
+    page_count: usize,
     /// The files still to return, if the mirror supplied the whole listing from its local records instead of the hub's pages.
-    recorded: Option<SortedFiles>,
+    recorded_files: Option<SortedFiles>,
 }
 
 impl<'a> FileList<'a> {
@@ -31,9 +31,9 @@ impl<'a> FileList<'a> {
             bucket,
             repository,
             commit,
-            next: Some(repository.list_path(commit)),
-            pages: 0,
-            recorded: None,
+            next_target: Some(repository.list_path(commit)),
+            page_count: 0,
+            recorded_files: None,
         }
     }
 
@@ -43,22 +43,22 @@ impl<'a> FileList<'a> {
     /// first page is always fetched, to confirm that the mirror still serves the commit.
     pub(super) async fn next_page(
         &mut self,
-        wants: impl Fn(&str, &str) -> bool,
+        wants_range: impl Fn(&str, &str) -> bool,
     ) -> Result<Option<Vec<ListedFile>>, S3Error> {
-        while let Some(target) = self.next.take() {
-            self.pages += 1;
-            if self.pages == 1 {
+        while let Some(target) = self.next_target.take() {
+            self.page_count += 1;
+            if self.page_count == 1 {
                 return self.read(target).await.map(Some);
             }
-            if self.pages > MAX_PAGES {
+            if self.page_count > MAX_PAGES {
                 let message = "the repository has too many files to list; read them by their keys";
                 return Err(S3Error::new(ErrorCode::InvalidRequest, message));
             }
             let spans = self.bucket.proxy.page_spans();
             if let Some(span) = spans.find(&self.bucket.route, &target)
-                && !span.paths.as_ref().is_some_and(|paths| wants(paths.start(), paths.end()))
+                && !span.paths.as_ref().is_some_and(|paths| wants_range(paths.start(), paths.end()))
             {
-                self.next.clone_from(&span.next);
+                self.next_target.clone_from(&span.next);
                 continue;
             }
             tokio::task::yield_now().await;
@@ -68,19 +68,23 @@ impl<'a> FileList<'a> {
                 }
                 read => read?,
             };
-            spans.note(&self.bucket.route, &target, &files, self.next.as_deref());
+            spans.note(&self.bucket.route, &target, &files, self.next_target.as_deref());
             return Ok(Some(files));
         }
-        Ok(self.recorded.as_mut().and_then(|files| files.next_batch(wants)).map(<[_]>::to_vec))
+        Ok(self
+            .recorded_files
+            .as_mut()
+            .and_then(|files| files.next_batch(wants_range))
+            .map(<[_]>::to_vec))
     }
 
     async fn read(&mut self, target: String) -> Result<Vec<ListedFile>, S3Error> {
         let (mut page, _) = self.bucket.fetch(Method::GET, target).await?;
-        self.recorded = page.extensions_mut().remove();
-        if self.recorded.is_some() {
+        self.recorded_files = page.extensions_mut().remove();
+        if self.recorded_files.is_some() {
             return Ok(Vec::new());
         }
-        self.next = self.repository.next_page(self.commit, page.headers());
+        self.next_target = self.repository.next_page(self.commit, page.headers());
         ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))
     }
 }

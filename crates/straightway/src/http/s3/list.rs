@@ -31,7 +31,7 @@ struct StoredVersion {
     default_folder: ModelFolder,
     /// The paths of the version's largest cached files, used as samples for the access check. The version is listed only if one of them is
     /// available to all clients, which keeps private models hidden.
-    proofs: Vec<String>,
+    sample_paths: Vec<String>,
 }
 
 pub(super) async fn page(
@@ -43,7 +43,9 @@ pub(super) async fn page(
         PrefixScope::Inside(folder) => {
             page_from_folders(bucket, request, [folder.clone()].into(), Some(&folder)).await?
         }
-        PrefixScope::Above(named) => page_across_models(bucket, request, named.as_ref()).await?,
+        PrefixScope::Above(requested_model) => {
+            page_across_models(bucket, request, requested_model.as_ref()).await?
+        }
     };
     fill_missing_etags(bucket, &mut page).await;
     // Record a hit here, because listing the cached models may make no mirror request that would record an outcome.
@@ -53,42 +55,43 @@ pub(super) async fn page(
 
 /// Lists one page for a prefix that can span several models, such as `ORG/`. First continues with the model in which the previous page
 /// ended. Only if that does not fill the page does it search for other models, because the search scans all stored files. If the prefix
-/// names one model exactly, as in `ORG/MODEL`, that model is passed as `named`.
+/// names one model exactly, as in `ORG/MODEL`, that model is passed as `requested_model`.
 async fn page_across_models(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
-    named: Option<&ModelFolder>,
+    requested_model: Option<&ModelFolder>,
 ) -> Result<Page, S3Error> {
-    let mut unfinished = None;
+    let mut unfinished_folder = None;
     if let Some(folder) = request.continued_folder()
-        && let Ok(page) = page_from_folders(bucket, request, [folder.clone()].into(), named).await
+        && let Ok(page) =
+            page_from_folders(bucket, request, [folder.clone()].into(), requested_model).await
     {
         if page.is_truncated {
             return Ok(page);
         }
-        unfinished = (!page.entries.is_empty()).then_some(folder);
+        unfinished_folder = (!page.entries.is_empty()).then_some(folder);
     }
-    let mut folders = folders_below(bucket, request, named.cloned()).await?;
+    let mut folders = folders_below(bucket, request, requested_model.cloned()).await?;
     // Always include the partly listed model. If it was evicted since the previous page, the client would otherwise miss its remaining
     // files.
-    folders.extend(unfinished);
-    page_from_folders(bucket, request, folders, named).await
+    folders.extend(unfinished_folder);
+    page_from_folders(bucket, request, folders, requested_model).await
 }
 
-/// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `named`, the model that the
+/// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `requested_model`, the model that the
 /// client explicitly requested, whose errors are returned.
 async fn page_from_folders(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     folders: BTreeSet<ModelFolder>,
-    named: Option<&ModelFolder>,
+    requested_model: Option<&ModelFolder>,
 ) -> Result<Page, S3Error> {
     let mut pager = Pager::new(request, folders);
     while let Some(folder) = pager.next_folder() {
         match add_files(bucket, &folder, &mut pager).await {
             Err(S3Error { code: ErrorCode::AccessDenied | ErrorCode::NoSuchKey, .. })
-                if named != Some(&folder) => {}
-            added => added?,
+                if requested_model != Some(&folder) => {}
+            result => result?,
         }
     }
     Ok(pager.finish())
@@ -103,7 +106,7 @@ async fn add_files(
 ) -> Result<(), S3Error> {
     let model = match PinnedModel::open(bucket, folder, None).await {
         Err(error) if error.code == ErrorCode::NoSuchKey => return Ok(()),
-        opened => opened?,
+        result => result?,
     };
     let has_private_paths = bucket.exchange.node().tokens.guard_reads();
     let modified_seconds = i64::from(model.commit.date_seconds);
@@ -145,15 +148,15 @@ async fn fill_missing_etags(bucket: &MirrorBucket<'_>, page: &mut Page) {
 }
 
 /// Returns the folders of the cached models that match the prefix and that the client may read. If the prefix names one model exactly, as
-/// in `ORG/MODEL`, that model is passed as `named`. It is included even if it is not cached.
+/// in `ORG/MODEL`, that model is passed as `requested_model`. It is included even if it is not cached.
 async fn folders_below(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
-    named: Option<ModelFolder>,
+    requested_model: Option<ModelFolder>,
 ) -> Result<BTreeSet<ModelFolder>, S3Error> {
     let mut folders = BTreeSet::new();
     let mut failure = None;
-    if let Some(folder) = named {
+    if let Some(folder) = requested_model {
         match PinnedModel::open(bucket, &folder, None).await {
             Ok(_) => {
                 folders.insert(folder);
@@ -182,7 +185,7 @@ async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool
     if bucket.check_folder(&version.folder).is_err() {
         return false;
     }
-    for target in &version.proofs {
+    for target in &version.sample_paths {
         let request =
             bucket.build_parts(Method::HEAD, target).and_then(|parts| bucket.build_request(parts));
         if let Ok(request) = request
@@ -198,7 +201,7 @@ async fn stored_versions(
     bucket: &MirrorBucket<'_>,
     prefix: &str,
 ) -> Result<Vec<StoredVersion>, S3Error> {
-    let Ok(turn) = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await else {
+    let Ok(permit) = timeout(INVENTORY_LOCK_TIMEOUT, INVENTORY_LOCK.acquire()).await else {
         return Err(S3Error::new(
             ErrorCode::SlowDown,
             "too many clients list the stored models; use the prefix ORG/MODEL/",
@@ -215,7 +218,7 @@ async fn stored_versions(
                 versions.extend(StoredVersion::from_artifact(artifact));
             }
         })?;
-        drop(turn);
+        drop(permit);
         versions.retain(|version| version.folder.as_str().starts_with(&prefix));
         Ok(versions)
     });
@@ -229,17 +232,19 @@ impl StoredVersion {
         artifact.files.sort_by_key(|file| Reverse(file.stored_bytes));
         // Take the name's original case from a file path, because the inventory lowercases names but not paths.
         let name = artifact.name.repository.as_str();
-        let fetched = artifact.files.first()?.path.get(..name.len());
-        let spelled = fetched.filter(|fetched| fetched.eq_ignore_ascii_case(name)).unwrap_or(name);
+        let name_in_path = artifact.files.first()?.path.get(..name.len());
+        let cased_name = name_in_path
+            .filter(|name_in_path| name_in_path.eq_ignore_ascii_case(name))
+            .unwrap_or(name);
         let revision = artifact
             .pointers
             .first()
             .or(artifact.revision.as_ref())
             .filter(|_| !artifact.is_default());
         Some(Self {
-            folder: ModelFolder::new(spelled, revision.map(String::as_str))?,
-            default_folder: ModelFolder::new(spelled, None)?,
-            proofs: artifact
+            folder: ModelFolder::new(cased_name, revision.map(String::as_str))?,
+            default_folder: ModelFolder::new(cased_name, None)?,
+            sample_paths: artifact
                 .files
                 .into_iter()
                 .take(MAX_SAMPLED_FILES)

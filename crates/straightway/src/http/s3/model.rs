@@ -45,19 +45,19 @@ impl<'a> PinnedModel<'a> {
             return Ok(Self { bucket, repository, commit, pin: None });
         }
         let model = folder.repository().to_ascii_lowercase();
-        let name = PinName::new(
+        let pin_name = PinName::new(
             bucket.exchange.client_ip(),
             &[&bucket.login.key_id, bucket.route.name(), &model, folder.revision()],
         );
         let pins = bucket.proxy.commit_pins();
-        let pinned = pins.find(&name).await.map_err(refusal::from_pin_error)?;
-        let commit = if let Some(commit) = pinned {
+        let pinned_commit = pins.find(&pin_name).await.map_err(refusal::from_pin_error)?;
+        let commit = if let Some(commit) = pinned_commit {
             commit
         } else {
-            let newest = newest_commit(bucket, folder, file).await?;
-            pins.propose(&name, &newest).await.map_err(refusal::from_pin_error)?
+            let latest_commit = newest_commit(bucket, folder, file).await?;
+            pins.propose(&pin_name, &latest_commit).await.map_err(refusal::from_pin_error)?
         };
-        Ok(Self { bucket, repository, commit, pin: Some(name) })
+        Ok(Self { bucket, repository, commit, pin: Some(pin_name) })
     }
 
     /// Whether the client requested a branch or a tag rather than a specific commit.
@@ -68,11 +68,11 @@ impl<'a> PinnedModel<'a> {
     /// Renews the pin that keeps this client on one commit while the branch moves. Call it only for a successful response. Otherwise a
     /// client that keeps retrying would stay pinned to a removed commit forever.
     pub(super) async fn renew_pin(&self) -> Result<(), S3Error> {
-        let Some(name) = &self.pin else { return Ok(()) };
+        let Some(pin_name) = &self.pin else { return Ok(()) };
         self.bucket
             .proxy
             .commit_pins()
-            .confirm(name, &self.commit)
+            .confirm(pin_name, &self.commit)
             .await
             .map_err(refusal::from_pin_error)
     }
@@ -80,12 +80,12 @@ impl<'a> PinnedModel<'a> {
     /// Spawns a task that keeps the client pinned to its commit until the response ends. Otherwise the pin could expire during a long
     /// download.
     pub(super) fn hold_while_sending(self) {
-        let Self { bucket, commit, pin: Some(name), .. } = self else { return };
+        let Self { bucket, commit, pin: Some(pin_name), .. } = self else { return };
         let proxy = bucket.proxy.clone();
-        let mut ended = bucket.exchange.s3_response_ended();
+        let mut response_ended = bucket.exchange.s3_response_ended();
         tokio::spawn(async move {
-            while timeout(CommitPins::RENEWAL, &mut ended).await.is_err() {
-                if proxy.commit_pins().confirm(&name, &commit).await.is_err() {
+            while timeout(CommitPins::RENEWAL, &mut response_ended).await.is_err() {
+                if proxy.commit_pins().confirm(&pin_name, &commit).await.is_err() {
                     return;
                 }
             }
@@ -93,24 +93,24 @@ impl<'a> PinnedModel<'a> {
     }
 
     pub(super) async fn head(&self, key: &ObjectKey) -> Result<FileHead, S3Error> {
-        let fetched = self.bucket.fetch(Method::HEAD, key.hub_path(&self.commit.id)).await;
-        let (head, target) = fetched.map_err(|error| self.add_commit_context(error))?;
-        let fields = head.headers();
-        if HubRequest::commit_of(fields).is_some_and(|commit| commit != self.commit.id) {
+        let result = self.bucket.fetch(Method::HEAD, key.hub_path(&self.commit.id)).await;
+        let (head, target) = result.map_err(|error| self.add_commit_context(error))?;
+        let headers = head.headers();
+        if HubRequest::commit_of(headers).is_some_and(|commit| commit != self.commit.id) {
             return Err(self.no_such_key_error());
         }
         let mut len =
-            fields.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+            headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
         if len.is_none() {
             len = self
                 .listed_len(key.file())
                 .await
                 .map_err(|error| self.add_commit_context(error))?;
         }
-        let Some((etag, len)) = etag_in(fields).zip(len) else {
+        let Some((etag, len)) = etag_in(headers).zip(len) else {
             return Err(unavailable("the hub states no ETag or no length for this file"));
         };
-        Ok(FileHead { target, etag, len, media_type: fields.get(CONTENT_TYPE).cloned() })
+        Ok(FileHead { target, etag, len, media_type: headers.get(CONTENT_TYPE).cloned() })
     }
 
     pub(super) fn files(&self) -> FileList<'_> {
@@ -149,8 +149,8 @@ impl<'a> PinnedModel<'a> {
 }
 
 /// Derives the S3 `ETag` from the hub's response headers. A `W/` prefix is ignored, because the hub's `ETag` is always a digest.
-pub(super) fn etag_in(fields: &HeaderMap) -> Option<String> {
-    Some(object_tag(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
+pub(super) fn etag_in(headers: &HeaderMap) -> Option<String> {
+    Some(object_tag(headers.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
 }
 
 /// Resolves the folder's branch or tag to its current commit.
@@ -159,8 +159,8 @@ async fn newest_commit(
     folder: &ModelFolder,
     file: Option<&str>,
 ) -> Result<Commit, S3Error> {
-    let api = HubRepository::named(folder.repository()).api_path();
-    let target = format!("{api}/revision/{}", folder.encoded_revision());
+    let api_path = HubRepository::named(folder.repository()).api_path();
+    let target = format!("{api_path}/revision/{}", folder.encoded_revision());
     let commit = match (bucket.fetch(Method::GET, target).await, file) {
         (Ok((description, _)), _) => Commit::described_by(description.body()),
         // Fall back to the commit in the file's headers. During a hub outage, the file may be cached even though the model's metadata is

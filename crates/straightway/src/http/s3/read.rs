@@ -63,42 +63,45 @@ pub(super) async fn answer(
     };
     model.renew_pin().await?;
     *response.status_mut() = status;
-    let fields = response.headers_mut();
+    let headers = response.headers_mut();
     if status.is_success() {
-        fields.insert(CONTENT_LENGTH, (range.end - range.start).into());
+        headers.insert(CONTENT_LENGTH, (range.end - range.start).into());
     }
     if status == StatusCode::PARTIAL_CONTENT {
-        fields.insert(CONTENT_RANGE, content_range(&range, file.len));
+        headers.insert(CONTENT_RANGE, content_range(&range, file.len));
     }
-    add_file_headers(fields, &model.commit, file);
-    fields.extend(request.overrides);
+    add_file_headers(headers, &model.commit, file);
+    headers.extend(request.overrides);
     if has_body {
         model.hold_while_sending();
     }
     Ok(response)
 }
 
-fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan {
-    let current = Current {
+fn plan(request_headers: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan {
+    let validators = Current {
         etag: file.etag.as_bytes(),
         last_modified_ms: u64::from(model.commit.date_seconds) * 1000,
     };
     // Evaluate every request as a `GET`, because S3 applies a range to `HEAD` too.
-    let judge =
-        |fields: &HeaderMap| ReadPlan::of(&Method::GET, fields, current, true, file.len, now_ms());
-    let since = sent
+    let evaluate = |headers: &HeaderMap| {
+        ReadPlan::of(&Method::GET, headers, validators, true, file.len, now_ms())
+    };
+    let modified_since = request_headers
         .get(IF_MODIFIED_SINCE)
         .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
     // Ignore a past `If-Modified-Since` unless it equals the commit's date. The branch may have moved to this commit long after that date,
     // so a 304 could be wrong.
     if model.is_branch_or_tag()
-        && since.is_some_and(|since| since != date_of(&model.commit) && since < SystemTime::now())
+        && modified_since.is_some_and(|modified_since| {
+            modified_since != date_of(&model.commit) && modified_since < SystemTime::now()
+        })
     {
-        let mut fields = sent.clone();
-        fields.remove(IF_MODIFIED_SINCE);
-        return judge(&fields);
+        let mut headers = request_headers.clone();
+        headers.remove(IF_MODIFIED_SINCE);
+        return evaluate(&headers);
     }
-    judge(sent)
+    evaluate(request_headers)
 }
 
 /// Fetches exactly `range` of `file` from the mirror. The returned response has only the body and the `Cache-Status` header.
@@ -108,25 +111,25 @@ async fn fetch_range(
     range: &Range<u64>,
 ) -> Result<Response<Body>, S3Error> {
     let mut parts = bucket.build_parts(Method::GET, &file.target)?;
-    let is_part = *range != (0..file.len);
-    if is_part {
+    let is_partial = *range != (0..file.len);
+    if is_partial {
         parts.headers.insert(RANGE, range_field(range));
     }
     let route = bucket.route_of(&parts)?;
-    let answering = Box::pin(proxied::answer(
+    let response_future = Box::pin(proxied::answer(
         bucket.exchange,
         bucket.proxy,
         route,
         parts,
         RequestBody::default(),
     ));
-    let (mut head, body) = answering.await.map_err(refusal::from_problem)?.into_parts();
+    let (mut head, body) = response_future.await.map_err(refusal::from_problem)?.into_parts();
     if !head.status.is_success() {
         return Err(refusal::from_response(head.status, &head.headers));
     }
     // Verify the range and the `ETag`, because clients write the bytes at the requested offset without checking them.
-    let expected = is_part.then(|| content_range(range, file.len));
-    if head.headers.get(CONTENT_RANGE) != expected.as_ref()
+    let expected_range = is_partial.then(|| content_range(range, file.len));
+    if head.headers.get(CONTENT_RANGE) != expected_range.as_ref()
         || etag_in(&head.headers).as_ref() != Some(&file.etag)
     {
         return Err(refusal::unavailable(
@@ -140,20 +143,20 @@ async fn fetch_range(
     Ok(response)
 }
 
-fn add_file_headers(fields: &mut HeaderMap, commit: &Commit, file: FileHead) {
+fn add_file_headers(headers: &mut HeaderMap, commit: &Commit, file: FileHead) {
     let date = httpdate::fmt_http_date(date_of(commit));
     for (name, text) in [(ETAG, file.etag), (LAST_MODIFIED, date)] {
-        fields.extend(HeaderValue::try_from(text).ok().map(|value| (name, value)));
+        headers.extend(HeaderValue::try_from(text).ok().map(|value| (name, value)));
     }
-    HubRequest::set_commit(fields, &commit.id);
-    fields.insert(
+    HubRequest::set_commit(headers, &commit.id);
+    headers.insert(
         CONTENT_TYPE,
         file.media_type.unwrap_or(HeaderValue::from_static("application/octet-stream")),
     );
-    fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     // Sandbox the response, because a link can use `response-content-type` to make a browser render any file as HTML.
-    fields.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
-    fields.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
 fn date_of(commit: &Commit) -> SystemTime {

@@ -37,12 +37,12 @@ pub(super) fn from_pin_error(error: PinError) -> S3Error {
 }
 
 /// Converts an unsuccessful response from the mirror into an S3 error.
-pub(super) fn from_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
-    let text = |name: &str| fields.get(name).and_then(|value| value.to_str().ok());
-    let message =
-        text("x-error-message").map_or_else(|| format!("the hub answers {status}"), str::to_owned);
-    S3Error::new(code_of(status, text("x-error-code")), message)
-        .with_retry_after(fields.get(RETRY_AFTER).cloned())
+pub(super) fn from_response(status: StatusCode, headers: &HeaderMap) -> S3Error {
+    let header_text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let message = header_text("x-error-message")
+        .map_or_else(|| format!("the hub answers {status}"), str::to_owned);
+    S3Error::new(code_of(status, header_text("x-error-code")), message)
+        .with_retry_after(headers.get(RETRY_AFTER).cloned())
 }
 
 fn code_of(status: StatusCode, hub_code: Option<&str>) -> ErrorCode {

@@ -16,18 +16,18 @@ use crate::storage::Storage;
 
 /// Handles a cluster member's request. Returns the JSON response or an error message. `origins` is `None` on a node without routes.
 pub(super) async fn answer(
-    question: MemberQuestion,
+    request: MemberQuestion,
     storage: Storage,
     origins: Option<Arc<Proxy>>,
 ) -> Result<Bytes, String> {
-    let failed = |error: ObjectError| error.to_string();
-    match question {
+    let to_message = |error: ObjectError| error.to_string();
+    match request {
         MemberQuestion::List { prefix, after, until, limit } => {
             let page = held::page(&storage, &prefix, after.as_deref(), until.as_deref(), limit);
-            encode(&page.await.map_err(failed)?)
+            encode(&page.await.map_err(to_message)?)
         }
-        MemberQuestion::Count { covered, cursor } => {
-            encode(&covered.next_batch(&storage, cursor).await.map_err(failed)?)
+        MemberQuestion::Count { covered: scope, cursor } => {
+            encode(&scope.next_batch(&storage, cursor).await.map_err(to_message)?)
         }
         MemberQuestion::Usage { prefix, host } => {
             let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
@@ -41,14 +41,14 @@ fn encode_to_fit(mut survey: UsageSurvey) -> Result<Bytes, String> {
     for max_rows in successors(Some(MAX_ROWS), |max_rows| (*max_rows > 0).then(|| max_rows * 3 / 4))
     {
         survey.shorten(max_rows);
-        let answer = encode(&survey)?;
-        if answer.len() <= MAX_CALL_BYTES {
-            return Ok(answer);
+        let json = encode(&survey)?;
+        if json.len() <= MAX_CALL_BYTES {
+            return Ok(json);
         }
     }
     Err("it has too many routes for one answer".to_owned())
 }
 
-fn encode(answer: &impl Serialize) -> Result<Bytes, String> {
-    serde_json::to_vec(answer).map(Bytes::from).map_err(|error| error.to_string())
+fn encode(response: &impl Serialize) -> Result<Bytes, String> {
+    serde_json::to_vec(response).map(Bytes::from).map_err(|error| error.to_string())
 }

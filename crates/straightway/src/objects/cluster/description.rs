@@ -35,16 +35,16 @@ impl ObjectDescription {
 
     /// Decodes the object's stored response headers. If they lack `Content-Encoding`, it is taken from the catalogue entry.
     pub(crate) fn fields(&self) -> StoredFields {
-        let mut fields = StoredFields::decode(&self.attributes);
+        let mut stored_headers = StoredFields::decode(&self.attributes);
         // Always assume that another version has the same `Last-Modified` second, because two members can store the same key concurrently
         // without knowing it.
-        fields.shared_second = true;
-        if !fields.list.iter().any(|(name, _)| *name == CONTENT_ENCODING)
+        stored_headers.shared_second = true;
+        if !stored_headers.headers.iter().any(|(name, _)| *name == CONTENT_ENCODING)
             && !self.entry.content_encoding.is_empty()
             && let Ok(coding) = HeaderValue::from_str(&self.entry.content_encoding)
         {
-            fields.list.push((CONTENT_ENCODING, coding));
+            stored_headers.headers.push((CONTENT_ENCODING, coding));
         }
-        fields
+        stored_headers
     }
 }

@@ -39,24 +39,28 @@ pub(crate) async fn check_new_cluster(
         return Ok(());
     }
     let folders = [cache_path.parent(), data_dir.parent()];
-    let mut found: Vec<_> = folders.into_iter().flatten().flat_map(find_member_folders).collect();
-    found.sort();
-    found.dedup();
-    let named: Vec<_> =
-        found.iter().take(MAX_LISTED_FOLDERS).map(|path| path.display().to_string()).collect();
-    let hint = if named.is_empty() {
+    let mut member_folders: Vec<_> =
+        folders.into_iter().flatten().flat_map(find_member_folders).collect();
+    member_folders.sort();
+    member_folders.dedup();
+    let folder_names: Vec<_> = member_folders
+        .iter()
+        .take(MAX_LISTED_FOLDERS)
+        .map(|path| path.display().to_string())
+        .collect();
+    let hint = if folder_names.is_empty() {
         String::new()
     } else {
-        format!(" (there is a member in {})", named.join(", "))
+        format!(" (there is a member in {})", folder_names.join(", "))
     };
-    let what = format!(
+    let message = format!(
         "the cache file {} holds objects of a cluster, but the data folder {} holds no member of one. If one of them was renamed, name the \
          member's folder with --data-dir{hint}. If the folder is lost, join the cluster again with --join TICKET. To found a new cluster, \
          name another cache file with --cache, or remove this one, which erases kept content too",
         cache_path.display(),
         data_dir.display()
     );
-    Err(ClusterError::Config { what })
+    Err(ClusterError::Config { what: message })
 }
 
 /// Refuses to start a member that has lost its records of eviction-protected content, unless another member can supply a record. An
@@ -68,14 +72,14 @@ pub(crate) async fn check_new_cluster(
 pub(crate) async fn check_keeps(
     cluster: &Cluster,
     storage: &Storage,
-    files: &groups::StorageSettings,
+    storage_settings: &groups::StorageSettings,
 ) -> Result<(), ClusterError> {
-    if files.format || !storage.keep_names().is_empty() {
+    if storage_settings.format || !storage.keep_names().is_empty() {
         return Ok(());
     }
     let mut records = cluster.catalogue().list(KEEP_PREFIX, None, usize::MAX);
     records.retain(|entry| entry.holders.contains(&cluster.id()) && entry.live(now_ms()));
-    let any_found = async {
+    let find_any_record = async {
         loop {
             for entry in &records {
                 // A record that has left the catalogue also passes the check, because other members have since replaced or removed it.
@@ -88,17 +92,17 @@ pub(crate) async fn check_keeps(
             sleep(RECORD_RETRY_DELAY).await;
         }
     };
-    let Some(lost) = records.first() else { return Ok(()) };
-    if timeout(RECORD_TIMEOUT, any_found).await.is_ok() {
+    let Some(lost_record) = records.first() else { return Ok(()) };
+    if timeout(RECORD_TIMEOUT, find_any_record).await.is_ok() {
         return Ok(());
     }
-    let what = format!(
+    let message = format!(
         "kept content is at stake: {} is not the cache file that keeps {:?}. Mount its disk, or start another member first. If all \
          their disks are gone for good, see docs/guides/disks.md#start-empty",
-        files.path.display(),
-        lost.key.trim_start_matches(KEEP_PREFIX)
+        storage_settings.path.display(),
+        lost_record.key.trim_start_matches(KEEP_PREFIX)
     );
-    Err(ClusterError::Config { what })
+    Err(ClusterError::Config { what: message })
 }
 
 /// Logs a warning if the data folder or cache belongs to a cluster member. Called when the node starts without `--cluster`.
@@ -124,12 +128,12 @@ fn read_member_id(folder: &Path) -> Result<Option<u64>, ClusterError> {
     Ok(record.map(|record| record.raft_id).filter(|id| *id != 0))
 }
 
-/// Whether the cache holds any cluster object. Examines no more than `at_most` entries.
-async fn has_objects(storage: &Storage, at_most: usize) -> bool {
+/// Whether the cache holds any cluster object. Examines no more than `max_entries` entries.
+async fn has_objects(storage: &Storage, max_entries: usize) -> bool {
     let mut walk = storage.walk_prefix(OBJECT_KEY_PREFIX, 0).await;
-    for _ in 0..at_most {
-        let Some(found) = walk.next().await else { break };
-        if found.is_ok_and(|meta| is_object_key(&meta.key)) {
+    for _ in 0..max_entries {
+        let Some(entry) = walk.next().await else { break };
+        if entry.is_ok_and(|meta| is_object_key(&meta.key)) {
             return true;
         }
     }

@@ -47,11 +47,21 @@ pub(super) struct ListedResponse {
 }
 
 impl ListedResponse {
-    fn new(place: String, meta: ObjectMeta) -> Self {
+    fn new(sort_key: String, meta: ObjectMeta) -> Self {
         let ObjectMeta { len, content_type, tags, stored_ms, expires_ms, digest, .. } = meta;
         let key = url_of_key(&meta.key).to_owned();
         let modified_ms = meta.last_modified_ms;
-        Self { place, key, len, content_type, tags, stored_ms, expires_ms, modified_ms, digest }
+        Self {
+            place: sort_key,
+            key,
+            len,
+            content_type,
+            tags,
+            stored_ms,
+            expires_ms,
+            modified_ms,
+            digest,
+        }
     }
 
     /// Splits the entry into its cluster-wide sort key and its metadata.
@@ -81,30 +91,31 @@ pub(super) async fn page(
     until: Option<&str>,
     limit: usize,
 ) -> Result<ResponsePage, ObjectError> {
-    let from = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
-    let mut keys = Keys { storage, prefix, from, ahead: VecDeque::new(), has_ended: false };
-    let began = Instant::now();
+    let last_key = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
+    let mut keys = Keys { storage, prefix, last_key, buffer: VecDeque::new(), has_ended: false };
+    let started_at = Instant::now();
     let mut page = ResponsePage::default();
-    let mut bytes = 0;
-    while let Some((start, family)) = keys.next_family().await? {
-        if until.is_some_and(|until| start.as_str() > until) {
+    let mut page_bytes = 0;
+    while let Some((family_start, family)) = keys.next_family().await? {
+        if until.is_some_and(|until| family_start.as_str() > until) {
             break;
         }
         for response in describe(storage, &family).await? {
             if Some(response.place.as_str()) <= after {
                 continue;
             }
-            bytes += serde_json::to_vec(&response).map_or(0, |json| json.len() + 1);
+            page_bytes += serde_json::to_vec(&response).map_or(0, |json| json.len() + 1);
             if let Some(last) = page.responses.last()
-                && (bytes > PAGE_BYTES || page.responses.len() >= limit)
+                && (page_bytes > PAGE_BYTES || page.responses.len() >= limit)
             {
                 page.through = Some(last.place.clone());
                 return Ok(page);
             }
             page.responses.push(response);
         }
-        if began.elapsed() > MAX_PAGE_TIME && Some(start.as_str()) > after {
-            page.through = page.responses.last().map(|last| last.place.clone()).max(Some(start));
+        if started_at.elapsed() > MAX_PAGE_TIME && Some(family_start.as_str()) > after {
+            page.through =
+                page.responses.last().map(|last| last.place.clone()).max(Some(family_start));
             break;
         }
     }
@@ -116,22 +127,22 @@ async fn describe(
     storage: &Storage,
     family: &[String],
 ) -> Result<Vec<ListedResponse>, ObjectError> {
-    let mut found = Vec::new();
+    let mut responses = Vec::new();
     for key in family {
         let Some(mut meta) = storage.meta_for_listing(key).await? else { continue };
         storage.responses().add_sliced_len(&mut meta).await;
-        found.push(ListedResponse::new(cluster_wide_key(key), meta));
+        responses.push(ListedResponse::new(cluster_wide_key(key), meta));
     }
-    found.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
+    responses.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {
-        for same in found.chunk_by_mut(|left, right| left.place == right.place) {
-            for (number, response) in same.iter_mut().enumerate() {
+        for same_key_group in responses.chunk_by_mut(|left, right| left.place == right.place) {
+            for (number, response) in same_key_group.iter_mut().enumerate() {
                 // Separate the number with a space, which sorts before every character of a key and so preserves the order.
                 response.place = format!("{} {number:04}", response.place);
             }
         }
     }
-    Ok(found)
+    Ok(responses)
 }
 
 /// A cursor over the cache keys that start with `prefix`, in sorted order. Reads them in batches.
@@ -139,8 +150,8 @@ struct Keys<'a> {
     storage: &'a Storage,
     prefix: &'a str,
     /// The last key that was read.
-    from: Option<String>,
-    ahead: VecDeque<String>,
+    last_key: Option<String>,
+    buffer: VecDeque<String>,
     has_ended: bool,
 }
 
@@ -148,31 +159,33 @@ impl Keys<'_> {
     /// Reads the next group of keys: a single key, or all variants of one URL. Returns the group's lowest possible sort key, and its keys.
     /// Keys for the slices of large responses are omitted.
     async fn next_family(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
-        let Some(first) = self.next_if(|_| true).await? else { return Ok(None) };
-        let start = family_of_key(&first).unwrap_or(&first).to_owned();
+        let Some(first_key) = self.next_if(|_| true).await? else { return Ok(None) };
+        let family_start = family_of_key(&first_key).unwrap_or(&first_key).to_owned();
         let mut family = Vec::new();
-        let mut next = Some(first);
-        while let Some(key) = next {
+        let mut next_key = Some(first_key);
+        while let Some(key) = next_key {
             if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_ENTRIES_PER_URL {
                 family.push(key);
             }
-            next = self.next_if(|key| family_of_key(key) == Some(start.as_str())).await?;
+            next_key =
+                self.next_if(|key| family_of_key(key) == Some(family_start.as_str())).await?;
         }
-        Ok(Some((start, family)))
+        Ok(Some((family_start, family)))
     }
 
     async fn next_if(
         &mut self,
-        fits: impl Fn(&str) -> bool,
+        predicate: impl Fn(&str) -> bool,
     ) -> Result<Option<String>, ObjectError> {
-        if self.ahead.is_empty() && !self.has_ended {
+        if self.buffer.is_empty() && !self.has_ended {
             let keys =
-                sorted::keys(self.storage, self.prefix, self.from.as_deref(), BATCH_KEYS).await?;
-            self.from = keys.last().cloned();
+                sorted::keys(self.storage, self.prefix, self.last_key.as_deref(), BATCH_KEYS)
+                    .await?;
+            self.last_key = keys.last().cloned();
             self.has_ended = keys.len() < BATCH_KEYS;
-            self.ahead = keys.into();
+            self.buffer = keys.into();
         }
-        let is_next = self.ahead.front().is_some_and(|key| fits(key));
-        Ok(if is_next { self.ahead.pop_front() } else { None })
+        let next_matches = self.buffer.front().is_some_and(|key| predicate(key));
+        Ok(if next_matches { self.buffer.pop_front() } else { None })
     }
 }

@@ -51,15 +51,15 @@ pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 
     let mut priority = storage.stats().objects.min(1);
     let mut walk = storage.walk();
     if is_due(data_dir) {
-        while let Some(found) = walk.next().await {
+        while let Some(entry) = walk.next().await {
             priority +=
-                u64::from(found.is_ok_and(|meta| !is_object_key(&meta.key) && !is_url(&meta.key)));
+                u64::from(entry.is_ok_and(|meta| !is_object_key(&meta.key) && !is_url(&meta.key)));
         }
     }
     priority
 }
 
-/// Handles the objects cached before this node became a member. The cluster's founder (`first`) imports them into the cluster, and a
+/// Handles the objects cached before this node became a member. The cluster's founder (`is_founder`) imports them into the cluster, and a
 /// joining node removes them. Kept (eviction-protected) files stay in both cases.
 ///
 /// # Errors
@@ -68,52 +68,52 @@ pub(crate) async fn run(
     cluster: &Cluster,
     storage: &Storage,
     data_dir: &Path,
-    first: bool,
+    is_founder: bool,
 ) -> io::Result<()> {
     if !is_due(data_dir) {
         return Ok(());
     }
-    let alone = || first && cluster.catalogue().members().len() <= 1;
+    let is_sole_member = || is_founder && cluster.catalogue().members().len() <= 1;
     // Wait for a leader only while this node is the sole member, because it then elects itself soon. Never wait for other members.
-    while alone() && !cluster.ready(READY_TIMEOUT).await {
+    while is_sole_member() && !cluster.ready(READY_TIMEOUT).await {
         sleep(RETRY_DELAY).await;
     }
-    let alone = alone();
-    let evicted = storage.stats().evictions;
-    let mut done = Done::default();
+    let is_sole_member = is_sole_member();
+    let evictions = storage.stats().evictions;
+    let mut summary = Done::default();
     let mut last_report = Instant::now();
-    let mut gone = Vec::with_capacity(REMOVAL_BATCH);
+    let mut keys_to_remove = Vec::with_capacity(REMOVAL_BATCH);
     let mut walk = storage.walk();
-    while let Some(found) = walk.next().await {
-        match found {
+    while let Some(entry) = walk.next().await {
+        match entry {
             Ok(meta) if is_object_key(&meta.key) || storage.responses().is_kept(&meta.key) => {
                 continue;
             }
             Ok(meta) => {
-                let brought = if alone {
+                let import_result = if is_sole_member {
                     import_with_retries(cluster, storage, &meta).await
                 } else {
                     Ok(Brought::Here)
                 };
-                done.count(brought);
-                gone.push(meta.key);
+                summary.count(import_result);
+                keys_to_remove.push(meta.key);
             }
-            Err(error) => done.count(Err(error.into())),
+            Err(error) => summary.count(Err(error.into())),
         }
-        if gone.len() == REMOVAL_BATCH {
-            discard(storage, &mut gone).await;
+        if keys_to_remove.len() == REMOVAL_BATCH {
+            discard(storage, &mut keys_to_remove).await;
         }
         if last_report.elapsed() >= PROGRESS_INTERVAL {
             last_report = Instant::now();
             tracing::info!(
-                objects = done.objects,
+                objects = summary.objects,
                 "importing the objects of the cache into the cluster"
             );
         }
     }
-    discard(storage, &mut gone).await;
-    let evicted = storage.stats().evictions.saturating_sub(evicted);
-    done.log_summary(alone, evicted);
+    discard(storage, &mut keys_to_remove).await;
+    let evictions = storage.stats().evictions.saturating_sub(evictions);
+    summary.log_summary(is_sole_member, evictions);
     // The remaining kept files may have missed purges, because this cache may have belonged to the cluster before.
     if !storage.keep_names().is_empty() {
         storage.responses().missed_purges(MissedPurges::OtherCache).await?;
@@ -136,7 +136,7 @@ async fn discard(storage: &Storage, keys: &mut Vec<String>) {
 struct Done {
     objects: u64,
     /// The number of objects that could not be imported, by error message.
-    left_out: BTreeMap<String, u64>,
+    failures_by_reason: BTreeMap<String, u64>,
 }
 
 /// The result of importing one object.
@@ -147,43 +147,43 @@ enum Brought {
 }
 
 impl Done {
-    fn count(&mut self, brought: Result<Brought, NotImported>) {
-        match brought {
+    fn count(&mut self, import_result: Result<Brought, NotImported>) {
+        match import_result {
             Ok(Brought::Here) => self.objects += 1,
             Ok(Brought::Gone) => {}
             Err(error) => {
                 let reason = error.to_string();
-                let known = self.left_out.len() < MAX_DISTINCT_ERRORS
-                    || self.left_out.contains_key(&reason);
-                let reason = if known { reason } else { "other reasons".to_owned() };
-                *self.left_out.entry(reason).or_default() += 1;
+                let is_listed = self.failures_by_reason.len() < MAX_DISTINCT_ERRORS
+                    || self.failures_by_reason.contains_key(&reason);
+                let reason = if is_listed { reason } else { "other reasons".to_owned() };
+                *self.failures_by_reason.entry(reason).or_default() += 1;
             }
         }
     }
 
-    fn log_summary(&self, alone: bool, evicted: u64) {
+    fn log_summary(&self, is_sole_member: bool, evictions: u64) {
         let objects = self.objects;
-        match (alone, objects) {
+        match (is_sole_member, objects) {
             (false, 0) => {}
             (false, _) => tracing::warn!(
                 objects,
                 "every object stored before this node joined has been removed, unless it is kept"
             ),
-            (true, 0) if self.left_out.is_empty() && evicted == 0 => {}
+            (true, 0) if self.failures_by_reason.is_empty() && evictions == 0 => {}
             (true, _) => {
                 tracing::info!(objects, "the objects of the cache were imported into the cluster");
             }
         }
-        for (reason, objects) in &self.left_out {
+        for (reason, objects) in &self.failures_by_reason {
             tracing::warn!(
                 objects,
                 reason,
                 "objects stored before the node joined were not imported"
             );
         }
-        if alone && evicted > 0 {
+        if is_sole_member && evictions > 0 {
             tracing::warn!(
-                objects = evicted,
+                objects = evictions,
                 "objects stored before the node joined were evicted while the others were copied: the cache was full"
             );
         }
@@ -205,7 +205,7 @@ async fn import_with_retries(
     storage: &Storage,
     meta: &ObjectMeta,
 ) -> Result<Brought, NotImported> {
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
         match import(cluster, storage, meta).await {
             // Do not retry, because the catalogue would reject the object again.
@@ -214,12 +214,12 @@ async fn import_with_retries(
             )) => return Err(error.into()),
             // Retry without limit while the disk is stalled, because giving up would lose the object.
             Err(_) if storage.is_stalled() => sleep(RETRY_DELAY).await,
-            Err(error) if tries < MAX_ATTEMPTS => {
+            Err(error) if attempts < MAX_ATTEMPTS => {
                 tracing::debug!(key = meta.key, %error, "an object could not be imported; trying again");
-                tries += 1;
+                attempts += 1;
                 sleep(RETRY_DELAY).await;
             }
-            brought => return brought,
+            result => return result,
         }
     }
 }
@@ -252,26 +252,26 @@ async fn import(
     };
     cluster.check(&info)?;
     let attributes = object.attributes().clone();
-    let new = if attributes.is_empty() {
+    let new_object = if attributes.is_empty() {
         cluster.new_object()
     } else {
         cluster.new_object_with_attributes()
     };
     let options = store_options(&info, now_ms());
-    let mut writer = storage.writer(&object_key(new.id()), info.len, options).await?;
+    let mut writer = storage.writer(&object_key(new_object.id()), info.len, options).await?;
     writer.set_attributes(attributes)?;
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
-    let mut at = 0;
-    while at < object.len() {
-        let end = at.saturating_add(COPY_CHUNK_BYTES).min(object.len());
-        let chunk = object.read(at..end, Reason::Relocate).await?;
+    let mut offset = 0;
+    while offset < object.len() {
+        let end = offset.saturating_add(COPY_CHUNK_BYTES).min(object.len());
+        let chunk = object.read(offset..end, Reason::Relocate).await?;
         hasher.update(chunk.clone()).await.map_err(|_| CacheError::Closed)?;
         writer.write(&chunk).await?;
-        at = end;
+        offset = end;
     }
     let digest = hasher.finish().await.map_err(|_| CacheError::Closed)?.finalize().into();
     writer.finish(Some(digest)).await?;
     info.digest = Some(digest);
-    cluster.put(new.id(), info, Condition::Absent).await?;
+    cluster.put(new_object.id(), info, Condition::Absent).await?;
     Ok(Brought::Here)
 }

@@ -23,13 +23,13 @@ impl ClusterObjects {
     ) -> ObjectPage {
         let now = now_ms();
         let page = self.cluster.catalogue().list(prefix, skip_internal_keys(after), limit);
-        let full = page.last().filter(|_| page.len() == limit);
-        let cursor = full.map(|last| PageCursor::Key(last.key.to_string()));
-        let live = page.iter().filter(|entry| entry.live(now));
+        let last_of_full_page = page.last().filter(|_| page.len() == limit);
+        let cursor = last_of_full_page.map(|last| PageCursor::Key(last.key.to_string()));
+        let live_entries = page.iter().filter(|entry| entry.live(now));
         ObjectPage {
-            objects: live.map(|entry| meta_of(entry)).collect(),
+            objects: live_entries.map(|entry| meta_of(entry)).collect(),
             cursor,
-            missing: Vec::new(),
+            missing_members: Vec::new(),
         }
     }
 
@@ -41,38 +41,40 @@ impl ClusterObjects {
         limit: usize,
         after: Option<&str>,
     ) -> ObjectPage {
-        let uploaded = self.list(prefix, limit, after);
-        let mut end = match uploaded.cursor {
+        let uploads_page = self.list(prefix, limit, after);
+        let mut end_key = match uploads_page.cursor {
             Some(PageCursor::Key(key)) => Some(key),
             _ => None,
         };
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        let question = MemberQuestion::List { prefix, after, until: end.clone(), limit };
-        let (answers, missing) =
-            ask_all::<ResponsePage>(&self.cluster, &question, MEMBER_TIMEOUT).await;
-        let mut all = BTreeMap::new();
-        for ResponsePage { responses, through } in answers {
-            end = end.into_iter().chain(through).min();
-            all.extend(responses.into_iter().map(ListedResponse::into_parts));
+        let request = MemberQuestion::List { prefix, after, until: end_key.clone(), limit };
+        let (member_pages, missing_members) =
+            ask_all::<ResponsePage>(&self.cluster, &request, MEMBER_TIMEOUT).await;
+        let mut merged_objects = BTreeMap::new();
+        for ResponsePage { responses, through: complete_through } in member_pages {
+            end_key = end_key.into_iter().chain(complete_through).min();
+            merged_objects.extend(responses.into_iter().map(ListedResponse::into_parts));
         }
-        all.extend(uploaded.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
-        all.retain(|place, _| end.as_ref().is_none_or(|end| place <= end));
-        if all.len() > limit {
-            end = all.keys().take(limit).next_back().cloned();
+        merged_objects
+            .extend(uploads_page.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
+        merged_objects
+            .retain(|sort_key, _| end_key.as_ref().is_none_or(|end_key| sort_key <= end_key));
+        if merged_objects.len() > limit {
+            end_key = merged_objects.keys().take(limit).next_back().cloned();
         }
-        let objects = all.into_values().take(limit).collect();
-        ObjectPage { objects, cursor: end.map(PageCursor::Key), missing }
+        let objects = merged_objects.into_values().take(limit).collect();
+        ObjectPage { objects, cursor: end_key.map(PageCursor::Key), missing_members }
     }
 
-    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `limit` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) fn sorted_keys(
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Vec<String> {
-        let page = self.cluster.catalogue().list(prefix, skip_internal_keys(after), at_most);
+        let page = self.cluster.catalogue().list(prefix, skip_internal_keys(after), limit);
         page.iter().map(|entry| entry.key.to_string()).collect()
     }
 }

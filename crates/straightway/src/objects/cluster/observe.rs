@@ -38,16 +38,16 @@ pub(crate) struct ClusterObserver {
     cache_events: CacheEvents,
     /// Applies Raft log entries to the state outside the object catalogue: the artifact ledger and the cached origin responses.
     pub(crate) member: Arc<LocalMember>,
-    calls: CallServer,
+    call_server: CallServer,
     cluster: OnceLock<Cluster>,
-    forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
+    removal_tx: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
     /// The cache, and the runtime on which purges and other members' queries run. The cluster's own runtime is not used, because it must
     /// stay free for network traffic.
-    answering: OnceLock<(Storage, Handle)>,
-    emptied: Notify,
+    storage_and_runtime: OnceLock<(Storage, Handle)>,
+    full_purge: Notify,
     /// True during the member's first start. A Raft snapshot received at that time is the initial state transfer, not a sign that the
     /// member fell behind and missed purges.
-    pub(crate) is_new: AtomicBool,
+    pub(crate) is_first_start: AtomicBool,
 }
 
 impl ClusterObserver {
@@ -59,27 +59,27 @@ impl ClusterObserver {
         Arc::new(Self {
             cache_events: CacheEvents::new(feed.clone()),
             feed,
-            calls: CallServer::new(member.clone(), certificate),
+            call_server: CallServer::new(member.clone(), certificate),
             member,
             cluster: OnceLock::new(),
-            forget: OnceLock::new(),
-            answering: OnceLock::new(),
-            emptied: Notify::new(),
-            is_new: false.into(),
+            removal_tx: OnceLock::new(),
+            storage_and_runtime: OnceLock::new(),
+            full_purge: Notify::new(),
+            is_first_start: false.into(),
         })
     }
 
     /// Attaches the opened cache, and spawns a task that deletes the local copies of objects that the cluster has removed.
     pub(crate) fn attach_storage(&self, storage: &Storage) {
         // This method is called only once, at startup, so `set` cannot fail.
-        let _ = self.answering.set((storage.clone(), Handle::current()));
-        let (sender, mut objects) = mpsc::channel(REMOVAL_QUEUE_CAPACITY);
+        let _ = self.storage_and_runtime.set((storage.clone(), Handle::current()));
+        let (removal_tx, mut removal_rx) = mpsc::channel(REMOVAL_QUEUE_CAPACITY);
         let store = CacheStore::new(storage.clone());
-        if self.forget.set(sender).is_ok() {
+        if self.removal_tx.set(removal_tx).is_ok() {
             boxed::spawn(async move {
-                let mut some = Vec::new();
-                while objects.recv_many(&mut some, 64).await > 0 {
-                    store.forget(some.drain(..).flatten().collect()).await;
+                let mut batches = Vec::new();
+                while removal_rx.recv_many(&mut batches, 64).await > 0 {
+                    store.forget(batches.drain(..).flatten().collect()).await;
                 }
             });
         }
@@ -87,7 +87,7 @@ impl ClusterObserver {
 
     /// Runs `change`, such as a purge, to completion. Blocks the calling thread, which applies the Raft log.
     fn apply_blocking(&self, change: impl Future<Output = ()>) {
-        if let Some((_, runtime)) = self.answering.get() {
+        if let Some((_, runtime)) = self.storage_and_runtime.get() {
             runtime.block_on(change.boxed_local());
         }
     }
@@ -95,7 +95,7 @@ impl ClusterObserver {
     /// Waits until the whole cache is purged. Installing a Raft snapshot also ends the wait, because the snapshot may include such a purge.
     /// If either has happened since the last call, returns at once.
     pub(super) async fn wait_for_full_purge(&self) {
-        self.emptied.notified().await;
+        self.full_purge.notified().await;
     }
 
     /// Stores the cluster handle. Called once the cluster has started.
@@ -145,7 +145,7 @@ impl Observer for ClusterObserver {
                 };
                 self.feed.publish_purge(value, scope);
                 if scope == Scope::All {
-                    self.emptied.notify_one();
+                    self.full_purge.notify_one();
                 }
             }
             Event::Joined(member) | Event::Changed(member) | Event::Left(member) => {
@@ -174,33 +174,33 @@ impl Observer for ClusterObserver {
         Box::pin(async move { self.member.may_keep(key) })
     }
 
-    fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+    fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
-            if let Some(reply) = self.calls.reply(question).await {
+            if let Some(reply) = self.call_server.reply(request).await {
                 return reply.map_err(|error| error.0);
             }
-            let question = serde_json::from_slice(question)
+            let request = serde_json::from_slice(request)
                 .map_err(|_| "it does not know the question; upgrade it")?;
-            let (storage, runtime) = self.answering.get().ok_or("it is starting")?;
+            let (storage, runtime) = self.storage_and_runtime.get().ok_or("it is starting")?;
             // Use a `JoinSet`, so that the task is aborted if this future is dropped.
             let mut task = JoinSet::new();
-            task.spawn_on(answer(question, storage.clone(), self.member.proxy()).boxed(), runtime);
+            task.spawn_on(answer(request, storage.clone(), self.member.proxy()).boxed(), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
         })
     }
 
-    fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
+    fn open_unlogged(&self, request: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
         Box::pin(async move {
-            let opened = self.calls.open_pull(&question).await;
-            opened.inspect_err(|error| tracing::debug!(%error, "this member refuses a pull")).ok()
+            let result = self.call_server.open_pull(&request).await;
+            result.inspect_err(|error| tracing::debug!(%error, "this member refuses a pull")).ok()
         })
     }
 
     fn skipping(&self, index: u64) {
-        let is_new = self.is_new.load(Ordering::Acquire);
-        let why = if is_new { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
-        self.apply_blocking(self.member.skip_entries(index, why));
-        self.emptied.notify_one();
+        let is_first_start = self.is_first_start.load(Ordering::Acquire);
+        let reason = if is_first_start { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
+        self.apply_blocking(self.member.skip_entries(index, reason));
+        self.full_purge.notify_one();
     }
 
     fn skipped(&self) {
@@ -214,7 +214,7 @@ impl Observer for ClusterObserver {
     }
 
     fn forget(&self, objects: Vec<ObjectId>) {
-        let Some(queue) = self.forget.get() else { return };
+        let Some(queue) = self.removal_tx.get() else { return };
         if let Err(error) = queue.try_send(objects) {
             // Dropping the batch is safe. The objects are no longer served, and the periodic sweep will delete their local copies.
             tracing::debug!(%error, "removed objects stay in the cache until the next sweep");
@@ -229,26 +229,29 @@ impl CacheObserver for ClusterObserver {
         }
     }
 
-    fn removed(&self, key: &str, why: Removal) {
+    fn removed(&self, key: &str, reason: Removal) {
         let Some(object) = object_of_key(key) else {
-            return self.cache_events.removed(key, why);
+            return self.cache_events.removed(key, reason);
         };
         // Do not report a record of kept content as lost, because this node rewrites it from its local state.
-        let is_record =
-            || self.answering.get().is_some_and(|(storage, _)| storage.responses().is_kept(key));
-        if why != Removal::Removed
+        let is_record = || {
+            self.storage_and_runtime
+                .get()
+                .is_some_and(|(storage, _)| storage.responses().is_kept(key))
+        };
+        if reason != Removal::Removed
             && !is_record()
             && let Some(cluster) = self.cluster.get()
         {
-            match why {
+            match reason {
                 Removal::Corrupt => cluster.damaged(object),
                 _ => cluster.lost(object),
             }
         }
     }
 
-    fn purged(&self, what: &Purge) {
-        self.cache_events.purged(what);
+    fn purged(&self, target: &Purge) {
+        self.cache_events.purged(target);
     }
 }
 

@@ -26,37 +26,38 @@ pub(crate) enum MemberQuestion {
     Count { covered: CountScope, cursor: u64 },
 }
 
-/// Sends `question` to all members concurrently, including this node, with the timeout `patience`. Returns the responses, and the members
+/// Sends `request` to all members concurrently, including this node, with the timeout `timeout`. Returns the responses, and the members
 /// that failed to respond.
 pub(crate) async fn ask_all<A: DeserializeOwned>(
     cluster: &Cluster,
-    question: &MemberQuestion,
-    patience: Duration,
+    request: &MemberQuestion,
+    timeout: Duration,
 ) -> (Vec<A>, Vec<MissingMember>) {
     let members = cluster.catalogue().members();
-    let asked = members.iter().map(|member| ask(cluster, member, question, patience));
-    let mut answers = Vec::new();
-    let mut missing = Vec::new();
-    for answer in join_all(asked).await {
-        match answer {
-            Ok(answer) => answers.push(answer),
-            Err(member) => missing.push(member),
+    let calls = members.iter().map(|member| ask(cluster, member, request, timeout));
+    let mut responses = Vec::new();
+    let mut missing_members = Vec::new();
+    for response in join_all(calls).await {
+        match response {
+            Ok(response) => responses.push(response),
+            Err(member) => missing_members.push(member),
         }
     }
-    (answers, missing)
+    (responses, missing_members)
 }
 
-/// Sends `question` to `member`, which may be this node, with the timeout `patience`.
+/// Sends `request` to `member`, which may be this node, with the timeout `timeout`.
 pub(crate) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
     member: &Member,
-    question: &MemberQuestion,
-    patience: Duration,
+    request: &MemberQuestion,
+    timeout: Duration,
 ) -> Result<A, MissingMember> {
-    let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
-    let question = serde_json::to_vec(question).map_err(|error| missing(error.to_string()))?;
-    let answer = cluster.ask(member.id, question.into(), patience).await;
-    let answer = answer.map_err(|error| missing(to_call_error(error).0))?;
-    serde_json::from_slice(&answer)
-        .map_err(|error| missing(format!("its answer cannot be read: {error}")))
+    let missing_member =
+        |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
+    let request = serde_json::to_vec(request).map_err(|error| missing_member(error.to_string()))?;
+    let response = cluster.ask(member.id, request.into(), timeout).await;
+    let response = response.map_err(|error| missing_member(to_call_error(error).0))?;
+    serde_json::from_slice(&response)
+        .map_err(|error| missing_member(format!("its answer cannot be read: {error}")))
 }

@@ -33,16 +33,16 @@ impl ClusterObjects {
         let Some(entry) = entry.filter(|entry| entry.live(now_ms())) else {
             return Ok(ObjectLocation::Nothing);
         };
-        let here = open(&self.storage, &entry).await?;
-        if here.is_none() && entry.holders.contains(&self.cluster.id()) {
+        let local_copy = open(&self.storage, &entry).await?;
+        if local_copy.is_none() && entry.holders.contains(&self.cluster.id()) {
             // The catalogue lists a local copy that is gone. Report the loss now, because the cluster could not be notified when it
             // happened.
             self.cluster.lost(entry.object);
         }
         let attributes =
-            attributes::load(&self.cluster, &self.storage, &entry, here.as_ref()).await;
+            attributes::load(&self.cluster, &self.storage, &entry, local_copy.as_ref()).await;
         let description = ObjectDescription { entry, attributes };
-        Ok(match here {
+        Ok(match local_copy {
             Some(object) => ObjectLocation::Here(object, Some(description)),
             None => ObjectLocation::Elsewhere(RemoteObject::new(
                 self.cluster.clone(),

@@ -41,7 +41,7 @@ impl RemoteObject {
             return Ok(None);
         };
         match chunks.next().await {
-            Some(Ok(first)) => Ok(Some(self.arriving_object(first, chunks))),
+            Some(Ok(first_chunk)) => Ok(Some(self.arriving_object(first_chunk, chunks))),
             Some(Err(error)) => Err(error.into()),
             None if chunks.stored().await => Ok(None),
             None => self.fetch_range(0..entry.len).await.map(Some),
@@ -55,7 +55,7 @@ impl RemoteObject {
     ) -> Result<ArrivingObject, ObjectError> {
         let mut chunks = self.cluster.fetch_range(&self.description.entry, range)?;
         match chunks.next().await {
-            Some(Ok(first)) => Ok(self.arriving_object(first, chunks)),
+            Some(Ok(first_chunk)) => Ok(self.arriving_object(first_chunk, chunks)),
             Some(Err(error)) => Err(error.into()),
             None => Err(ObjectError::NoBytes),
         }
@@ -66,11 +66,14 @@ impl RemoteObject {
         Ok(self.cluster.bring(&self.description.entry).await?)
     }
 
-    fn arriving_object(&self, first: Bytes, chunks: Chunks) -> ArrivingObject {
+    fn arriving_object(&self, first_chunk: Bytes, chunks: Chunks) -> ArrivingObject {
         let cluster = self.cluster.clone();
         let storage = self.storage.clone();
         let entry = self.description.entry.clone();
-        ArrivingObject { first, source: Box::new(Members { cluster, storage, entry, chunks }) }
+        ArrivingObject {
+            first_chunk,
+            source: Box::new(Members { cluster, storage, entry, chunks }),
+        }
     }
 }
 

@@ -41,12 +41,12 @@ impl CacheStore {
     }
 }
 
-fn store_error(what: &'static str) -> impl FnOnce(CacheError) -> StoreError {
+fn store_error(operation: &'static str) -> impl FnOnce(CacheError) -> StoreError {
     move |error| match error {
         CacheError::NoSpace { len } | CacheError::TooLarge { len, .. } => {
             StoreError::Full { len: Some(len) }
         }
-        other => StoreError::Failed { what, source: Box::new(other) },
+        other => StoreError::Failed { what: operation, source: Box::new(other) },
     }
 }
 
@@ -67,9 +67,9 @@ impl ObjectStore for CacheStore {
         id: ObjectId,
     ) -> BoxFuture<'_, Result<Option<(ObjectInfo, Bytes)>, StoreError>> {
         Box::pin(async move {
-            let found =
+            let description =
                 self.0.describe(&object_key(id)).await.map_err(store_error("reading an object"))?;
-            Ok(found.map(|(meta, attributes)| (info_of(&meta), attributes)))
+            Ok(description.map(|(meta, attributes)| (info_of(&meta), attributes)))
         })
     }
 
@@ -150,16 +150,16 @@ impl ObjectReader for Reader {
         self.object.attributes().clone()
     }
 
-    fn read(&self, offset: u64, max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+    fn read(&self, offset: u64, max_len: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            let end = offset.saturating_add(max as u64).min(self.object.len());
+            let end = offset.saturating_add(max_len as u64).min(self.object.len());
             if offset >= end {
                 return Ok(Bytes::new());
             }
             // Copy the bytes into a pooled buffer for encryption. Reading them through the memory map would crash the process if the file
             // were truncated.
-            let read = self.object.read(offset..end, Reason::Encrypt).await;
-            let bytes = read.map_err(store_error("reading an object"))?;
+            let result = self.object.read(offset..end, Reason::Encrypt).await;
+            let bytes = result.map_err(store_error("reading an object"))?;
             if end < self.object.len() {
                 self.object.prefetch(end..end.saturating_add(1 << 20).min(self.object.len()));
             }
@@ -201,12 +201,13 @@ impl ObjectSink for Sink {
     ) -> BoxFuture<'static, Result<[u8; 32], StoreError>> {
         Box::pin(async move {
             let Self { writer, mut hasher } = *self;
-            let computed: [u8; 32] = hasher.finish().await.map_err(hash_error)?.finalize().into();
-            if digest.is_some_and(|announced| announced != computed) {
+            let actual_digest: [u8; 32] =
+                hasher.finish().await.map_err(hash_error)?.finalize().into();
+            if digest.is_some_and(|expected_digest| expected_digest != actual_digest) {
                 return Err(StoreError::Digest);
             }
-            writer.finish(Some(computed)).await.map_err(store_error("storing an object"))?;
-            Ok(computed)
+            writer.finish(Some(actual_digest)).await.map_err(store_error("storing an object"))?;
+            Ok(actual_digest)
         })
     }
 }

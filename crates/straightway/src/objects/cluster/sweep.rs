@@ -32,58 +32,58 @@ const MAX_SUSPECTED_ORPHANS: usize = 65_536;
 /// Periodically removes local copies that the cluster's catalogue does not refer to. Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<ClusterObserver>) {
     let store = CacheStore::new(storage.clone());
-    let mut before = HashSet::new();
-    let mut early_sweeps = 0;
+    let mut previous_suspects = HashSet::new();
+    let mut quick_sweeps_left = 0;
     loop {
-        if early_sweeps == 0
+        if quick_sweeps_left == 0
             && timeout(SWEEP_INTERVAL, observer.wait_for_full_purge()).await.is_ok()
         {
-            early_sweeps = SWEEPS_AFTER_PURGE;
+            quick_sweeps_left = SWEEPS_AFTER_PURGE;
         }
-        if early_sweeps > 0 {
-            early_sweeps -= 1;
+        if quick_sweeps_left > 0 {
+            quick_sweeps_left -= 1;
             sleep(POST_PURGE_INTERVAL).await;
         }
         // Skip this scan if the cluster is not ready, because the local catalogue may then be outdated.
         if !cluster.ready(READY_TIMEOUT).await {
             continue;
         }
-        let unknown = find_suspected_orphans(&cluster, &storage).await;
-        let twice = unknown.iter().filter(|id| before.contains(*id)).copied();
-        let gone = cluster.abandoned(twice).await;
-        if !gone.is_empty() {
+        let suspects = find_suspected_orphans(&cluster, &storage).await;
+        let repeat_suspects = suspects.iter().filter(|id| previous_suspects.contains(*id)).copied();
+        let orphans = cluster.abandoned(repeat_suspects).await;
+        if !orphans.is_empty() {
             tracing::info!(
-                objects = gone.len(),
+                objects = orphans.len(),
                 "removing copies that no key of the cluster refers to"
             );
-            store.forget(gone).await;
+            store.forget(orphans).await;
         }
-        if unknown.is_empty() {
-            early_sweeps = 0;
+        if suspects.is_empty() {
+            quick_sweeps_left = 0;
         }
-        before = unknown;
+        previous_suspects = suspects;
     }
 }
 
 async fn find_suspected_orphans(cluster: &Cluster, storage: &Storage) -> HashSet<ObjectId> {
     let mut walk = storage.walk();
-    let mut unknown = HashSet::new();
-    let mut looked = 0;
-    while unknown.len() < MAX_SUSPECTED_ORPHANS {
+    let mut suspects = HashSet::new();
+    let mut scanned_count = 0;
+    while suspects.len() < MAX_SUSPECTED_ORPHANS {
         match walk.next().await {
             Some(Ok(meta)) => {
                 let object = object_of_key(&meta.key);
-                unknown.extend(object.filter(|id| cluster.catalogue().by_object(*id).is_none()));
+                suspects.extend(object.filter(|id| cluster.catalogue().by_object(*id).is_none()));
             }
             Some(Err(error)) => {
                 tracing::debug!(%error, "the sweep could not read the description of an object");
             }
             None => break,
         }
-        looked += 1;
-        if looked % BATCH_OBJECTS == 0 {
+        scanned_count += 1;
+        if scanned_count % BATCH_OBJECTS == 0 {
             sleep(BATCH_DELAY).await;
         }
     }
-    unknown
+    suspects
 }

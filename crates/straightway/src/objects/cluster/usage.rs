@@ -22,25 +22,25 @@ pub(crate) async fn collect_surveys(
     cluster: &Cluster,
     (prefix, host): (String, String),
 ) -> Result<(Vec<UsageSurvey>, Vec<MissingMember>), String> {
-    let question = MemberQuestion::Usage { prefix: prefix.clone(), host };
-    let (mut surveys, missing) = ask_all(cluster, &question, SURVEY_TIMEOUT).await;
+    let request = MemberQuestion::Usage { prefix: prefix.clone(), host };
+    let (mut surveys, missing_members) = ask_all(cluster, &request, SURVEY_TIMEOUT).await;
     let cluster = cluster.clone();
     surveys.push(run_exclusively(move || Ok(survey_catalogue(&cluster, &prefix))).await?);
-    Ok((surveys, missing))
+    Ok((surveys, missing_members))
 }
 
 /// Sums the sizes of the cluster's objects under `prefix`. Each object counts once, however many copies it has.
 fn survey_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
     let routes = Routes::default();
-    let mut counting = UsageCounter::new(&routes, prefix, "");
-    for range in counting.ranges() {
+    let mut counter = UsageCounter::new(&routes, prefix, "");
+    for range in counter.ranges() {
         let mut page = cluster.catalogue().list(&range, skip_internal_keys(None), BATCH_ENTRIES);
         while let Some(last) = page.last() {
             for entry in &page {
-                counting.add(&entry.key, entry.len, &[]);
+                counter.add(&entry.key, entry.len, &[]);
             }
             page = cluster.catalogue().list(&range, Some(&last.key), BATCH_ENTRIES);
         }
     }
-    counting.finish()
+    counter.finish()
 }

@@ -42,24 +42,26 @@ impl ClusterObjects {
             len: options.len,
             digest: None,
             content_type: options.content_type.unwrap_or_default(),
-            content_encoding: options.fields.content_encoding(),
+            content_encoding: options.stored_headers.content_encoding(),
             tags: options.tags,
             expires_ms: lifetime_ms
                 .map_or(0, |lifetime_ms| now_ms.saturating_add(lifetime_ms).max(1)),
             last_modified_ms: now_ms,
         };
-        let invalid = |error: ClusterError| ObjectError::Invalid(error.to_string());
-        self.cluster.check(&info).map_err(invalid)?;
+        let invalid_error = |error: ClusterError| ObjectError::Invalid(error.to_string());
+        self.cluster.check(&info).map_err(invalid_error)?;
         // `shared_second` need not be stored, because cluster reads always assume that another version has the same `Last-Modified` second.
-        let fields = StoredFields { shared_second: false, ..options.fields }.encode()?;
-        let object = if fields.is_empty() {
+        let attributes =
+            StoredFields { shared_second: false, ..options.stored_headers }.encode()?;
+        let object = if attributes.is_empty() {
             self.cluster.new_object()
         } else {
             self.cluster.new_object_with_attributes()
         };
-        let name = object_key(object.id());
-        let mut writer = self.storage.writer(&name, info.len, store_options(&info, now_ms)).await?;
-        writer.set_attributes(fields)?;
+        let cache_key = object_key(object.id());
+        let mut writer =
+            self.storage.writer(&cache_key, info.len, store_options(&info, now_ms)).await?;
+        writer.set_attributes(attributes)?;
         let put = ClusterPut { member: self, object, info, condition };
         Ok((writer, put))
     }
@@ -70,13 +72,13 @@ impl ClusterObjects {
         key: &str,
         condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
-        let mut expected = Agreed::Any;
+        let mut commit_condition = Agreed::Any;
         if !condition.is_unconditional() {
             let entry = self.current_entry(key).await?.ok_or(ObjectError::NotFound)?;
             condition.evaluate(Some(&meta_of(&entry)))?;
-            expected = Agreed::Version(entry.index);
+            commit_condition = Agreed::Version(entry.index);
         }
-        match self.cluster.remove(key, expected).await {
+        match self.cluster.remove(key, commit_condition).await {
             Ok(Some(true)) => Ok(()),
             Ok(Some(false)) => Err(ObjectError::NotFound),
             Ok(None) => Err(ObjectError::Precondition),
@@ -117,14 +119,14 @@ impl ClusterPut<'_> {
         // Timestamp the object at the end of the upload rather than the start, because other versions may have been served in between.
         let now_ms = now_ms();
         if info.expires_ms != 0 {
-            let waited_ms = now_ms.saturating_sub(info.last_modified_ms);
-            info.expires_ms = info.expires_ms.saturating_add(waited_ms);
+            let upload_ms = now_ms.saturating_sub(info.last_modified_ms);
+            info.expires_ms = info.expires_ms.saturating_add(upload_ms);
         }
-        let earlier = member.cluster.catalogue().get(&info.key);
+        let previous_entry = member.cluster.catalogue().get(&info.key);
         info.last_modified_ms =
-            next_modified_ms(now_ms, earlier.map(|entry| entry.last_modified_ms));
-        let stored = writer.finish(Some(digest)).await?;
-        info.len = Some(stored.len);
+            next_modified_ms(now_ms, previous_entry.map(|entry| entry.last_modified_ms));
+        let stored_object = writer.finish(Some(digest)).await?;
+        info.len = Some(stored_object.len);
         info.digest = Some(digest);
         match member.cluster.put(object.id(), info, condition).await {
             Ok(PutOutcome::Created) => Ok(false),
@@ -138,11 +140,11 @@ impl ClusterPut<'_> {
 /// Maximum number of milliseconds by which a modification time from [`next_modified_ms`] may lie in the future.
 const MAX_FUTURE_MS: u64 = 10_000;
 
-/// Returns the modification time for a new version of an object. This is `now_ms`, raised if necessary to one second after `earlier_ms`,
+/// Returns the modification time for a new version of an object. This is `now_ms`, raised if necessary to one second after `previous_ms`,
 /// the previous version's time. It never exceeds `now_ms + MAX_FUTURE_MS`. The gap lets date-based conditional requests tell the versions
 /// apart, even if they were stored in the same second or by members with skewed clocks.
-fn next_modified_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
-    let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
+fn next_modified_ms(now_ms: u64, previous_ms: Option<u64>) -> u64 {
+    let next_ms = previous_ms.map_or(0, |earlier| earlier.saturating_add(1000));
     next_ms.clamp(now_ms, now_ms.saturating_add(MAX_FUTURE_MS))
 }
 

@@ -22,9 +22,10 @@ impl LocalObjects {
         limit: usize,
         cursor: Option<&str>,
     ) -> Result<ObjectPage, ObjectError> {
-        let place = cursor.map_or(Ok(0), str::parse);
-        let place = place.map_err(|_| ObjectError::Invalid("cursor is not a number".to_owned()))?;
-        let mut walk = self.storage.walk_prefix(prefix, place).await;
+        let position = cursor.map_or(Ok(0), str::parse);
+        let position =
+            position.map_err(|_| ObjectError::Invalid("cursor is not a number".to_owned()))?;
+        let mut walk = self.storage.walk_prefix(prefix, position).await;
         let mut objects = Vec::new();
         let deadline = Instant::now() + MAX_PAGE_TIME;
         for _ in 0..MAX_SCANNED_OBJECTS {
@@ -34,7 +35,9 @@ impl LocalObjects {
             // Apply the deadline to `next` itself, because skipping many expired objects can take a long time.
             let Ok(next) = timeout_at(deadline, walk.next()).await else { break };
             match next {
-                None => return Ok(ObjectPage { objects, cursor: None, missing: Vec::new() }),
+                None => {
+                    return Ok(ObjectPage { objects, cursor: None, missing_members: Vec::new() });
+                }
                 // Skip objects left over from an earlier cluster membership, which clients cannot request.
                 Some(Ok(meta)) if is_object_key(&meta.key) => {}
                 Some(Ok(mut meta)) if meta.key.starts_with(prefix) => {
@@ -49,22 +52,22 @@ impl LocalObjects {
         Ok(ObjectPage {
             objects,
             cursor: Some(PageCursor::Place(walk.cursor())),
-            missing: Vec::new(),
+            missing_members: Vec::new(),
         })
     }
 
-    /// Counts the cached origin responses that match `covered`.
-    pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
-        covered.count(&self.storage).await
+    /// Counts the cached origin responses that match `scope`.
+    pub(in crate::objects) async fn count(&self, scope: &CountScope) -> ObjectCount {
+        scope.count(&self.storage).await
     }
 
-    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `limit` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) async fn sorted_keys(
         &self,
         prefix: &str,
         after: Option<&str>,
-        at_most: usize,
+        limit: usize,
     ) -> Result<Vec<String>, ObjectError> {
-        sorted::keys(&self.storage, prefix, after, at_most).await
+        sorted::keys(&self.storage, prefix, after, limit).await
     }
 }

@@ -11,13 +11,13 @@ use straightway_proxy::is_response;
 #[derive(Debug)]
 pub(crate) struct LocalObjects {
     pub(super) storage: Storage,
-    pub(super) recent: RecentKeys,
+    pub(super) recent_keys: RecentKeys,
 }
 
 impl LocalObjects {
     pub(in crate::objects) fn new(storage: Storage) -> Self {
-        let recent = RecentKeys::new(storage.info().recovered_objects == 0);
-        Self { storage, recent }
+        let recent_keys = RecentKeys::new(storage.info().recovered_objects == 0);
+        Self { storage, recent_keys }
     }
 
     /// Opens the uploaded object under `key`. A cached origin response counts as not found.
@@ -33,8 +33,8 @@ impl LocalObjects {
         &self,
         key: &str,
     ) -> Result<Option<ObjectMeta>, ObjectError> {
-        let found = self.storage.describe(key).await?;
-        let uploaded = found.filter(|(_, attributes)| !is_response(attributes));
+        let description = self.storage.describe(key).await?;
+        let uploaded = description.filter(|(_, attributes)| !is_response(attributes));
         Ok(uploaded.map(|(meta, _)| meta))
     }
 

@@ -11,7 +11,7 @@ use crate::objects::{ObjectError, WriteCondition};
 pub(in crate::objects) struct LocalPut<'a> {
     local: &'a LocalObjects,
     key: &'a str,
-    fields: StoredFields,
+    stored_headers: StoredFields,
     condition: WriteCondition<'a>,
     /// When the existing object was stored, as seen by the precondition check. `None` if there was no object or no precondition.
     stored_ms: Option<u64>,
@@ -34,10 +34,10 @@ impl LocalObjects {
         condition: WriteCondition<'a>,
     ) -> Result<(TimedWriter, LocalPut<'a>), ObjectError> {
         let Judged { expect, stored_ms } = self.check_condition(key, condition).await?;
-        let ObjectOptions { len, content_type, ttl, tags, fields } = options;
+        let ObjectOptions { len, content_type, ttl, tags, stored_headers } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
         let writer = self.storage.writer(key, len, options).await?;
-        let put = LocalPut { local: self, key, fields, condition, stored_ms };
+        let put = LocalPut { local: self, key, stored_headers, condition, stored_ms };
         Ok((writer, put))
     }
 
@@ -84,9 +84,9 @@ impl LocalPut<'_> {
         digest: [u8; 32],
     ) -> Result<bool, ObjectError> {
         // Check for another write in the same second just before `writer.finish`, because that call assigns the object's timestamp.
-        let version = self.local.recent.begin(self.key).await;
-        self.fields.shared_second = version.shares_second;
-        writer.set_attributes(self.fields.encode()?)?;
+        let version = self.local.recent_keys.begin(self.key).await;
+        self.stored_headers.shared_second = version.shares_second;
+        writer.set_attributes(self.stored_headers.encode()?)?;
         match writer.finish(Some(digest)).await {
             Ok(stored) => Ok(stored.replaced),
             Err(CacheError::PreconditionFailed { .. }) => Err(self.commit_conflict_error().await),
@@ -103,7 +103,7 @@ impl LocalPut<'_> {
             return error.into();
         }
         match self.local.check_condition(self.key, self.condition).await {
-            Ok(now) if now.stored_ms == self.stored_ms => ObjectError::Moved,
+            Ok(recheck) if recheck.stored_ms == self.stored_ms => ObjectError::Moved,
             // Another request replaced the object first. This PUT fails even though its precondition still holds, as it does if the bytes
             // are identical.
             Ok(_) => ObjectError::Precondition,

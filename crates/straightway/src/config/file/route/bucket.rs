@@ -17,26 +17,26 @@ const MAX_REGION_BYTES: usize = 64;
 pub(super) fn check(
     route: &mut RouteSettings,
     table: &DeTable<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) {
-    let Some(at) = table.get("s3_region").map(toml::Spanned::span) else {
+    let Some(span) = table.get("s3_region").map(toml::Spanned::span) else {
         if let Some(value) = table.get("s3_addressing") {
-            found.add_error(
+            findings.add_error(
                 &value.span(),
                 "s3_addressing needs s3_region; add that, or leave it out",
             );
         }
         return;
     };
-    let faults = found.error_count();
+    let errors_before = findings.error_count();
     let mut bucket =
-        BucketSettings::new(read(table, "s3_region", found, parse_region).unwrap_or_default());
-    bucket.is_virtual_host = read(table, "s3_addressing", found, is_virtual_host);
+        BucketSettings::new(read(table, "s3_region", findings, parse_region).unwrap_or_default());
+    bucket.is_virtual_host = read(table, "s3_addressing", findings, is_virtual_host);
     let sends_token =
         route.request_headers.set.iter().any(|(name, _)| name == "x-amz-security-token");
-    bucket.key = read(table, "credentials_file", found, |file: &str| {
+    bucket.key = read(table, "credentials_file", findings, |file: &str| {
         bucket_key::read(&read_text(&parse_path(file))?, sends_token)
-            .map_err(|why| format!("{file} {why}"))
+            .map_err(|message| format!("{file} {message}"))
     });
     route.bucket = Some(bucket);
     // End the prefix with a slash. Otherwise `/models` would also match `/models-old`, which may be another bucket.
@@ -44,8 +44,9 @@ pub(super) fn check(
         route.path.push('/');
     }
     let has_folder = route.origins.iter().any(|origin| matches!(origin, OriginAddress::Folder(_)));
-    let logs_in = route.request_headers.set.iter().any(|(name, _)| name == AUTHORIZATION);
-    for (key, is_wrong, why) in [
+    let sets_authorization =
+        route.request_headers.set.iter().any(|(name, _)| name == AUTHORIZATION);
+    for (key, is_conflict, message) in [
         ("mirror", true, "a mirror cannot sign its requests; leave mirror or s3_region out"),
         ("origin", has_folder, "a directory is no bucket; give it a route without s3_region"),
         ("unkeyed_query", true, "the node signs the requests to a bucket; write ignore_query"),
@@ -54,15 +55,19 @@ pub(super) fn check(
             route.host_header == HostHeader::Client,
             "a client could choose another bucket by its host; write a name, or leave it out",
         ),
-        ("request_headers", logs_in, "the signature is the authorization; leave that header out"),
+        (
+            "request_headers",
+            sets_authorization,
+            "the signature is the authorization; leave that header out",
+        ),
     ] {
-        if let Some(value) = table.get(key).filter(|_| is_wrong) {
-            found.add_error(&value.span(), why);
+        if let Some(value) = table.get(key).filter(|_| is_conflict) {
+            findings.add_error(&value.span(), message);
         }
     }
-    if found.error_count() == faults && !Route::new(route.clone()).names_buckets() {
-        found.add_error(
-            &at,
+    if findings.error_count() == errors_before && !Route::new(route.clone()).names_buckets() {
+        findings.add_error(
+            &span,
             "the origin names no bucket; write it as \"https://HOST/BUCKET/\", or add s3_addressing = \"virtual\" if its host names one",
         );
     }

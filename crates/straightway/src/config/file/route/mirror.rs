@@ -23,33 +23,35 @@ const DECIDED_BY_PRESET: &[&str] = &[
 pub(super) fn check(
     route: &mut RouteSettings,
     table: &DeTable<'_>,
-    found: &mut ConfigFindings<'_>,
+    findings: &mut ConfigFindings<'_>,
 ) {
-    let Some(about) = route.mirror.as_ref().map(|mirror| mirror.preset.about()) else { return };
+    let Some(preset_info) = route.mirror.as_ref().map(|mirror| mirror.preset.about()) else {
+        return;
+    };
     if !route.path.ends_with('/') {
         route.path.push('/');
     }
     for (key, value) in table {
         let name: &str = key.get_ref();
         if DECIDED_BY_PRESET.contains(&name) {
-            found.add_error(
+            findings.add_error(
                 &key.span(),
                 format!("the preset of a mirror decides on {name}; leave it out"),
             );
         } else if name == "path" && value.get_ref().as_str().is_some_and(|path| path.contains('*'))
         {
-            found.add_error(
+            findings.add_error(
                 &value.span(),
                 "the path of a mirror is a prefix; write it without a star",
             );
-        } else if name == "path" && about.has_fixed_path && route.path != about.path {
+        } else if name == "path" && preset_info.has_fixed_path && route.path != preset_info.path {
             let message = format!(
                 "clients ask a {} mirror only at {}; leave the path out, and tell several of them apart by host",
-                about.name, about.path
+                preset_info.name, preset_info.path
             );
-            found.add_error(&value.span(), message);
+            findings.add_error(&value.span(), message);
         } else if name == "host_header" && route.host_header == HostHeader::Client {
-            found.add_error(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
+            findings.add_error(&value.span(), "a mirror asks its origin under one name for all clients; write that name, or leave it out");
         }
     }
 }

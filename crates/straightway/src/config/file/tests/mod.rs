@@ -42,7 +42,7 @@ fn a_route_has_all_that_its_keys_say() {
         "#,
     );
     assert_eq!(file.findings, []);
-    let routes = file.more.settings().expect("good").routes;
+    let routes = file.more_options.settings().expect("good").routes;
     let [first, second, last] = &routes[..] else { panic!("{routes:?}") };
     assert!(first.takes("a.example.org", "/pool/x") && first.origins.len() == 2);
     assert_eq!(first.policy.default_lifetime, Some(Duration::from_mins(10)));
@@ -189,7 +189,7 @@ fn the_host_header_of_the_node_is_for_its_origin_alone() {
     file.drop_overridden_findings(&toml::toml! { origin = ["http://b"] });
     assert_eq!(file.findings, []);
     let flags = MoreOptions { origin: vec!["http://b".into()], ..MoreOptions::default() };
-    let routes = flags.over(file.more).settings().expect("good").routes;
+    let routes = flags.over(file.more_options).settings().expect("good").routes;
     let hosts: Vec<_> = routes.into_iter().map(|route| route.host_header).collect();
     assert_eq!(hosts, [HostHeader::Origin, HostHeader::Client]);
 }
@@ -199,7 +199,7 @@ fn a_route_without_an_origin_is_for_own_objects() {
     let text = "web = true\n[[route]]\npath = \"/nx/\"\nprotocol = \"nx\"\nweb = false\n[[route]]\nweb = \"yes\"";
     let file = ConfigFile::from_text(text);
     assert_eq!(file.findings, []);
-    let settings = file.more.settings().expect("good");
+    let settings = file.more_options.settings().expect("good");
     let kinds: Vec<_> = settings.routes.iter().map(|route| (route.web, route.protocol)).collect();
     assert_eq!(kinds, [(Some(false), Some(Protocol::Nx)), (Some(true), None)]);
     assert!(settings.web && settings.routes.iter().all(|route| route.origins.is_empty()));
@@ -274,9 +274,9 @@ fn tokens_say_what_they_allow_and_where() {
          [[token]]\nfile = '{name}'\naccess = 'read'\n"
     ));
     assert_eq!(file.findings, []);
-    let typed = toml::to_string(&file.more).expect("TOML");
+    let typed = toml::to_string(&file.more_options).expect("TOML");
     assert!(typed.contains("[[token]]") && !typed.contains("s3cret"), "{typed}");
-    let more = file.more.settings().expect("good");
+    let more = file.more_options.settings().expect("good");
     let [first, second] = &more.tokens[..] else { panic!("{more:?}") };
     assert_eq!((first.access, first.paths.len()), (TokenAccess::Write, 2));
     assert_eq!((second.access, second.secret.expose()), (TokenAccess::Read, "s3cret"));

@@ -42,8 +42,8 @@ pub(super) async fn call(
     // Each part of the response gets its own timeout. A retry in the previous release's encoding shares the first part's deadline.
     let deadline = &Mutex::new(Instant::now() + timeout);
     let send = |message| async move {
-        let left = deadline.lock().saturating_duration_since(Instant::now());
-        let part = cluster.ask(member, message, left).await.map_err(to_call_error)?;
+        let remaining = deadline.lock().saturating_duration_since(Instant::now());
+        let part = cluster.ask(member, message, remaining).await.map_err(to_call_error)?;
         *deadline.lock() = Instant::now() + timeout;
         Ok(part)
     };
@@ -60,8 +60,8 @@ where
     F: Future<Output = Result<Bytes, CallError>>,
 {
     match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
-        Ok(first) => {
-            let json = parts::reassemble(first, send).await?;
+        Ok(first_part) => {
+            let json = parts::reassemble(first_part, send).await?;
             MemberAnswer::from_json(&json).map_err(|error| unreadable(&error))
         }
         Err(CallError(reason)) if reason.contains(previous::UNKNOWN_QUESTION) => {
@@ -86,7 +86,7 @@ async fn pull(
         let chunk = pull.next_chunk().await.map_err(to_call_error)?;
         line.extend_from_slice(&chunk.ok_or("its answer is cut off")?);
     }
-    let rest = stream::unfold(pull, move |mut pull| async move {
+    let remaining_chunks = stream::unfold(pull, move |mut pull| async move {
         match pull.next_chunk().await {
             Ok(chunk) => Some((chunk?, pull)),
             Err(error) => {
@@ -96,10 +96,13 @@ async fn pull(
         }
     });
     if matches!(call, MemberCall::Object(_)) {
-        return Ok(MemberAnswer::Object(ReplicaObjectStream((decode(&line)?, rest.boxed()))));
+        return Ok(MemberAnswer::Object(ReplicaObjectStream((
+            decode(&line)?,
+            remaining_chunks.boxed(),
+        ))));
     }
     // Drain the stream, because a transfer that is dropped before its end counts as failed.
-    rest.count().await;
+    remaining_chunks.count().await;
     decode(&line).map(MemberAnswer::Holdings)
 }
 
@@ -108,7 +111,7 @@ async fn pull(
 pub(in crate::objects::cluster) struct CallServer {
     member: Arc<LocalMember>,
     certificate: Option<ServedCertificate>,
-    long_answers: HeldAnswers,
+    long_responses: HeldAnswers,
 }
 
 impl CallServer {
@@ -116,7 +119,7 @@ impl CallServer {
         member: Arc<LocalMember>,
         certificate: Option<ServedCertificate>,
     ) -> Self {
-        Self { member, certificate, long_answers: HeldAnswers::default() }
+        Self { member, certificate, long_responses: HeldAnswers::default() }
     }
 
     /// Handles a message sent with [`Cluster::ask`]. Returns `None` if the message is not a [`MemberCall`] or a request for more of its
@@ -125,7 +128,7 @@ impl CallServer {
         &self,
         message: &[u8],
     ) -> Option<Result<Bytes, CallError>> {
-        reply(message, &self.long_answers, |call| self.answer(call)).await
+        reply(message, &self.long_responses, |call| self.answer(call)).await
     }
 
     /// Handles a bulk transfer request sent with [`Cluster::pull_unlogged`], and returns the stream of response chunks.
@@ -157,7 +160,7 @@ impl CallServer {
 
 async fn reply<F>(
     message: &[u8],
-    long_answers: &HeldAnswers,
+    long_responses: &HeldAnswers,
     answer: impl FnOnce(MemberCall) -> F,
 ) -> Option<Result<Bytes, CallError>>
 where
@@ -169,17 +172,17 @@ where
         };
         let json = match answer(call).await {
             Ok(
-                long @ (MemberAnswer::Inventory(_)
+                long_response @ (MemberAnswer::Inventory(_)
                 | MemberAnswer::LedgerCopy(_)
                 | MemberAnswer::Losses(_)
                 | MemberAnswer::Shortages(_)),
-            ) => parts::encode_long(long).await,
-            short => short.and_then(|answer| encode(&answer)),
+            ) => parts::encode_long(long_response).await,
+            short_response => short_response.and_then(|answer| encode(&answer)),
         };
-        return Some(json.and_then(|json| long_answers.first_part(json.into())));
+        return Some(json.and_then(|json| long_responses.first_part(json.into())));
     }
     if let Ok(request) = serde_json::from_slice(message) {
-        return Some(long_answers.later_part(&request));
+        return Some(long_responses.later_part(&request));
     }
     let call = match previous::decode_call(message)? {
         Ok(call) => call,
@@ -187,7 +190,7 @@ where
     };
     let is_certificate = matches!(call, MemberCall::Proxy(ProxyCall::Certificate));
     Some(match answer(call).await {
-        Ok(answer) => previous::encode_answer(answer, is_certificate, long_answers).await,
+        Ok(answer) => previous::encode_answer(answer, is_certificate, long_responses).await,
         Err(error) => Err(error),
     })
 }

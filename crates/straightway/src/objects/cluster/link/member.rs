@@ -106,19 +106,19 @@ impl ClusterLink for RaftLink {
     fn write_record<'a>(
         &'a self,
         name: &'a str,
-        expected: u64,
-        new: Option<NewLogRecord>,
+        expected_version: u64,
+        new_record: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>> {
-        Box::pin(records::write(&self.cluster, &self.storage, name, expected, new))
+        Box::pin(records::write(&self.cluster, &self.storage, name, expected_version, new_record))
     }
 
-    fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>> {
-        let (scope, value) = scope_of(what);
+    fn purge<'a>(&'a self, target: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>> {
+        let (scope, value) = scope_of(target);
         Box::pin(self.cluster.purge(scope, value))
     }
 
-    fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>> {
-        let (scope, value) = scope_of(what);
+    fn purge_softly<'a>(&'a self, target: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>> {
+        let (scope, value) = scope_of(target);
         Box::pin(self.cluster.purge_softly(scope, value))
     }
 
@@ -147,8 +147,8 @@ fn to_peer_member(member: &Member) -> PeerMember {
     }
 }
 
-fn scope_of(what: &Purge) -> (Scope, &str) {
-    match what {
+fn scope_of(target: &Purge) -> (Scope, &str) {
+    match target {
         Purge::Key(key) => (Scope::Key, key),
         Purge::Prefix(prefix) => (Scope::Prefix, prefix),
         Purge::Tag(tag) => (Scope::Tag, tag),

@@ -38,89 +38,103 @@ pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<HeldAnswer>>>);
 
 #[derive(Debug)]
 struct HeldAnswer {
-    number: u64,
+    response_id: u64,
     bytes: Bytes,
-    expires: Instant,
+    expires_at: Instant,
 }
 
 impl HeldAnswers {
-    /// Returns the first message-sized part of `answer`. If more parts follow, buffers `answer` so that the caller can fetch them.
-    pub(super) fn first_part(&self, answer: Bytes) -> Result<Bytes, CallError> {
-        if answer.len() <= PART_BYTES {
-            return Ok(encode_part(0, &answer, 0));
+    /// Returns the first message-sized part of `response`. If more parts follow, buffers `response` so that the caller can fetch them.
+    pub(super) fn first_part(&self, response: Bytes) -> Result<Bytes, CallError> {
+        if response.len() <= PART_BYTES {
+            return Ok(encode_part(0, &response, 0));
         }
-        let number = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
-        let first = encode_part(number, &answer, 0);
-        let mut held = self.0.lock();
-        held.push_back(HeldAnswer { number, bytes: answer, expires: Instant::now() + LIFETIME });
-        while held.len() > MAX_HELD_ANSWERS
-            || held.iter().map(|answer| answer.bytes.len()).sum::<usize>() > MAX_HELD_BYTES
+        let response_id = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
+        let first_part = encode_part(response_id, &response, 0);
+        let mut responses = self.0.lock();
+        responses.push_back(HeldAnswer {
+            response_id,
+            bytes: response,
+            expires_at: Instant::now() + LIFETIME,
+        });
+        while responses.len() > MAX_HELD_ANSWERS
+            || responses.iter().map(|response| response.bytes.len()).sum::<usize>() > MAX_HELD_BYTES
         {
-            held.pop_front();
+            responses.pop_front();
         }
-        let answers = self.0.clone();
+        let shared_responses = self.0.clone();
         boxed::spawn(async move {
-            let expiry =
-                || Some(answers.lock().iter().find(|answer| answer.number == number)?.expires);
-            while let Some(expires) = expiry() {
-                tokio::time::sleep_until(expires).await;
-                answers.lock().retain(|answer| answer.expires > Instant::now());
+            let expiry = || {
+                Some(
+                    shared_responses
+                        .lock()
+                        .iter()
+                        .find(|response| response.response_id == response_id)?
+                        .expires_at,
+                )
+            };
+            while let Some(expires_at) = expiry() {
+                tokio::time::sleep_until(expires_at).await;
+                shared_responses.lock().retain(|response| response.expires_at > Instant::now());
             }
         });
-        Ok(first)
+        Ok(first_part)
     }
 
     pub(super) fn later_part(&self, request: &PartRequest) -> Result<Bytes, CallError> {
-        let PartRequest::Part { number, offset } = *request;
-        let mut held = self.0.lock();
-        let found = held.iter_mut().find(|answer| answer.number == number);
-        let answer =
+        let PartRequest::Part { number: response_id, offset } = *request;
+        let mut responses = self.0.lock();
+        let found = responses.iter_mut().find(|response| response.response_id == response_id);
+        let response =
             found.ok_or("it has dropped its answer, because it is busy or has waited too long")?;
-        answer.expires = Instant::now() + LIFETIME;
-        let bytes = answer.bytes.clone();
+        response.expires_at = Instant::now() + LIFETIME;
+        let bytes = response.bytes.clone();
         if bytes.len().saturating_sub(offset) <= PART_BYTES {
-            held.retain(|answer| answer.number != number);
+            responses.retain(|response| response.response_id != response_id);
         }
-        Ok(encode_part(number, &bytes, offset))
+        Ok(encode_part(response_id, &bytes, offset))
     }
 }
 
-fn encode_part(number: u64, answer: &[u8], offset: usize) -> Bytes {
-    let rest = answer.get(offset..).unwrap_or_default();
-    let len = answer.len() as u64;
-    [&number.to_le_bytes(), &len.to_le_bytes(), &rest[..rest.len().min(PART_BYTES)]].concat().into()
+fn encode_part(response_id: u64, response: &[u8], offset: usize) -> Bytes {
+    let remaining = response.get(offset..).unwrap_or_default();
+    let len = response.len() as u64;
+    [&response_id.to_le_bytes(), &len.to_le_bytes(), &remaining[..remaining.len().min(PART_BYTES)]]
+        .concat()
+        .into()
 }
 
-/// Reassembles a multi-part response by fetching the parts after `first`. `send` delivers one message to the responding member and returns
+/// Reassembles a multi-part response by fetching the parts after `first_part`. `send` delivers one message to the responding member and returns
 /// the reply.
 pub(super) async fn reassemble<F>(
-    first: Bytes,
+    first_part: Bytes,
     send: impl Fn(Bytes) -> F,
 ) -> Result<Vec<u8>, CallError>
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
-    let mut whole = Vec::new();
-    let mut part = first;
+    let mut response = Vec::new();
+    let mut part = first_part;
     loop {
-        let head = part.try_get_u64_le().ok().zip(part.try_get_u64_le().ok());
-        let head = head.filter(|(_, len)| *len <= MAX_ANSWER_BYTES && !part.is_empty());
-        let (number, len) = head.ok_or("its answer is too long, or cut off")?;
-        whole.extend_from_slice(&part);
-        if whole.len() as u64 >= len {
-            return Ok(whole);
+        let header = part.try_get_u64_le().ok().zip(part.try_get_u64_le().ok());
+        let header =
+            header.filter(|(_, total_len)| *total_len <= MAX_ANSWER_BYTES && !part.is_empty());
+        let (response_id, total_len) = header.ok_or("its answer is too long, or cut off")?;
+        response.extend_from_slice(&part);
+        if response.len() as u64 >= total_len {
+            return Ok(response);
         }
-        let request = PartRequest::Part { number, offset: whole.len() };
+        let request = PartRequest::Part { number: response_id, offset: response.len() };
         part = send(serde_json::to_vec(&request).unwrap_or_default().into()).await?;
     }
 }
 
 /// Serializes a possibly large response to JSON on a blocking thread, so that the cluster's threads stay free for heartbeats.
 pub(super) async fn encode_long(
-    answer: impl Serialize + Send + 'static,
+    response: impl Serialize + Send + 'static,
 ) -> Result<Vec<u8>, CallError> {
-    let encoding = tokio::task::spawn_blocking(move || serde_json::to_vec(&answer));
-    let json = encoding.await.map_err(|error| CallError(error.to_string()))?;
+    let encode_task = tokio::task::spawn_blocking(move || serde_json::to_vec(&response));
+    let json = encode_task.await.map_err(|error| CallError(error.to_string()))?;
     json.map_err(|error| CallError(error.to_string()))
 }
 

@@ -121,25 +121,25 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
     if let Ok(call @ MemberCall::Inventory(_)) = MemberCall::from_json(message) {
         return Some(Ok(call));
     }
-    let argument = |word| serde_json::from_slice(message.strip_prefix(word)?).ok();
+    let parse_argument = |prefix| serde_json::from_slice(message.strip_prefix(prefix)?).ok();
     let call = match message {
         STRIPES => ProxyCall::Stripes,
         CERTIFICATE => ProxyCall::Certificate,
-        _ => (argument(REVOKE).map(ProxyCall::Revoke))
-            .or_else(|| argument(INDEX).map(ProxyCall::Index))
-            .or_else(|| argument(XET).map(ProxyCall::XetLedger))?,
+        _ => (parse_argument(REVOKE).map(ProxyCall::Revoke))
+            .or_else(|| parse_argument(INDEX).map(ProxyCall::Index))
+            .or_else(|| parse_argument(XET).map(ProxyCall::XetLedger))?,
     };
     Some(Ok(MemberCall::Proxy(call)))
 }
 
-/// Encodes `answer` in the previous release's format. If `is_certificate` is true, the answer is a certificate and is sent as raw DER. If
-/// an artifact inventory is too long for one message, this returns the first part and stores the rest in `long_answers`.
+/// Encodes `response` in the previous release's format. If `is_certificate` is true, the answer is a certificate and is sent as raw DER. If
+/// an artifact inventory is too long for one message, this returns the first part and stores the rest in `long_responses`.
 pub(super) async fn encode_answer(
-    answer: MemberAnswer,
+    response: MemberAnswer,
     is_certificate: bool,
-    long_answers: &HeldAnswers,
+    long_responses: &HeldAnswers,
 ) -> Result<Bytes, CallError> {
-    let reply = match answer {
+    let reply = match response {
         MemberAnswer::Follow { refusal } => encode(&KeepReply { refusal, ..KeepReply::default() }),
         MemberAnswer::Stores => encode(&KeepReply::default()),
         MemberAnswer::Content(contents) => encode(&KeepReply { contents, ..KeepReply::default() }),
@@ -155,14 +155,14 @@ pub(super) async fn encode_answer(
         MemberAnswer::Shortages(shortages) => {
             encode(&take_while_fits(shortages).collect::<BTreeMap<_, _>>())
         }
-        MemberAnswer::Inventory(answer) => {
-            return long_answers.first_part(parts::encode_long(answer).await?.into());
+        MemberAnswer::Inventory(response) => {
+            return long_responses.first_part(parts::encode_long(response).await?.into());
         }
         MemberAnswer::Proxy(der) if is_certificate => {
             serde_json::from_value(der).unwrap_or_default()
         }
         MemberAnswer::Proxy(Value::Null) => Vec::new(),
-        MemberAnswer::Proxy(answer) => encode(&answer),
+        MemberAnswer::Proxy(response) => encode(&response),
         MemberAnswer::Holdings(_)
         | MemberAnswer::Object(_)
         | MemberAnswer::ReadBack(_)
@@ -178,10 +178,10 @@ pub(super) async fn encode_answer(
 
 /// Yields the leading `items` whose JSON fits into [`MAX_LIST_BYTES`].
 fn take_while_fits<T: Serialize>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     items.into_iter().take_while(move |item| {
-        bytes += encode(item).len() + 1;
-        bytes <= MAX_LIST_BYTES
+        total_bytes += encode(item).len() + 1;
+        total_bytes <= MAX_LIST_BYTES
     })
 }
 

@@ -27,8 +27,8 @@ pub(super) async fn read(
     record: &RecordEntry,
 ) -> Result<Vec<u8>, LogError> {
     // Try the local copy without consulting the catalogue, where a newer record may have replaced `record`.
-    let is_this = |copy: &Object| copy.meta().digest == Some(record.digest);
-    let mut copy = storage.open(&record.copy_key).await?.filter(is_this);
+    let has_record_digest = |copy: &Object| copy.meta().digest == Some(record.digest);
+    let mut copy = storage.open(&record.copy_key).await?.filter(has_record_digest);
     if copy.is_none() {
         let entry =
             object_of_key(&record.copy_key).and_then(|id| cluster.catalogue().by_object(id));
@@ -46,24 +46,26 @@ pub(super) async fn read(
     let copy = copy.ok_or(LogError::NoCopy)?;
     let mut body = Vec::new();
     while (body.len() as u64) < copy.len() {
-        let from = body.len() as u64;
-        body.extend(copy.read(from..copy.len().min(from + READ_BYTES), Reason::SmallRead).await?);
+        let offset = body.len() as u64;
+        body.extend(
+            copy.read(offset..copy.len().min(offset + READ_BYTES), Reason::SmallRead).await?,
+        );
     }
     Ok(body)
 }
 
-/// Replaces the record `name`, or removes it if `new` is `None`, as a compare-and-swap. Returns `false` and leaves the record unchanged if
-/// its version (Raft log index) is not `expected`.
+/// Replaces the record `name`, or removes it if `new_record` is `None`, as a compare-and-swap. Returns `false` and leaves the record unchanged if
+/// its version (Raft log index) is not `expected_version`.
 pub(super) async fn write(
     cluster: &Cluster,
     storage: &Storage,
     name: &str,
-    expected: u64,
-    new: Option<NewLogRecord>,
+    expected_version: u64,
+    new_record: Option<NewLogRecord>,
 ) -> Result<bool, LogError> {
     let key = key_of(name);
-    let condition = Condition::Version(expected);
-    let Some(NewLogRecord { body, expires_ms }) = new else {
+    let condition = Condition::Version(expected_version);
+    let Some(NewLogRecord { body, expires_ms }) = new_record else {
         return Ok(cluster.remove(&key, condition).await?.is_some());
     };
     let object = cluster.new_object();
