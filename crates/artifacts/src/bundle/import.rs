@@ -21,9 +21,9 @@ use straightway_proxy::transfer::{
     TransferError, TransferStream, file_fields,
 };
 use straightway_proxy::{Proxy, ProxyRequest};
-use tokio::task::spawn_blocking;
 
 use super::destination::{ImportDestination, place_bodies};
+use super::input::BundleInput;
 use super::reuse::{
     ReuseSource, SitedRecord, find_sources, image_name, missing_files_error, needed_sources,
     site_for,
@@ -33,8 +33,6 @@ use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
 const MAX_CONCURRENT_CALLS: usize = 16;
-/// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
-const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 
 /// What an import has stored.
 #[derive(Debug, Serialize)]
@@ -111,12 +109,6 @@ pub(crate) struct OpenBundle<'a> {
 /// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
 type Unfinished = Mutex<Option<String>>;
 
-/// The incoming bytes of a bundle. `buffer` buffers the unconsumed rest of the last chunk.
-struct BundleInput<'a> {
-    stream: TransferStream<'a>,
-    buffer: Bytes,
-}
-
 impl<'a> OpenBundle<'a> {
     /// Reads a bundle's metadata, and stops before the first file. With `skips_missing`, a version that needs a missing file from an
     /// earlier bundle is skipped instead of failing the import.
@@ -128,7 +120,7 @@ impl<'a> OpenBundle<'a> {
         skips_missing: bool,
         stream: TransferStream<'a>,
     ) -> Result<Self, TransferError> {
-        let mut input = BundleInput { stream, buffer: Bytes::new() };
+        let mut input = BundleInput::new(stream);
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
         let contents = reader.take_contents().ok_or(BundleError::Cut)?;
         let digest = contents.digest();
@@ -554,56 +546,5 @@ impl ImportedArtifact {
             mirror: artifact.mirror.clone(),
             complete: artifact.chosen_files().all(|file| file.blob.is_some()),
         }
-    }
-}
-
-impl BundleInput<'_> {
-    /// Feeds input to the bundle parser until it reaches the next blob or the end of the bundle.
-    async fn advance(
-        &mut self,
-        mut reader: BundleReader,
-    ) -> Result<(BundleReader, BundleStep), TransferError> {
-        loop {
-            let mut bytes = Vec::new();
-            while bytes.len() < reader.wanted()
-                && let Some(chunk) = self.next((reader.wanted() - bytes.len()) as u64).await?
-            {
-                bytes.extend_from_slice(&chunk);
-            }
-            let step;
-            (reader, step) = if bytes.len() > MAX_INLINE_PARSE_BYTES {
-                let parse_task =
-                    spawn_blocking(move || reader.feed(bytes).map(|step| (reader, step)));
-                parse_task.await.map_err(|_| TransferError::Interrupted)??
-            } else {
-                reader.feed(bytes).map(|step| (reader, step))?
-            };
-            if step != BundleStep::More {
-                return Ok((reader, step));
-            }
-        }
-    }
-
-    /// Returns a stream of the bundle's next `len` bytes, which fails if the bundle is truncated.
-    fn next_bytes(&mut self, len: u64) -> TransferStream<'_> {
-        let chunks = stream::try_unfold((self, len), |(input, remaining)| async move {
-            if remaining == 0 {
-                return Ok(None);
-            }
-            let chunk = input.next(remaining).await?.ok_or(BundleError::Cut)?;
-            let remaining = remaining - chunk.len() as u64;
-            Ok(Some((chunk, (input, remaining))))
-        });
-        chunks.boxed()
-    }
-
-    async fn next(&mut self, max_len: u64) -> Result<Option<Bytes>, TransferError> {
-        while self.buffer.is_empty() {
-            let Some(bytes) = self.stream.try_next().await? else { return Ok(None) };
-            self.buffer = bytes;
-        }
-        Ok(Some(
-            self.buffer.split_to(self.buffer.len().min(max_len.try_into().unwrap_or(usize::MAX))),
-        ))
     }
 }

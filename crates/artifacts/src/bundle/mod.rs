@@ -3,6 +3,7 @@ mod describe;
 mod destination;
 mod export;
 mod import;
+mod input;
 mod reuse;
 mod update;
 
