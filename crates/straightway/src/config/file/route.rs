@@ -1,5 +1,6 @@
 //! Reads the `[[route]]` tables of the configuration file.
 mod bucket;
+mod headers;
 mod mirror;
 mod transport;
 
@@ -8,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use straightway_proxy::route::{NamePattern, NextOrigin, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use self::headers::read_header_changes;
 use super::findings::ConfigFindings;
 use super::{keys, parse_bool, scalar_to_string, toml_type_name, warn_of_missing_folder};
-use crate::config::settings::{FieldChanges, Network, QueryRule, RouteSettings};
+use crate::config::settings::{Network, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
 use crate::config::values::{mirror_route, parse_host_header};
 
@@ -177,22 +178,6 @@ const CACHING_KEYS: &[&str] = &[
     "max_object",
     "fill_connections",
 ];
-
-/// Framing and hop-by-hop headers (RFC 9110 §7.6.1). The configuration cannot change them.
-const CONNECTION_HEADERS: &[&str] = &[
-    "connection",
-    "content-length",
-    "keep-alive",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-
-/// Request headers that the cache generates from its stored response, so a route must not set them.
-const CACHE_MANAGED_HEADERS: &[&str] =
-    &["if-match", "if-modified-since", "if-none-match", "if-range", "if-unmodified-since", "range"];
 
 /// Parses one `[[route]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys` lists
 /// the top-level settings, which get a specific error if they appear in the table.
@@ -558,62 +543,4 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
         Duration::ZERO => Err("0 leaves the origin no time; write a duration such as 30s".into()),
         timeout => Ok(timeout),
     }
-}
-
-/// Parses changes to request headers (if `is_request`) or response headers. `{ a = "value", b = false }` sets `a` and removes `b`.
-fn read_header_changes(
-    value: &Value<'_>,
-    is_request: bool,
-    findings: &mut ConfigFindings<'_>,
-) -> FieldChanges {
-    let mut changes = FieldChanges::default();
-    let Some(table) = value.get_ref().as_table() else {
-        findings.add_error(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");
-        return changes;
-    };
-    for (key, value) in table {
-        let name = match parse_header_name(key.get_ref(), is_request) {
-            Ok(name) => name,
-            Err(message) => {
-                findings.add_error(&key.span(), message);
-                continue;
-            }
-        };
-        match (value.get_ref(), scalar_to_string(value.get_ref())) {
-            (DeValue::Boolean(false), _) => changes.remove.push(name),
-            (DeValue::Boolean(true), _) | (_, None) => {
-                findings.add_error(
-                    &value.span(),
-                    "write the value in quotes, or false to remove the header",
-                );
-            }
-            (_, Some(text)) => match HeaderValue::from_str(&text) {
-                Ok(text) => changes.set.push((name, text)),
-                Err(_) => findings.add_error(
-                    &value.span(),
-                    "a header's value holds no line breaks or control characters",
-                ),
-            },
-        }
-    }
-    changes
-}
-
-fn parse_header_name(text: &str, is_request: bool) -> Result<HeaderName, String> {
-    let name =
-        HeaderName::try_from(text).map_err(|_| format!("{text:?} is not the name of a header"))?;
-    if CONNECTION_HEADERS.contains(&name.as_str()) {
-        return Err(format!(
-            "{name} belongs to one connection and is made by the node; leave it out"
-        ));
-    }
-    if is_request && name == http::header::HOST {
-        return Err(
-            "the host has a key of its own; write host_header = \"NAME\" in the route".into()
-        );
-    }
-    if is_request && CACHE_MANAGED_HEADERS.contains(&name.as_str()) {
-        return Err(format!("{name} is set by the node from the stored response; leave it out"));
-    }
-    Ok(name)
 }
