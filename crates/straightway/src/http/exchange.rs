@@ -10,6 +10,7 @@ mod event;
 mod pin;
 mod record;
 mod s3;
+mod timeouts;
 mod top;
 
 use std::io;
@@ -31,7 +32,7 @@ use super::interim::InterimResponses;
 use super::parking::{MAX_BUSY_GAP, ParkingState};
 use super::presence::SilenceWatch;
 use crate::access_log::RequestRecord;
-use crate::counters::{CutReason, ThreadCounters, bump};
+use crate::counters::{ThreadCounters, bump};
 use crate::served::ServedNote;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
@@ -51,8 +52,6 @@ pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONTROL_FLUSH_BYTES: u64 = 1024;
 /// During shutdown, a connection younger than this stays open so that its first request can be served.
 const NEW_CONNECTION_GRACE: Duration = Duration::from_secs(1);
-/// A tunnel is closed after this time without a byte from either side.
-const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -501,77 +500,6 @@ impl Exchange {
         if let Some(waker) = self.waker.lock().as_ref() {
             waker.wake_by_ref();
         }
-    }
-
-    /// Returns the reason to close the connection now, or `None` if it may stay open.
-    pub(crate) fn cut_reason(&self) -> Option<CutReason> {
-        match self.cut_reason.load(Ordering::Relaxed) {
-            NOT_CUT => None,
-            1 => Some(CutReason::Idle),
-            2 => Some(CutReason::Header),
-            3 => Some(CutReason::Stalled),
-            _ => Some(CutReason::Revoked),
-        }
-    }
-
-    /// Marks the connection for closing after a timeout. Also does so if the cache reclaims the object being sent and no origin can supply
-    /// the rest. The thread's coarse clock may lag by `slack_ms`, so that much is added to each timeout to avoid firing early.
-    pub(crate) fn check_timeouts(&self, now_ms: u64, slack_ms: u64) {
-        if self.cut_reason().is_some() {
-            return;
-        }
-        self.count_progress(false);
-        let limits = self.node.limits();
-        let has_elapsed = |since_ms: u64, timeout: Duration| {
-            let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-            now_ms.saturating_sub(since_ms) >= timeout_ms.saturating_add(slack_ms)
-        };
-        let since_ms = self.phase_since_ms.load(Ordering::Relaxed);
-        let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
-        let reason = match self.phase() {
-            Phase::Head if has_elapsed(since_ms, limits.header_timeout) => CutReason::Header,
-            // The node is shutting down. Wake the connection's task, so that it can close the connection.
-            Phase::Head
-                if self.node.is_draining() && has_elapsed(since_ms, NEW_CONNECTION_GRACE) =>
-            {
-                return self.wake();
-            }
-            Phase::Idle | Phase::Waiting if has_elapsed(since_ms, limits.idle_timeout) => {
-                CutReason::Idle
-            }
-            Phase::Idle if self.node.is_draining() => return self.wake(),
-            // The connection is no longer busy. Wake its task, which frees the buffers until the next request.
-            Phase::Idle if has_elapsed(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
-                return self.wake();
-            }
-            Phase::Receiving if has_elapsed(since_ms, limits.send_timeout) => CutReason::Stalled,
-            Phase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => CutReason::Idle,
-            Phase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => CutReason::Idle,
-            Phase::Handling | Phase::Flushing | Phase::Tunnelling
-                if stalled_since_ms != 0 && has_elapsed(stalled_since_ms, limits.send_timeout) =>
-            {
-                CutReason::Stalled
-            }
-            Phase::Handling | Phase::Flushing if self.is_revoked() => CutReason::Revoked,
-            Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
-            // The origin has been silent for a while. Wake the connection's task to check whether the client has disconnected.
-            Phase::Handling if stalled_since_ms == 0 && self.is_silent(now_ms) => {
-                return self.wake();
-            }
-            _ => return,
-        };
-        self.cut_reason.store(reason as u8 + 1, Ordering::Relaxed);
-        self.counters().count_cut(reason);
-        self.wake();
-    }
-
-    /// Whether the client has been sent nothing for a while because the origin is silent. Applies only while waiting for the response head,
-    /// or for more of a body of unknown length.
-    fn is_silent(&self, now_ms: u64) -> bool {
-        let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
-        let is_open_ended = self.interim_queue.is_open() || load(&self.body_len) == 0;
-        is_open_ended
-            && self.silence_watch.is_silent(load(&self.started_ns), load(&self.sent_bytes), now_ms)
     }
 }
 
