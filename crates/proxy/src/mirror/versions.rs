@@ -2,16 +2,18 @@
 //!
 //! The node records each index version that it serves. A later request for a listed file carries a [`FileListing`], which lets the cache
 //! detect whether its copy belongs to that version. So the files of an unchanged index need no origin request.
+mod refresh;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Class, Entry, IndexMember, NodeDuty, PathTies, Preset, Search};
+use straightway_mirrors::{Class, Entry, NodeDuty, PathTies, Preset, Search};
 use tokio::time::timeout;
 
 use super::fields::is_outage;
@@ -40,8 +42,6 @@ use crate::upstream::OriginError;
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of an index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
-/// Concurrency limit for refreshing the files that a new index version lists.
-const MAX_CONCURRENT_REFRESHES: usize = 4;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
@@ -437,107 +437,6 @@ impl MirrorService {
             response.body = ProxyBody::Stream(Delivery::from_bytes(text.into()));
         }
         Some(response)
-    }
-
-    /// Refreshes the cached files that a new index version lists. Their older versions would not match the index, and so would be useless
-    /// during an outage.
-    async fn refresh_listed_files(
-        self: &Arc<Self>,
-        client_request: &Arc<ProxyRequest>,
-        preset: &'static dyn Preset,
-        page: IndexPage,
-    ) {
-        let mirrors = self.clone();
-        let client_request = client_request.clone();
-        let (done_sender, done_receiver) = tokio::sync::oneshot::channel::<()>();
-        self.bodies.background.spawn(async move {
-            let paths = mirrors.outdated_listed_files(&client_request, preset, &page).await;
-            let fetch = |path: String| mirrors.fetch_listed_file(&client_request, preset, path);
-            stream::iter(paths.unwrap_or_default())
-                .for_each_concurrent(MAX_CONCURRENT_REFRESHES, fetch)
-                .await;
-            drop(done_sender);
-        });
-        drop(timeout(INDEX_TIMEOUT, done_receiver).await);
-    }
-
-    async fn outdated_listed_files(
-        self: &Arc<Self>,
-        client_request: &ProxyRequest,
-        preset: &dyn Preset,
-        page: &IndexPage,
-    ) -> Option<Vec<String>> {
-        let index = self
-            .fetch_index(
-                client_request,
-                route_and_credentials(client_request).1,
-                page,
-                LifetimeRule::Stored,
-            )
-            .await
-            .ok_or_log("a new index cannot be opened")?;
-        let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
-        let listed_files: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
-        drop(document);
-        let key = (route_and_credentials(client_request), &page.path);
-        let previous_files = self
-            .index_versions
-            .members
-            .get(key)
-            .map(|(previous_files, _)| previous_files)
-            .unwrap_or_default();
-        self.index_versions.members.insert(key, listed_files.clone());
-        let mut paths = Vec::new();
-        for file in listed_files.iter() {
-            if self.may_hold(client_request, &file.path) {
-                paths.push(file.path.clone());
-            }
-            if let Some(old_file) =
-                previous_files.iter().find(|old_file| old_file.path == file.path)
-                && old_file != file
-                && self.may_hold(client_request, &old_file.by_hash)
-            {
-                paths.push(file.by_hash.clone());
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-        Some(paths)
-    }
-
-    async fn fetch_listed_file(
-        self: &Arc<Self>,
-        client_request: &ProxyRequest,
-        preset: &'static dyn Preset,
-        path: String,
-    ) {
-        let target = format!("{}{path}", client_request.route.settings.path);
-        if let Some(request) =
-            internal_request(client_request, route_and_credentials(client_request).1, &target, "")
-            && let Ok(response) = self.get(&request, preset, StepSource::Cache).await
-            && !response.result.served.is_from_cache()
-            && let Some(mut body) = response.body.into_delivery()
-        {
-            while let Some(Ok(_)) = body.next().await {}
-        }
-    }
-
-    /// Whether this node may have `path` cached, either publicly or for the client's credentials.
-    fn may_hold(&self, client_request: &ProxyRequest, path: &str) -> bool {
-        let uri =
-            format!("{}{path}", client_request.route.settings.path).parse().unwrap_or_default();
-        let MirrorRouting::Cached(located) = client_request.route.locate(&uri, "") else {
-            return false;
-        };
-        let located = Arc::from(located);
-        let personal_step = route_and_credentials(client_request)
-            .1
-            .map(|authorization| (MirrorStep::Name, Some(authorization.clone())));
-        [(MirrorStep::Whole, None)].into_iter().chain(personal_step).any(|(step, credentials)| {
-            let located = Arc::clone(&located);
-            let mirror_request =
-                MirrorRequest { located, step, credentials, index_entry: Arc::default() };
-            self.store.may_hold(&keys::key(self, client_request, &mirror_request))
-        })
     }
 
     /// Fetches an index through the mirror with `credentials`. Fails unless the status is 200.
