@@ -32,6 +32,7 @@ pub(crate) mod tags;
 mod tests;
 pub(crate) mod timed;
 pub(crate) mod transient;
+mod variant_writes;
 pub(crate) mod variants;
 pub(crate) mod verified;
 mod warmed;
