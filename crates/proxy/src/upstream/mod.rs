@@ -145,6 +145,20 @@ impl OriginClient {
         self.ask_origins(route, request, &route.settings.response_headers)
     }
 
+    /// Sets the headers and the HTTP version that every origin of the route receives.
+    fn prepare_request(
+        &self,
+        route: &Route,
+        request: Request<RequestBody>,
+    ) -> Result<OutgoingRequest, OriginError> {
+        let mut outgoing = OutgoingRequest::new(request);
+        let head = &mut outgoing.head;
+        fields::add_via(&mut head.headers, &self.pool.via)?;
+        fields::apply_request_headers(&head.method, &mut head.headers, &route.settings);
+        head.version = Version::HTTP_11;
+        Ok(outgoing)
+    }
+
     /// Tries the route's origins in order, as described at [`Self::send`], and applies `changes` to the response headers.
     async fn ask_origins(
         &self,
@@ -155,11 +169,7 @@ impl OriginClient {
         if route.settings.offline {
             return Err(OriginError::Offline);
         }
-        let mut outgoing = OutgoingRequest::new(request);
-        let head = &mut outgoing.head;
-        fields::add_via(&mut head.headers, &self.pool.via)?;
-        fields::apply_request_headers(&head.method, &mut head.headers, &route.settings);
-        head.version = Version::HTTP_11;
+        let mut outgoing = self.prepare_request(route, request)?;
         let first_target = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
         // `tried_origins` holds the indices of the origins that were asked. `failed_origins` holds the indices of origins that failed or were skipped.

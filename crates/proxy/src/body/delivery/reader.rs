@@ -382,12 +382,7 @@ impl DeliveryReader {
                         // Do not overtake the slower readers, because without a safe validator they might be unable to resume. Switch this
                         // reader to its own origin request if the origin sends the same bytes again. Otherwise keep to their pace.
                         *wait_left = RETRY_DELAY;
-                        let resumed = Box::pin(self.resume(OnOutage::GiveUp)).await;
-                        if let (Err(OriginError::Replaced), Source::Shared { wait_left, .. }) =
-                            (resumed, &mut self.source)
-                        {
-                            *wait_left = Duration::MAX;
-                        }
+                        Box::pin(self.try_leave_shared_body()).await;
                     }
                     return ReadStep::Again;
                 };
@@ -417,6 +412,16 @@ impl DeliveryReader {
                 ReadStep::Again
             }
             Source::Origin(_) => ReadStep::Again,
+        }
+    }
+
+    /// Tries to continue with a separate origin request. If the origin's file has changed, stays with the shared body until its end.
+    async fn try_leave_shared_body(&mut self) {
+        let resumed = Box::pin(self.resume(OnOutage::GiveUp)).await;
+        if let (Err(OriginError::Replaced), Source::Shared { wait_left, .. }) =
+            (resumed, &mut self.source)
+        {
+            *wait_left = Duration::MAX;
         }
     }
 }
