@@ -21,8 +21,8 @@ const COPY_BYTES: u64 = 64 * 1024;
 
 /// Read access to the part of a body that has been written to the store so far.
 pub trait Written: fmt::Debug + Send + Sync {
-    /// Waits until the store has written the data at offset `offset`, and reads up to `max_len` bytes. Yields `None` if the write is no longer
-    /// in progress, because it has completed or was abandoned.
+    /// Waits until the store has written the data at offset `offset`, and reads up to `max_len` bytes. Yields `None` if the write is no
+    /// longer in progress, because it has completed or was abandoned.
     fn copy(&self, offset: u64, max_len: usize) -> Copying;
 }
 
@@ -99,8 +99,8 @@ impl Progress {
             .map(|(_, offset)| offset)
     }
 
-    /// Whether a reader at offset `offset` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the download
-    /// must then pause to bound its memory.
+    /// Whether a reader at offset `offset` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the
+    /// download must then pause to bound its memory.
     fn must_wait_for(&self, offset: u64) -> bool {
         self.arrived_bytes.saturating_sub(offset.max(self.start())) >= RECENT_BYTES
     }
@@ -251,7 +251,8 @@ impl Arrival {
         }
     }
 
-    /// Marks the body as complete. First passes `last_chunk` to the readers: the final chunk, if it was withheld until the digest was verified.
+    /// Marks the body as complete. First passes `last_chunk` to the readers: the final chunk, if it was withheld until the digest was
+    /// verified.
     pub(crate) fn finish(&self, last_chunk: Option<Bytes>) {
         if let Some(last_chunk) = last_chunk {
             self.publish(last_chunk);
@@ -366,7 +367,7 @@ pub struct Reader {
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reader")
-            .field("at", &self.offset)
+            .field("offset", &self.offset)
             .field("end", &self.end)
             .finish_non_exhaustive()
     }
@@ -442,8 +443,8 @@ impl Reader {
             let partial_copy = progress.partial_copy.clone().filter(|_| may_copy);
             drop(progress);
             let Some(partial_copy) = partial_copy else { return Poll::Ready(Next::Elsewhere) };
-            // Read no further than `buffer_start`, where the in-memory bytes begin. The store may already have the last chunk, which readers must
-            // not see until the digest is verified.
+            // Read no further than `buffer_start`, where the in-memory bytes begin. The store may already have the last chunk, which
+            // readers must not see until the digest is verified.
             let max_len =
                 usize::try_from(COPY_BYTES.min(buffer_start - self.offset)).unwrap_or(usize::MAX);
             self.pending_read = Some(Mutex::new(partial_copy.copy(self.offset, max_len)));

@@ -172,8 +172,8 @@ fn map_io_error(
     move |source| CacheError::Io { what: operation, path: builder.path.clone(), source }
 }
 
-/// Recovers the index from the device. Rewrites the superblock if its format version is old or the journal was lost. `was_formatted` means that
-/// the device was just formatted, so missing metadata is not damage.
+/// Recovers the index from the device. Rewrites the superblock if its format version is old or the journal was lost. `was_formatted` means
+/// that the device was just formatted, so missing metadata is not damage.
 fn restore(
     device: &dyn Device,
     superblock: &mut Superblock,
@@ -236,8 +236,8 @@ fn geometry_error(error: &FormatError) -> CacheError {
     }
 }
 
-/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch_offset`. Disables direct I/O if it
-/// fails. In `is_portable` mode, skips the test and reports nothing as safe.
+/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch_offset`. Disables direct I/O if
+/// it fails. In `is_portable` mode, skips the test and reports nothing as safe.
 fn probe(
     file: &mut CacheFile,
     buffers: &LargeBufferPool,

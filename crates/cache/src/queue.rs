@@ -157,7 +157,7 @@ impl<T> Receiver<T> {
             }
         }
         state.awaits_batch = false;
-        // Leave `urgent` set while items are queued, because the receiver may leave an urgent item for its next batch.
+        // Leave `is_urgent` set while items are queued, because the receiver may leave an urgent item for its next batch.
         state.is_urgent &= !state.items.is_empty();
     }
 

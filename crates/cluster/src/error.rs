@@ -126,7 +126,8 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
-    /// Returns a closure for `map_err` that wraps an I/O error in [`ClusterError::File`]. `operation` names the failed operation, such as "open".
+    /// Returns a closure for `map_err` that wraps an I/O error in [`ClusterError::File`]. `operation` names the failed operation, such as
+    /// "open".
     pub(crate) fn file(
         operation: &'static str,
         path: impl Into<PathBuf>,

@@ -286,8 +286,8 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Whether a 404 for the path as the client spelled it (`raw_path`) also applies to all equivalent spellings. By default, this is false if
-    /// the file name contains `+`. Object stores read `+` as a space, so they may still find the file under `%2B`.
+    /// Whether a 404 for the path as the client spelled it (`raw_path`) also applies to all equivalent spellings. By default, this is false
+    /// if the file name contains `+`. Object stores read `+` as a space, so they may still find the file under `%2B`.
     fn is_unambiguous(&self, raw_path: &str) -> bool {
         !file_name(raw_path).contains('+')
     }

@@ -130,8 +130,8 @@ impl SumCheck {
     }
 }
 
-/// Mixes the checksum `slice_sum` into `group_sum`, the combined checksum of several slices. The multiplier is odd, so changing any one checksum
-/// changes the result.
+/// Mixes the checksum `slice_sum` into `group_sum`, the combined checksum of several slices. The multiplier is odd, so changing any one
+/// checksum changes the result.
 fn fold(group_sum: u32, slice_sum: u32) -> u32 {
     group_sum.wrapping_mul(0x9e37_79b1) ^ slice_sum
 }

@@ -33,11 +33,11 @@ pub fn is_part(status: StatusCode, headers: &HeaderMap) -> bool {
     }
 }
 
-/// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `request_headers` holds the request headers. Returns the
-/// expected body length if only `Content-Range` states it.
+/// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `request_headers` holds the request headers.
+/// Returns the expected body length if only `Content-Range` states it.
 ///
-/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. Set `accepts_any_partial` to accept a 206 even
-/// though the request has no `Range`. A client may have requested a range in another way, for example with a query.
+/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. Set `accepts_any_partial` to accept a 206
+/// even though the request has no `Range`. A client may have requested a range in another way, for example with a query.
 pub(crate) fn normalize_range(
     request_headers: &HeaderMap,
     head: &mut response::Parts,
@@ -97,8 +97,8 @@ pub(crate) fn content_range_of(status: StatusCode, headers: &HeaderMap) -> Optio
         .then_some(range)
 }
 
-/// Whether a 200 might really be a partial response, because its length fits the first range in the request's `Range` header (`range_header`). The
-/// only way to find out is to repeat the request without `Range`.
+/// Whether a 200 might really be a partial response, because its length fits the first range in the request's `Range` header
+/// (`range_header`). The only way to find out is to repeat the request without `Range`.
 pub(crate) fn may_be_range(
     range_header: &HeaderValue,
     status: StatusCode,

@@ -303,8 +303,8 @@ impl Proxy {
         Box::pin(check::check(&self.mirrors, request))
     }
 
-    /// Lists one page of the bucket objects under the request's path, which must end with a slash. `continuation_token` is the previous page's
-    /// continuation token. The route's origin must be a bucket, and the caller must check the client's list permission.
+    /// Lists one page of the bucket objects under the request's path, which must end with a slash. `continuation_token` is the previous
+    /// page's continuation token. The route's origin must be a bucket, and the caller must check the client's list permission.
     pub fn list_bucket<'a>(
         &'a self,
         request: &'a ProxyRequest,

@@ -74,14 +74,14 @@ impl PublicUrl {
         &self.prefix
     }
 
-    /// Returns the `ETag` for a document whose links were rewritten to this URL. It is the cached document's `ETag` (`stored_etag`) with `@URL`
-    /// appended inside the quotes.
+    /// Returns the `ETag` for a document whose links were rewritten to this URL. It is the cached document's `ETag` (`stored_etag`) with
+    /// `@URL` appended inside the quotes.
     pub(crate) fn public_etag(&self, stored_etag: &str) -> Option<String> {
         Some(format!("{}@{self}\"", stored_etag.strip_suffix('"')?))
     }
 
-    /// Converts the tags in a client's `If-None-Match` (`if_none_match`) back to those of the cached document, reversing [`Self::public_etag`].
-    /// Drops tags issued for other public URLs. Returns `None` if no tag is left.
+    /// Converts the tags in a client's `If-None-Match` (`if_none_match`) back to those of the cached document, reversing
+    /// [`Self::public_etag`]. Drops tags issued for other public URLs. Returns `None` if no tag is left.
     pub(crate) fn stored_etags(&self, if_none_match: &str) -> Option<String> {
         if if_none_match == "*" {
             return Some(if_none_match.to_owned());

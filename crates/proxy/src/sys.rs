@@ -3,7 +3,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Opens `relative_path` relative to `folder`, without following symbolic links or leaving `folder`. Returns `None` if the OS cannot enforce that.
+/// Opens `relative_path` relative to `folder`, without following symbolic links or leaving `folder`. Returns `None` if the OS cannot
+/// enforce that.
 #[cfg(target_os = "linux")]
 pub(crate) fn open_beneath(folder: &Path, relative_path: &Path) -> io::Result<Option<File>> {
     use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};

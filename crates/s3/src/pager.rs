@@ -74,7 +74,8 @@ impl<'a> Pager<'a> {
         let [lowest, highest] = [lowest, highest].map(|path| [folder.as_str(), path].concat());
         let overlaps_prefix =
             highest >= *prefix && (lowest < *prefix || lowest.starts_with(prefix));
-        // Grouping keys into common prefixes preserves their order, so all entries for this range lie between `first_entry` and `last_entry`.
+        // Grouping keys into common prefixes preserves their order, so all entries for this range lie between `first_entry` and
+        // `last_entry`.
         let first_entry = self.request.common_prefix(&lowest).unwrap_or(&lowest);
         let last_entry = self.request.common_prefix(&highest).unwrap_or(&highest);
         let fits_on_page = self.entries.len() <= *max_keys

@@ -174,9 +174,9 @@ impl Tokens {
             .collect()
     }
 
-    /// Authorizes a subscription to the event feed with the most privileged of the client's tokens. `extra_secrets` has the tokens sent outside
-    /// the `Authorization` header. Returns a permit that tracks whether the chosen token stays valid, or `None` if no token may read the
-    /// feed.
+    /// Authorizes a subscription to the event feed with the most privileged of the client's tokens. `extra_secrets` has the tokens sent
+    /// outside the `Authorization` header. Returns a permit that tracks whether the chosen token stays valid, or `None` if no token may
+    /// read the feed.
     pub(crate) fn feed_permit(
         &self,
         headers: &HeaderMap,

@@ -143,8 +143,8 @@ impl ThreadCounters {
             *sum += read(counter);
         }
         total.latency_sum_ns += read(&self.latency_sum_ns);
-        // Read `closed` before `accepted`. In the other order, a connection that opens and closes between the two reads could make the
-        // number of open connections negative.
+        // Read `connections_closed` before `connections_accepted`. In the other order, a connection that opens and closes between the two
+        // reads could make the number of open connections negative.
         total.connections_closed += read(&self.connections_closed);
         total.connections_accepted += read(&self.connections_accepted);
         let [idle, header, stalled, revoked] = &self.disconnects;

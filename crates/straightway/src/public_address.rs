@@ -10,8 +10,9 @@ use crate::state::NodeState;
 
 pub(crate) const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 
-/// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from `guessed_authority`
-/// (`HOST:PORT`), with the host replaced if the TLS certificate does not cover it. Returns `None` if the host is invalid.
+/// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from
+/// `guessed_authority` (`HOST:PORT`), with the host replaced if the TLS certificate does not cover it. Returns `None` if the host is
+/// invalid.
 pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option<PublicUrl> {
     if let Some(url) = &node.request_settings.public_url {
         return Some(url.clone());
@@ -32,8 +33,9 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
     )
 }
 
-/// Corrects a guessed `HOST:PORT`. If the certificate's `certificate_names` do not cover the host, replaces the host. Then looks up the port in
-/// `host_ports` (from `--host`), first for the new host and then for the guessed host. If neither is listed, the guessed port stays.
+/// Corrects a guessed `HOST:PORT`. If the certificate's `certificate_names` do not cover the host, replaces the host. Then looks up the
+/// port in `host_ports` (from `--host`), first for the new host and then for the guessed host. If neither is listed, the guessed port
+/// stays.
 fn correct_authority(
     guessed_authority: &str,
     certificate_names: &[String],
@@ -93,8 +95,8 @@ pub(crate) struct RequestAddress<'a> {
 }
 
 impl RequestAddress<'_> {
-    /// Returns the base URL for links in the response. `configured_url` is the configured `public_url`. Returns `None` if the request's own scheme
-    /// and host are already right.
+    /// Returns the base URL for links in the response. `configured_url` is the configured `public_url`. Returns `None` if the request's own
+    /// scheme and host are already right.
     pub(crate) fn public_url(&self, configured_url: Option<&PublicUrl>) -> Option<PublicUrl> {
         let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
         let url = match configured_url.filter(|url| self.uses(url)) {

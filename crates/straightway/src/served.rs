@@ -16,7 +16,7 @@ pub(crate) struct RouteOutcome {
 /// Holds the outcome of a connection's current request, if that request was proxied. Only one thread writes it.
 #[derive(Debug, Default)]
 pub(crate) struct ServedNote {
-    /// A [`RouteOutcome`] packed as `(how + 1) | (reason + 1) << 8 | route << 16`. The reason byte is 0 without a reason, and the whole
+    /// A [`RouteOutcome`] packed as `(served + 1) | (reason + 1) << 8 | route << 16`. The reason byte is 0 without a reason, and the whole
     /// value is 0 without a route.
     outcome: AtomicU32,
     /// How long the request waited for its origin, in nanoseconds, or 0 if it did not wait.

@@ -234,8 +234,8 @@ impl NodeState {
         self.has_cors_origins.store(has_cors_origins, Ordering::Release);
     }
 
-    /// Replaces the node's tokens and private paths with the values in `settings` and `extra_settings`. Requests that are already authorized
-    /// continue.
+    /// Replaces the node's tokens and private paths with the values in `settings` and `extra_settings`. Requests that are already
+    /// authorized continue.
     pub fn swap_tokens(&self, settings: &NodeSettings, extra_settings: &MoreSettings) {
         self.tokens.replace(&Settings::new(settings.clone(), extra_settings.clone()).live.access);
     }

@@ -118,8 +118,8 @@ impl Storage {
         Disk::builder(&storage_settings.path).block_size(storage_settings.block_size)
     }
 
-    /// Opens or creates the cache files. `spare_test` selects the objects that survive when a disk rejoins after an absence, during which it
-    /// may have missed purges. See [`DiskPolicy::spared`].
+    /// Opens or creates the cache files. `spare_test` selects the objects that survive when a disk rejoins after an absence, during which
+    /// it may have missed purges. See [`DiskPolicy::spared`].
     pub(crate) async fn open_files(
         settings: &Settings,
         observer: Arc<dyn Observer>,
@@ -559,7 +559,7 @@ impl Storage {
         &self.disk_watch
     }
 
-    /// Checks whether each cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each result.
+    /// Checks whether each cache file has been deleted, replaced or truncated. Calls `on_result(path, previous, current)` with each result.
     pub(crate) async fn check_file_presence(
         &self,
         on_result: fn(&Path, Presence, Presence),

@@ -32,8 +32,8 @@ fn reserve(port: u16) -> bool {
     is_free(port) && is_free(port + 1)
 }
 
-/// A port that is bound, but not listening. While this exists, the system gives the port to no socket that asks for a free one. A server can
-/// listen there if it sets `SO_REUSEADDR`.
+/// A port that is bound, but not listening. While this exists, the system gives the port to no socket that asks for a free one. A server
+/// can listen there if it sets `SO_REUSEADDR`.
 #[cfg(feature = "servers")]
 #[derive(Debug)]
 pub struct HeldPort {

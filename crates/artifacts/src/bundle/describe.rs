@@ -136,8 +136,8 @@ impl ArtifactReader {
         Ok((Arc::new(self.proxy.site(&route_operator, kind, None)?), record))
     }
 
-    /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also registers each stored file as a bundle
-    /// blob, and computes its SHA-256 if necessary.
+    /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also registers each stored file as a
+    /// bundle blob, and computes its SHA-256 if necessary.
     async fn describe(
         &mut self,
         site: &Arc<MirrorSite>,

@@ -83,8 +83,8 @@ pub trait ClusterLink: Debug + Send + Sync {
         entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
-    /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new_record`, or removes it for `None`. Returns `false` and
-    /// changes nothing if the record's log index differs from `expected_index`.
+    /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new_record`, or removes it for `None`. Returns
+    /// `false` and changes nothing if the record's log index differs from `expected_index`.
     fn write_record<'a>(
         &'a self,
         name: &'a str,

@@ -119,9 +119,9 @@ impl Artifacts {
 
 /// Makes the importing site accept explicitly requested content, even if that site removed the content earlier.
 ///
-/// `earlier_files` lists the files that earlier bundles delivered, each with the digests of its lock files and its bundle. The importing site uses
-/// these digests to skip content that it has removed. To prevent that, this function strips the digests of the lock files in `locked_packages`. If
-/// `with_bundle_digests` is `false`, it also strips all bundle digests.
+/// `earlier_files` lists the files that earlier bundles delivered, each with the digests of its lock files and its bundle. The importing
+/// site uses these digests to skip content that it has removed. To prevent that, this function strips the digests of the lock files in
+/// `locked_packages`. If `with_bundle_digests` is `false`, it also strips all bundle digests.
 fn force_requested_content(
     earlier_files: BTreeSet<EarlierFile>,
     locked_packages: &[LockedPackage],

@@ -114,8 +114,8 @@ impl Artifacts {
         outcome
     }
 
-    /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved_paths` files. Also returns the keys of the files whose
-    /// bodies must be in the cache at commit time.
+    /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved_paths` files. Also returns the keys of the files
+    /// whose bodies must be in the cache at commit time.
     async fn additions_for(
         &self,
         operator: &BundleOperator,

@@ -10,8 +10,8 @@ use crate::lock::{LockedPackage, OfferedFile, WheelGap};
 /// Maximum number of packages listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 10;
 
-/// Matches lock file packages against the `stored_artifacts` versions. Returns the matching versions, reduced to the needed files, and the unmatched
-/// packages, each with a reason.
+/// Matches lock file packages against the `stored_artifacts` versions. Returns the matching versions, reduced to the needed files, and the
+/// unmatched packages, each with a reason.
 pub(super) fn select<'a>(
     packages: &'a [LockedPackage],
     stored_artifacts: &[Artifact],
@@ -118,7 +118,7 @@ pub(super) fn verify(
     Ok(WheelGap::warnings(&wheel_gaps))
 }
 
-/// Returns the indices in `stored.files` of the files that `package` needs. Fails if a required file is not stored.
+/// Returns the indices in `artifact.files` of the files that `package` needs. Fails if a required file is not stored.
 fn needed_file_indices(package: &LockedPackage, artifact: &Artifact) -> Result<Vec<usize>, String> {
     let offered_files: Vec<_> =
         artifact.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();

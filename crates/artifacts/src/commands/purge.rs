@@ -141,9 +141,9 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// Runs a purge on a standalone node. `cache_purges` lists the purges for the cache. `ledger_purges` and `tagged_keys` select the files to remove
-    /// from the ledger. The ledger stays locked until the cache is purged, so that no concurrent command starts to rely on a file that is
-    /// about to be removed. Not cancel-safe.
+    /// Runs a purge on a standalone node. `cache_purges` lists the purges for the cache. `ledger_purges` and `tagged_keys` select the files
+    /// to remove from the ledger. The ledger stays locked until the cache is purged, so that no concurrent command starts to rely on a file
+    /// that is about to be removed. Not cancel-safe.
     async fn purge_standalone(
         &self,
         cache_purges: Vec<Purge>,

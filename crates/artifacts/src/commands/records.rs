@@ -86,8 +86,9 @@ impl Artifacts {
 
     /// Builds the records (file lists and metadata) of the stored versions that match `names`.
     ///
-    /// `selected_keys` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is neither
-    /// selected nor kept (protected from eviction). If `selected_keys` has no file of a model, all stored files of that model count as selected.
+    /// `selected_keys` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is
+    /// neither selected nor kept (protected from eviction). If `selected_keys` has no file of a model, all stored files of that model count
+    /// as selected.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,

@@ -335,8 +335,8 @@ impl Verification {
     }
 }
 
-/// Adds `artifacts` to `versions`, with one entry per version. An image version appears in `artifacts` once for each of its tags. Among such
-/// duplicates, an incomplete entry replaces a complete one.
+/// Adds `artifacts` to `versions`, with one entry per version. An image version appears in `artifacts` once for each of its tags. Among
+/// such duplicates, an incomplete entry replaces a complete one.
 fn add_versions(versions: &mut Versions, artifacts: Vec<Artifact>) {
     for artifact in artifacts {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());

@@ -227,8 +227,8 @@ impl ImageKeys<'_> {
     }
 
     /// Selects the platforms of a multi-platform image that were pulled. A platform counts as pulled if its layers are cached or are in
-    /// `recorded_digests`, the digests that the ledger lists for the image. A cached manifest alone is not enough, because clients also fetch
-    /// manifests just to inspect them. If no platform qualifies, returns all entries with a cached manifest.
+    /// `recorded_digests`, the digests that the ledger lists for the image. A cached manifest alone is not enough, because clients also
+    /// fetch manifests just to inspect them. If no platform qualifies, returns all entries with a cached manifest.
     fn pulled_parts<'p>(
         &self,
         parts: &'p [ImagePart],

@@ -361,9 +361,9 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(to_remove);
     }
 
-    /// Plans the removal of versions from the ledger. `to_remove` lists the cached versions to remove, and `to_retain` those to retain. A removed
-    /// version may be in the ledger without having been found in any cache. Returns the file URLs of such versions, which must be purged
-    /// too.
+    /// Plans the removal of versions from the ledger. `to_remove` lists the cached versions to remove, and `to_retain` those to retain. A
+    /// removed version may be in the ledger without having been found in any cache. Returns the file URLs of such versions, which must be
+    /// purged too.
     fn add_records(
         &mut self,
         repository: &StoredRepository,
@@ -427,8 +427,8 @@ impl RemovalPlanner<'_> {
         }
     }
 
-    /// Returns the list to which the caller should add the purge of `key`. If the whole repository is removed (`removes_repository`), keys are
-    /// grouped by prefix where possible, so that each group can become one prefix purge.
+    /// Returns the list to which the caller should add the purge of `key`. If the whole repository is removed (`removes_repository`), keys
+    /// are grouped by prefix where possible, so that each group can become one prefix purge.
     fn purges_for(
         &mut self,
         repository: &StoredRepository,

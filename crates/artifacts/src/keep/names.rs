@@ -78,7 +78,8 @@ pub(crate) fn add_removed(
 ) {
     let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
     for (id, item) in candidates {
-        // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in `to_remove`.
+        // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in
+        // `to_remove`.
         if let ItemId::Version(_, version) = id
             && name.version.as_ref().is_none_or(|requested_version| {
                 to_remove.is_empty() && **requested_version == **version

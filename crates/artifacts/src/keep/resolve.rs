@@ -45,8 +45,8 @@ struct Contents<'a> {
     by_stem: HashMap<String, StemContent>,
 }
 
-/// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks up
-/// which files are stored.
+/// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks
+/// up which files are stored.
 pub(crate) async fn resolve(
     keeps: Option<&Keeps>,
     routes: &Routes,

@@ -438,7 +438,8 @@ impl Keeps {
             })
     }
 
-    /// Returns the next eviction-protected version or path in `selection` after the ID `previous_id`, or the first one if `previous_id` is `None`.
+    /// Returns the next eviction-protected version or path in `selection` after the ID `previous_id`, or the first one if `previous_id` is
+    /// `None`.
     pub(super) fn next_held_item(
         &self,
         selection: &ItemSelection,

@@ -190,8 +190,8 @@ impl MemberLedger<'_> {
     }
 
     async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
-        // Read `doubt_marker`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so the
-        // wait then covers that installation.
+        // Read `doubt_marker`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so
+        // the wait then covers that installation.
         let doubt_marker = self.copy.storage.responses.doubt();
         self.await_log().await?;
         if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {

@@ -112,8 +112,8 @@ impl Discarder<'_> {
             .await;
     }
 
-    /// Awaits `purge_future`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated both
-    /// before and after, because a revalidation that starts during the purge could restore a purged response.
+    /// Awaits `purge_future`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated
+    /// both before and after, because a revalidation that starts during the purge could restore a purged response.
     async fn with_invalidation(&self, purges: &[Purge], purge_future: impl Future<Output = ()>) {
         self.invalidate_in_flight(purges);
         purge_future.await;

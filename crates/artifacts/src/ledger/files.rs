@@ -18,8 +18,8 @@ pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool
     }
 }
 
-/// Converts `typed_name`, an artifact name as the user wrote it, into the [`Owner`] on whose behalf the version is kept. Normalizes the name, so
-/// that all spellings of a branch or tag give the same owner.
+/// Converts `typed_name`, an artifact name as the user wrote it, into the [`Owner`] on whose behalf the version is kept. Normalizes the
+/// name, so that all spellings of a branch or tag give the same owner.
 pub(crate) fn tag_owner(typed_name: &str) -> Owner {
     let Ok(mut name) = typed_name.parse::<ArtifactName>() else {
         return Owner::Name(typed_name.into());

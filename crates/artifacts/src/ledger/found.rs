@@ -67,8 +67,8 @@ impl FoundKeeps {
         self.ledger_from(replay(&self.records))
     }
 
-    /// Builds the startup ledger from `replay_result`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps. Returns
-    /// `None` if a newer release wrote the ledger.
+    /// Builds the startup ledger from `replay_result`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps.
+    /// Returns `None` if a newer release wrote the ledger.
     pub(super) fn ledger_from(&self, replay_result: Replayed) -> Option<FoundLedger> {
         let (mut ledger, mut source, pending_discards) = match replay_result {
             Ok(Some((ledger, pending_discards))) => (ledger, LedgerSource::Store, pending_discards),

@@ -489,8 +489,8 @@ impl SiteLedger {
         self.copy.may_have_own_names() || self.is_behind()
     }
 
-    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `mirror_filter`. Errs
-    /// towards `true` if the ledger is out of date or damaged.
+    /// Whether `repository` may be a model imported from a local folder. Only considers the mirrors that pass the filter `mirror_filter`.
+    /// Errs towards `true` if the ledger is out of date or damaged.
     pub(crate) async fn may_be_own_name(
         &self,
         repository: &str,

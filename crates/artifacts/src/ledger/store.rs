@@ -346,9 +346,9 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Whether replacing the stored changes with a new snapshot would save enough space. `stored_size` is the ledger's current `stored_size()`.
-    /// Set `has_lease` while a command is running. That raises the threshold, because the command's changes would soon outdate a new
-    /// snapshot.
+    /// Whether replacing the stored changes with a new snapshot would save enough space. `stored_size` is the ledger's current
+    /// `stored_size()`. Set `has_lease` while a command is running. That raises the threshold, because the command's changes would soon
+    /// outdate a new snapshot.
     pub(super) fn should_compact(&self, stored_size: usize, has_lease: bool) -> bool {
         let stored_bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
         let snapshot_bytes = |stored_size: usize| self.head.unit_bytes * (stored_size as u64 + 1);
@@ -371,9 +371,9 @@ impl LedgerStore {
         self.write_head(head).await.map(|()| next_run)
     }
 
-    /// Finishes a compaction: `snapshot` replaces all records that were written before the compaction began. `cut_point` marks that point, and is
-    /// the value that `begin_compaction` returned. If the whole ledger was rewritten in the meantime, `snapshot` is obsolete and is deleted
-    /// instead.
+    /// Finishes a compaction: `snapshot` replaces all records that were written before the compaction began. `cut_point` marks that point,
+    /// and is the value that `begin_compaction` returned. If the whole ledger was rewritten in the meantime, `snapshot` is obsolete and is
+    /// deleted instead.
     pub(super) async fn finish_compaction(
         &mut self,
         snapshot: PieceRun,
@@ -472,8 +472,8 @@ impl PieceRun {
         }
     }
 
-    /// Decodes the stored record `content` into the start of `buffer`. Returns the decoded length, or `None` if the record is corrupt or does
-    /// not fit.
+    /// Decodes the stored record `content` into the start of `buffer`. Returns the decoded length, or `None` if the record is corrupt or
+    /// does not fit.
     fn decode(&self, content: &[u8], buffer: &mut [u8]) -> Option<usize> {
         if self.is_compressed {
             return lz4_flex::decompress_into(content, buffer).ok();
@@ -501,8 +501,8 @@ impl PieceRun {
     }
 }
 
-/// Returns the ratio of a snapshot's length in bytes to `stored_size`, the ledger's `stored_size()`. The ratio is used to estimate the length of
-/// later snapshots. It has a lower bound, because a nearly empty ledger would give too small an estimate.
+/// Returns the ratio of a snapshot's length in bytes to `stored_size`, the ledger's `stored_size()`. The ratio is used to estimate the
+/// length of later snapshots. It has a lower bound, because a nearly empty ledger would give too small an estimate.
 fn snapshot_bytes_per_unit(snapshot_bytes: u64, stored_size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (stored_size as u64 + 1)).max(MIN_UNIT_BYTES)

@@ -241,8 +241,8 @@ impl LockedPackage {
         Ok(offered.iter().map(is_selected).collect())
     }
 
-    /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every target
-    /// machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
+    /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every
+    /// target machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
     pub(crate) fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
             !machine.is_any_platform()

@@ -54,7 +54,8 @@ fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, Strin
     })
 }
 
-/// Formats the message for an error at the byte offset `offset`. Gives the line number but not the line's text, which may contain a password.
+/// Formats the message for an error at the byte offset `offset`. Gives the line number but not the line's text, which may contain a
+/// password.
 fn format_error_at(text: &str, offset: usize, message: &str) -> String {
     let line_number = text.get(..offset).unwrap_or_default().split('\n').count();
     format!("line {line_number}: {message:.200}; make the lock again")

@@ -311,8 +311,8 @@ impl VoterLoad<'_> {
             .fold(0, |mask, index| mask | 1 << index)
     }
 
-    /// Assigns voters to each extent (byte range) of a file until the extent has `replica_count` replicas, as far as space allows. Ignores voters
-    /// whose reachability is worse than `worst_presence`.
+    /// Assigns voters to each extent (byte range) of a file until the extent has `replica_count` replicas, as far as space allows. Ignores
+    /// voters whose reachability is worse than `worst_presence`.
     fn assign_replicas(
         &mut self,
         stem: &str,

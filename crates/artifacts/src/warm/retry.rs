@@ -40,8 +40,8 @@ impl RetryState {
         }
     }
 
-    /// Returns the delay before the next attempt, given that `retry_count` retries have been made. Returns `None` if the request succeeded or
-    /// should not be retried.
+    /// Returns the delay before the next attempt, given that `retry_count` retries have been made. Returns `None` if the request succeeded
+    /// or should not be retried.
     fn next_delay(&self, error: Option<&WarmError>, retry_count: usize) -> Option<Duration> {
         let requested_delay = match error {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,

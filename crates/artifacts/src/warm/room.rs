@@ -92,8 +92,8 @@ impl CacheRooms {
         Err(WarmError::unusable(path, reason))
     }
 
-    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `total_bytes` is the total size of all files being warmed,
-    /// and `is_for_keep` says whether `--keep` was given.
+    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `total_bytes` is the total size of all files being
+    /// warmed, and `is_for_keep` says whether `--keep` was given.
     pub(super) fn explain_missing(
         &self,
         reason: Option<Reason>,

@@ -460,8 +460,8 @@ impl<'a> Warming<'a> {
         targets.iter().any(|index| !self.targets[*index].is_abandoned.load(Relaxed))
     }
 
-    /// Marks `targets` as failed, and reports `error` unless all of them had already failed. With `should_abandon`, also stops further requests
-    /// for them.
+    /// Marks `targets` as failed, and reports `error` unless all of them had already failed. With `should_abandon`, also stops further
+    /// requests for them.
     fn fail(&self, targets: &[usize], error: &WarmError, should_abandon: bool) {
         let mut is_new_failure = false;
         for state in targets.iter().map(|index| &self.targets[*index]) {

@@ -5,8 +5,9 @@ use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last `period`,
-    /// all its live bytes count. Segments that hold eviction-protected objects are skipped, because [`Self::kept_bytes`] counts them.
+    /// Estimates the working set in bytes, by scanning all segments (the units of eviction). If a segment had a hit within the last
+    /// `period`, all its live bytes count. Segments that hold eviction-protected objects are skipped, because [`Self::kept_bytes`] counts
+    /// them.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, period: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;

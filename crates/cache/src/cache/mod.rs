@@ -238,7 +238,8 @@ impl RawDiskCache {
         self.0.engine.reads.open(key).await
     }
 
-    /// Reopens an object from `saved_meta`, the metadata saved when it was last opened. Works like [`Self::open_expired`], but is synchronous.
+    /// Reopens an object from `saved_meta`, the metadata saved when it was last opened. Works like [`Self::open_expired`], but is
+    /// synchronous.
     ///
     /// Returns `None` if the object is no longer the current version of its key, or if a disk read is needed first. The caller should then
     /// open the key as usual.

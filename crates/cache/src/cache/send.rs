@@ -48,8 +48,8 @@ impl RawDiskCache {
     /// are sent only after their checksums are verified. Verification needs the object that owns the pages, which must be `object` or have
     /// been registered by [`Object::lend`].
     ///
-    /// If `read_path` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `read_path` is [`ReadPath::Pread`], this
-    /// method chooses: it sends long runs of cached bytes zero-copy, and records them in the statistics.
+    /// If `read_path` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `read_path` is
+    /// [`ReadPath::Pread`], this method chooses: it sends long runs of cached bytes zero-copy, and records them in the statistics.
     ///
     /// # Errors
     /// As for [`Self::try_send`].
@@ -144,8 +144,8 @@ impl RawDiskCache {
     }
 
     /// Sends `slices` to `socket` without waiting, and returns the number of bytes sent, which may be short. Slices of the memory-mapped
-    /// cache file go through `sendfile` if `read_path` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel copies
-    /// them; they are never read in user space.
+    /// cache file go through `sendfile` if `read_path` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel
+    /// copies them; they are never read in user space.
     ///
     /// If the range from [`Self::next_part`] is not in the page cache, this call waits for the disk and sends unverified bytes. So check
     /// [`Object::is_in_memory`] first. Outside Linux, the call may also wait on a blocking socket.
@@ -164,8 +164,8 @@ impl RawDiskCache {
         self.send_detecting_disk_wait(socket, slices, (index, range), read_path)
     }
 
-    /// Sends `slices` up to and including the first memory-mapped slice, whose index and file range are in `first_mapped`. The write may be short.
-    /// If the send blocks on the disk, that is counted in the statistics.
+    /// Sends `slices` up to and including the first memory-mapped slice, whose index and file range are in `first_mapped`. The write may be
+    /// short. If the send blocks on the disk, that is counted in the statistics.
     fn send_detecting_disk_wait(
         &self,
         socket: BorrowedFd<'_>,

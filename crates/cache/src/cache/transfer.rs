@@ -154,8 +154,8 @@ impl<'a> SocketTransfer<'a> {
         }
     }
 
-    /// Sends a prefix of `bytes` by the method `read_path`, and returns the number of bytes sent. Fails with [`io::ErrorKind::WouldBlock`] if the
-    /// send buffer is full, even on a blocking socket.
+    /// Sends a prefix of `bytes` by the method `read_path`, and returns the number of bytes sent. Fails with [`io::ErrorKind::WouldBlock`]
+    /// if the send buffer is full, even on a blocking socket.
     fn send(&self, bytes: &[u8], read_path: ReadPath) -> io::Result<usize> {
         let send = |bytes| self.cache.try_send(self.socket, &[IoSlice::new(bytes)], read_path);
         if !may_wait(self.socket, read_path == ReadPath::Sendfile)? {

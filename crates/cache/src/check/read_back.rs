@@ -256,8 +256,8 @@ impl<'a> ExtentReader<'a> {
         if is_intact { Ok(range) } else { Err(StepFailure::Damaged) }
     }
 
-    /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `read_ahead_end`, so that a bad sector in the next object does not
-    /// count as damage to this object.
+    /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `read_ahead_end`, so that a bad sector in the next object
+    /// does not count as damage to this object.
     fn read_range(&mut self, range: Range<u64>, read_ahead_end: u64) -> Result<&[u8], StepFailure> {
         let to_index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         if range.start < self.buffer_offset

@@ -327,8 +327,8 @@ impl CacheFile {
         page_cache::will_need(&self.buffered, offset, len);
     }
 
-    /// Loads `range` into the page cache by reading the enclosing 2 MiB at `folio_offset` as one folio (a large page). Blocks. Returns `true` on
-    /// success.
+    /// Loads `range` into the page cache by reading the enclosing 2 MiB at `folio_offset` as one folio (a large page). Blocks. Returns
+    /// `true` on success.
     ///
     /// A later write to any byte of the folio evicts the whole folio from the page cache.
     pub(crate) fn read_folio(&self, folio_offset: u64, range: FileRange) -> bool {

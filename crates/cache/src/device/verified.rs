@@ -176,8 +176,8 @@ impl VerifiedPages {
         })
     }
 
-    /// Marks pages of page table `table_number` as unverified if the kernel has unmapped them. Marks all its pages as unverified if the scan
-    /// fails or another process may have written to the file.
+    /// Marks pages of page table `table_number` as unverified if the kernel has unmapped them. Marks all its pages as unverified if the
+    /// scan fails or another process may have written to the file.
     fn clear_dropped(&self, table_number: usize, table: &VerifiedBits) {
         let clear = |words: &[AtomicU64]| {
             for word in words {
@@ -204,7 +204,7 @@ impl VerifiedPages {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }
 
-    /// Calls `found(address, is_mapped)` for each page in the file range `range`. Returns `false` if the scan failed.
+    /// Calls `visit(address, is_mapped)` for each page in the file range `range`. Returns `false` if the scan failed.
     fn scan(&self, range: &Range<usize>, visit: impl FnMut(usize, bool)) -> bool {
         self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, visit).is_ok())
     }

@@ -156,8 +156,8 @@ impl DiskWatch {
     }
 }
 
-/// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest_age` is the age of the oldest pending
-/// operation. Zero means give up.
+/// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest_age` is the age of the oldest
+/// pending operation. Zero means give up.
 fn time_left(waited: Duration, oldest_age: Duration, timeout: Duration) -> Duration {
     let until_stalled =
         timeout.saturating_sub(oldest_age).max(MIN_DISK_WAIT.saturating_sub(waited));

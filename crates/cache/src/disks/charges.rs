@@ -25,8 +25,8 @@ pub(super) struct DiskCharge {
 }
 
 impl DiskCharge {
-    /// Computes one disk's initial share of the space that a [`Keep`] reserves. `requested_bytes` maps each key prefix to the bytes to reserve. For
-    /// each prefix, the share is the number of bytes that the disk already stores, up to the wanted amount.
+    /// Computes one disk's initial share of the space that a [`Keep`] reserves. `requested_bytes` maps each key prefix to the bytes to
+    /// reserve. For each prefix, the share is the number of bytes that the disk already stores, up to the wanted amount.
     pub(super) async fn measure(
         slot: &DiskSlot,
         requested_bytes: &StemBytes,
@@ -79,8 +79,8 @@ pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     stems
 }
 
-/// Reserves space on `disks` for data that is not stored yet, and returns whether it all fits. `requested_bytes` gives the total bytes for each key
-/// prefix. Bytes that do not fit are reserved anyway if `charges_excess` is true.
+/// Reserves space on `disks` for data that is not stored yet, and returns whether it all fits. `requested_bytes` gives the total bytes for
+/// each key prefix. Bytes that do not fit are reserved anyway if `charges_excess` is true.
 pub(super) fn distribute_unstored(
     disks: &mut [DiskCharge],
     requested_bytes: &StemBytes,

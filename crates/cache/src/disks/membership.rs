@@ -40,8 +40,8 @@ impl Disks {
     /// Opens several disks as one cache. A disk that missed changes while it was absent loses all objects that are not protected from
     /// eviction. Missing or failing disks are skipped, as long as one disk works.
     ///
-    /// Each disk stores the list of member disks, and the file at `roster_path` holds an extra copy. That copy reveals an outdated disk even if
-    /// no other disk is present. The returned `bool` is true if the first disk is the same as in the previous run.
+    /// Each disk stores the list of member disks, and the file at `roster_path` holds an extra copy. That copy reveals an outdated disk
+    /// even if no other disk is present. The returned `bool` is true if the first disk is the same as in the previous run.
     ///
     /// # Errors
     /// [`CacheError::OtherCache`] if a disk belongs to another cache, and [`CacheError::KeepsAtStake`] if starting would put kept objects
@@ -353,8 +353,8 @@ pub(super) fn format_with_source(error: &CacheError) -> String {
     }
 }
 
-/// Writes the merged list of member disks to each returning disk, meaning a disk in `found_disks` that had left the set. Call this before erasing
-/// any disk, because the disk to be erased may hold the only record that another disk had left.
+/// Writes the merged list of member disks to each returning disk, meaning a disk in `found_disks` that had left the set. Call this before
+/// erasing any disk, because the disk to be erased may hold the only record that another disk had left.
 async fn write_roster_to_departed(found_disks: &[FoundDisk], merged_roster: &Roster) {
     let departed = found_disks.iter().filter(|disk| merged_roster.departed.contains(&disk.slot.id));
     let next_roster =
@@ -364,8 +364,8 @@ async fn write_roster_to_departed(found_disks: &[FoundDisk], merged_roster: &Ros
     drop(join_all(work).await);
 }
 
-/// Removes stale objects from each disk whose flag in `is_outdated` is set, and copies the current eviction protection records to all disks.
-/// Returns the usable disks in their original order, and adds failing disks to `faults`.
+/// Removes stale objects from each disk whose flag in `is_outdated` is set, and copies the current eviction protection records to all
+/// disks. Returns the usable disks in their original order, and adds failing disks to `faults`.
 async fn bring_up_to_date(
     found_disks: Vec<FoundDisk>,
     is_outdated: &[bool],

@@ -180,7 +180,7 @@ impl Disks {
         ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
-    /// Durably removes `key` from all disks except `placed.home`.
+    /// Durably removes `key` from all disks except `placement.home`.
     async fn remove_from_others(
         &self,
         key: &str,
@@ -223,8 +223,8 @@ impl Disks {
         self.highest_ranked(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
-    /// Finds the disk whose index has the key of `saved_meta`, a previously opened object. Does not check whether the object was purged, because
-    /// a disk's purge rules apply only to that disk's objects.
+    /// Finds the disk whose index has the key of `saved_meta`, a previously opened object. Does not check whether the object was purged,
+    /// because a disk's purge rules apply only to that disk's objects.
     fn slot_of(&self, saved_meta: &Known) -> Option<&DiskSlot> {
         self.active().find(|slot| slot.catalog().index.find(saved_meta.0.hash).is_some())
     }

@@ -63,8 +63,8 @@ impl PendingPurges {
         })
     }
 
-    /// Records that the disk `observer_id` has applied the purge `scope`. Returns `true` if it was the last disk to do so, or if the purge is no
-    /// longer tracked because its caller stopped waiting.
+    /// Records that the disk `observer_id` has applied the purge `scope`. Returns `true` if it was the last disk to do so, or if the purge
+    /// is no longer tracked because its caller stopped waiting.
     fn mark_applied(&self, observer_id: u64, scope: &Purge) -> bool {
         let mut in_progress = self.in_progress.lock();
         let entry = in_progress

@@ -101,8 +101,8 @@ pub(super) async fn read_keeps(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, Cache
     Ok(keeps.into_values().collect())
 }
 
-/// Returns whether `slot` has a newer version of `key` than all `other_disks`. Removes the older versions that it finds on `other_disks`, such as
-/// backup copies or leftovers on another returning disk.
+/// Returns whether `slot` has a newer version of `key` than all `other_disks`. Removes the older versions that it finds on `other_disks`,
+/// such as backup copies or leftovers on another returning disk.
 async fn supersede_older_copies(
     slot: &DiskSlot,
     other_disks: &[&DiskSlot],

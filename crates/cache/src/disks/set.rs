@@ -271,8 +271,8 @@ impl Disks {
         self.active().filter(|slot| predicate(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
     }
 
-    /// Returns the disk with the highest placement score for `key` among the bit mask `holder_mask`. If `holder_mask` is 0, chooses among all disks
-    /// in use.
+    /// Returns the disk with the highest placement score for `key` among the bit mask `holder_mask`. If `holder_mask` is 0, chooses among
+    /// all disks in use.
     pub(super) fn home_disk(&self, key: &str, holder_mask: u64) -> &DiskSlot {
         let mask = if holder_mask == 0 { self.arrangement() } else { holder_mask };
         let mut slots = self.slots_in(mask);

@@ -20,7 +20,7 @@ pub struct DiskReport {
     pub fault: Option<String>,
     /// Whether the cache file was still at its path and untruncated at the last [`Disks::look_for_files`].
     pub presence: Presence,
-    /// Whether a disk operation has been pending for at least the `stall` timeout passed to [`Disks::reports`].
+    /// Whether a disk operation has been pending for at least the `stall_timeout` timeout passed to [`Disks::reports`].
     pub is_stalled: bool,
     /// The statistics of this disk alone.
     pub stats: CacheStats,
@@ -126,7 +126,7 @@ impl Disks {
         active_reports.chain(absent).collect()
     }
 
-    /// Checks whether each disk's cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each
+    /// Checks whether each disk's cache file has been deleted, replaced or truncated. Calls `report(path, previous, current)` with each
     /// result.
     pub async fn look_for_files(
         &self,

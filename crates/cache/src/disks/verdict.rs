@@ -23,9 +23,9 @@ impl RosterEvidence<'_> {
         self.merged_roster.departed.contains(&disk.slot.id)
     }
 
-    /// Whether the disks in `found_disks` belong to the same cache as the previous run's disks. True if a found disk was used in that run. Also
-    /// true if a found disk is up to date and its membership list names a disk of that run. The second case covers a disk that got a new ID
-    /// while the node used another data directory.
+    /// Whether the disks in `found_disks` belong to the same cache as the previous run's disks. True if a found disk was used in that run.
+    /// Also true if a found disk is up to date and its membership list names a disk of that run. The second case covers a disk that got a
+    /// new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found_disks: &[FoundDisk]) -> bool {
         let is_successor = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
@@ -36,8 +36,8 @@ impl RosterEvidence<'_> {
     }
 
     /// Chooses the reference disk, whose membership list decides which other disks belong to the cache. Prefers a member from the previous
-    /// run, then a disk with objects protected from eviction, then the disk that lists the most other disks in `found_disks`. Empty and departed
-    /// disks are never chosen.
+    /// run, then a disk with objects protected from eviction, then the disk that lists the most other disks in `found_disks`. Empty and
+    /// departed disks are never chosen.
     pub(super) fn choose_anchor<'a>(&self, found_disks: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let candidates = found_disks
             .iter()
@@ -67,9 +67,9 @@ impl RosterEvidence<'_> {
         found_disks.iter().enumerate().map(is_outdated).collect()
     }
 
-    /// Reads the valid [`Keep`] records (protections from eviction) from the disks in `found_disks`. Fails if the disks were used separately and
-    /// their records differ. Also fails if a disk has returned after an absence, and the previous run's disks, which are needed to check
-    /// its records, are missing.
+    /// Reads the valid [`Keep`] records (protections from eviction) from the disks in `found_disks`. Fails if the disks were used
+    /// separately and their records differ. Also fails if a disk has returned after an absence, and the previous run's disks, which are
+    /// needed to check its records, are missing.
     pub(super) async fn resolve_keeps(
         &self,
         found_disks: &[FoundDisk],
@@ -111,9 +111,9 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether `disk` has every change that is on `departed_disk`, a disk that has left the cache. This requires that `disk` lists `departed_disk` as a current
-/// or former member. If `departed_disk` records the departure of another disk that `disk` still lists as a member, then `departed_disk` and `disk` were used
-/// separately, and the result is `false`.
+/// Whether `disk` has every change that is on `departed_disk`, a disk that has left the cache. This requires that `disk` lists
+/// `departed_disk` as a current or former member. If `departed_disk` records the departure of another disk that `disk` still lists as a
+/// member, then `departed_disk` and `disk` were used separately, and the result is `false`.
 fn has_all_changes_of(disk: &FoundDisk, departed_disk: &FoundDisk) -> bool {
     let mut departed_ids = departed_disk.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

@@ -40,7 +40,7 @@ impl DiskWalk {
         self.cursor
     }
 
-    /// Returns the index in `walks` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
+    /// Returns the index in `iterators` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
     fn lowest_hash_walk(&mut self) -> Option<usize> {
         let iterators = self.iterators.iter_mut().enumerate();
         iterators

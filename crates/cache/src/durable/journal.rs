@@ -81,8 +81,8 @@ impl Journal {
         self.head.store(head, Ordering::Release);
     }
 
-    /// Records that checkpoint `number`, whose replay begins at journal block `replay_start`, is durable. Journal blocks from before the previous
-    /// checkpoint can now be reused.
+    /// Records that checkpoint `number`, whose replay begins at journal block `replay_start`, is durable. Journal blocks from before the
+    /// previous checkpoint can now be reused.
     pub(crate) fn mark_checkpointed(&self, number: u64, replay_start: u64) {
         let mut retention = self.retention.lock();
         retention.checkpoint_number = number;
@@ -127,8 +127,8 @@ impl Journal {
         self.retention_changed.notify_all();
     }
 
-    /// Waits until the journal, a ring buffer of `ring_blocks` blocks, has room for `blocks` more. Checkpoints free journal space, so one is
-    /// requested early to make waiting rare. Fails after [`FULL_JOURNAL_TIMEOUT`].
+    /// Waits until the journal, a ring buffer of `ring_blocks` blocks, has room for `blocks` more. Checkpoints free journal space, so one
+    /// is requested early to make waiting rare. Fails after [`FULL_JOURNAL_TIMEOUT`].
     pub(crate) fn wait_for_space(&self, blocks: u64, ring_blocks: u64) -> io::Result<()> {
         let deadline = Instant::now() + FULL_JOURNAL_TIMEOUT;
         let mut retention = self.retention.lock();

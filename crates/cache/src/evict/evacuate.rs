@@ -152,8 +152,8 @@ impl<'a> Evacuator<'a> {
         Ok(Some(Copied { hash, from, to, held_space, owner_hash: owner }))
     }
 
-    /// Whether the object stored at `location` has expired. If `location` holds only one part of a large object, checks that large object instead. An
-    /// expired large object is also removed from the index.
+    /// Whether the object stored at `location` has expired. If `location` holds only one part of a large object, checks that large object
+    /// instead. An expired large object is also removed from the index.
     fn has_expired(&self, description: &Description, location: Location) -> bool {
         let is_expired = |description: &Description| {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())
@@ -175,8 +175,8 @@ impl<'a> Evacuator<'a> {
     }
 }
 
-/// Copies a large extent (header and body) from file offset `source_offset` into the reserved space `held_space`. Updates the segment sequence number in
-/// the copy's header.
+/// Copies a large extent (header and body) from file offset `source_offset` into the reserved space `held_space`. Updates the segment
+/// sequence number in the copy's header.
 fn copy_large(
     eviction: &EvictionContext,
     source_offset: u64,

@@ -192,8 +192,9 @@ impl<'a> KeptSegments<'a> {
         map.contents.note_changed(first_region);
     }
 
-    /// Makes a protected segment evictable by moving it to the probation queue, where eviction normally begins. `first_region` is the index of
-    /// the segment's first region. Used when the segment's objects have lost their protection, or are mixed with too many ordinary objects.
+    /// Makes a protected segment evictable by moving it to the probation queue, where eviction normally begins. `first_region` is the index
+    /// of the segment's first region. Used when the segment's objects have lost their protection, or are mixed with too many ordinary
+    /// objects.
     pub(super) fn demote(&self, first_region: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) =

@@ -99,8 +99,8 @@ pub fn victims(
     victims(&mut idle_segments.iter(), Reason::Oldest)
 }
 
-/// Sorts `candidates` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth of
-/// the `total_regions` regions. Within each queue, the oldest segment comes first.
+/// Sorts `candidates` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth
+/// of the `total_regions` regions. Within each queue, the oldest segment comes first.
 fn sort_by_eviction_order(
     candidates: &mut [&SegmentView],
     all_segments: &[SegmentView],

@@ -278,8 +278,8 @@ impl<'a> Reclaimer<'a> {
         self.empty_segments(turns, false)
     }
 
-    /// Starts to evict the given segments, even if their objects were recently used. `first_regions` identifies each segment by its first region.
-    /// Skips segments that are full of unevictable objects.
+    /// Starts to evict the given segments, even if their objects were recently used. `first_regions` identifies each segment by its first
+    /// region. Skips segments that are full of unevictable objects.
     fn begin_evictions(&mut self, first_regions: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
         let turns = first_regions

@@ -57,8 +57,8 @@ struct Candidate<'a> {
 }
 
 impl<'a> SegmentTurn<'a> {
-    /// Starts to evict the segment that begins at region `first_region`, and marks it as draining. Returns `None` if the segment is gone, open
-    /// for writing or already draining.
+    /// Starts to evict the segment that begins at region `first_region`, and marks it as draining. Returns `None` if the segment is gone,
+    /// open for writing or already draining.
     pub(super) fn begin(eviction: &'a EvictionContext, first_region: u32) -> Option<Self> {
         let catalog = &eviction.catalog;
         let mut space = catalog.segments.space.lock();

@@ -39,7 +39,8 @@ pub(crate) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Starts journal block number `seq`. `last_flushed_block` is the highest block known to be flushed, which lets recovery detect lost blocks.
+    /// Starts journal block number `seq`. `last_flushed_block` is the highest block known to be flushed, which lets recovery detect lost
+    /// blocks.
     pub(crate) fn new(epoch: u64, seq: u64, last_flushed_block: u64) -> Self {
         Self {
             block: Box::new([0; BLOCK]),

@@ -59,7 +59,8 @@ impl DividedBody {
 /// The length in bytes of a body part's internal [`key`].
 const KEY_BYTES: usize = 1 + 16 + 8;
 
-/// Builds the internal key for part number `part` of the body with ID `body_id`. It begins with NUL, so it cannot collide with a client's key.
+/// Builds the internal key for part number `part` of the body with ID `body_id`. It begins with NUL, so it cannot collide with a client's
+/// key.
 pub(crate) fn key(body_id: u64, part: u64) -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
     let digit =

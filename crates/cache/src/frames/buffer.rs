@@ -77,8 +77,8 @@ impl BodyBuffer {
 }
 
 impl FrameCache {
-    /// Allocates a buffer that receives a body directly into this cache, starting at body offset `offset`. `remaining` is the number of remaining
-    /// bytes, if known. Returns `None` if the body is short, `offset` is not a multiple of 2 MiB, or memory is scarce.
+    /// Allocates a buffer that receives a body directly into this cache, starting at body offset `offset`. `remaining` is the number of
+    /// remaining bytes, if known. Returns `None` if the body is short, `offset` is not a multiple of 2 MiB, or memory is scarce.
     pub(crate) fn allocate_buffer(
         &self,
         offset: u64,

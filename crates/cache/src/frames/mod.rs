@@ -130,8 +130,8 @@ impl FrameCache {
         arena.trim(limit);
     }
 
-    /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `requested_frames` frames. Returns `None`
-    /// if both attempts failed.
+    /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `requested_frames` frames.
+    /// Returns `None` if both attempts failed.
     fn reserve(&self, requested_frames: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);

@@ -61,8 +61,8 @@ impl UseHistory {
         }
     }
 
-    /// Grows the eviction history to suit a RAM cache of `frame_count` 2 MiB blocks. `window_count` is the number of cached body pieces. Growing
-    /// clears the history, so the size is rounded up to a power of two to make growing rare.
+    /// Grows the eviction history to suit a RAM cache of `frame_count` 2 MiB blocks. `window_count` is the number of cached body pieces.
+    /// Growing clears the history, so the size is rounded up to a power of two to make growing rare.
     pub(super) fn grow_for(&mut self, frame_count: usize, window_count: usize) {
         self.window_count = window_count;
         let slot_count = (frame_count * GHOSTS_PER_FRAME).next_power_of_two();

@@ -119,7 +119,7 @@ impl Shared {
     }
 }
 
-/// Removes a cancelled wait from [`Shared::waiting`].
+/// Removes a cancelled wait from [`Shared::waiters`].
 struct Entry<'a> {
     shared: &'a Shared,
     token: Token,

@@ -30,7 +30,8 @@ pub(crate) struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// Creates an empty key index. `stored_count` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a crash.
+    /// Creates an empty key index. `stored_count` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a
+    /// crash.
     ///
     /// The on-disk key index counts as complete only if it was saved with the same counter value. After a crash the counter restarts at a
     /// random value, so that the values differ and the index is rebuilt.

@@ -15,8 +15,8 @@ const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 /// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
 ///
 /// If most keys are obsolete, all runs are merged. If such a full merge removed less than a quarter of the entries, pass the number of
-/// remaining entries as `futile_merge_names`. Otherwise pass 0. To avoid repeating useless work, the next full merge waits until the index exceeds
-/// `1.5 * fruitless` entries.
+/// remaining entries as `futile_merge_names`. Otherwise pass 0. To avoid repeating useless work, the next full merge waits until the index
+/// exceeds `1.5 * futile_merge_names` entries.
 pub(super) fn next_merge(
     sizes: &[RunSize],
     object_count: u64,
@@ -45,8 +45,8 @@ fn size_tier(size: RunSize) -> u32 {
     (size.names() / base_size).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |tier| tier + 1)
 }
 
-/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `object_count`. Replacing an object
-/// leaves its old tag entries behind. A merge cannot detect them, because only the object's header lists its current tags.
+/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `object_count`. Replacing an
+/// object leaves its old tag entries behind. A merge cannot detect them, because only the object's header lists its current tags.
 pub(super) fn has_stale_tags(size: RunSize, object_count: u64) -> bool {
     size.names() > 2 * MAX_NAMES_PER_OBJECT * object_count + TOLERATED_STALE_NAMES
 }

@@ -179,7 +179,7 @@ impl RunWriter {
     }
 }
 
-/// Returns a short key that separates two adjacent blocks: the shortest prefix `p` of `name` with `before < p <= name`. For example,
+/// Returns a short key that separates two adjacent blocks: the shortest prefix `p` of `name` with `previous < p <= name`. For example,
 /// `apple` and `apricot` give `apr`.
 fn separator<'a>(previous: &[u8], name: &'a [u8]) -> &'a [u8] {
     let prefix_len = previous.iter().zip(name).take_while(|(a, b)| a == b).count();

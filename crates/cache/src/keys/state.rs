@@ -71,8 +71,8 @@ impl KeyIndexState {
         }
     }
 
-    /// Installs the sorted runs loaded at startup. `stored_count` is the startup value of a counter that increases with each stored object. If
-    /// the runs were saved at a different value, they may lack keys, so the key index is marked as incomplete.
+    /// Installs the sorted runs loaded at startup. `stored_count` is the startup value of a counter that increases with each stored object.
+    /// If the runs were saved at a different value, they may lack keys, so the key index is marked as incomplete.
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored_count: u64) {
         if loaded.missing_since != MissingSince::Stored(stored_count) {
             // Assume that any object may be missing. The counter restarts at a random value after a crash, so the difference says nothing.

@@ -150,8 +150,8 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(true)
     }
 
-    /// Writes the memtable `memtable` to disk as a sorted run. Returns `None` if `memtable` is empty. Keys of removed objects are not filtered out,
-    /// because few recently stored objects have been removed.
+    /// Writes the memtable `memtable` to disk as a sorted run. Returns `None` if `memtable` is empty. Keys of removed objects are not
+    /// filtered out, because few recently stored objects have been removed.
     fn write_run(
         &self,
         writer: &mut RunWriter,

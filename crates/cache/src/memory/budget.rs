@@ -90,7 +90,8 @@ impl MemoryBudget {
         self.state.lock().configured_limit
     }
 
-    /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident_bytes` returns their current size in bytes.
+    /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident_bytes` returns their current size in
+    /// bytes.
     pub(crate) fn update_allowance(&self, resident_bytes: impl Fn() -> u64) -> FrameAllowance {
         let resident_before = resident_bytes();
         let reading = self.system().read();
@@ -118,9 +119,9 @@ impl MemoryBudget {
         FrameAllowance { limit, next_check_delay }
     }
 
-    /// Asks whether the RAM cache may grow by `bytes` from its current size of `resident_bytes` bytes. If so, returns the maximum cache size that
-    /// the available memory allows. Otherwise returns `None`. This usually needs no system call. If a cgroup limit is unreadable, it
-    /// usually needs one.
+    /// Asks whether the RAM cache may grow by `bytes` from its current size of `resident_bytes` bytes. If so, returns the maximum cache
+    /// size that the available memory allows. Otherwise returns `None`. This usually needs no system call. If a cgroup limit is unreadable,
+    /// it usually needs one.
     pub(crate) fn try_grow(&self, resident_bytes: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden_limit.as_ref().is_some_and(HiddenLimit::is_full);

@@ -14,9 +14,9 @@ const MIN_HEADROOM_BYTES: u64 = 64 << 20;
 /// measurements. A larger reserve would only shrink the RAM cache on a large, busy machine.
 const MAX_HEADROOM_BYTES: u64 = 4 << 30;
 
-/// Returns the default memory limit of the RAM cache, for a disk cache of `cache_size` bytes. Under a cgroup limit, the RAM cache may use most of
-/// that limit, because it is meant for this process. Otherwise it may use only half of the machine's memory, which other processes may
-/// share.
+/// Returns the default memory limit of the RAM cache, for a disk cache of `cache_size` bytes. Under a cgroup limit, the RAM cache may use
+/// most of that limit, because it is meant for this process. Otherwise it may use only half of the machine's memory, which other processes
+/// may share.
 pub(crate) fn default_memory_limit(
     cache_size: u64,
     machine_memory: u64,
@@ -27,8 +27,8 @@ pub(crate) fn default_memory_limit(
     if cache_size > SMALL_CACHE_BYTES { cache_size.min(max_bytes) } else { 0 }
 }
 
-/// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident_bytes` is the
-/// cache's current size in bytes.
+/// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident_bytes` is
+/// the cache's current size in bytes.
 pub(super) fn ceiling(resident_bytes: u64, capacities: &[MemoryRoom]) -> u64 {
     let ceiling_of = |capacity| {
         resident_bytes

@@ -40,8 +40,8 @@ struct Cutback {
 }
 
 impl Cutback {
-    /// Computes the reduced limit as `resident - missing - resident / 4`. `resident_bytes` is the RAM cache's size, and `missing_bytes` is the part of
-    /// the ballast (reclaimable probe memory) that did not fit.
+    /// Computes the reduced limit as `resident_bytes - missing_bytes - resident_bytes / 4`. `resident_bytes` is the RAM cache's size, and
+    /// `missing_bytes` is the part of the ballast (reclaimable probe memory) that did not fit.
     fn new(
         previous: Option<Self>,
         resident_bytes: u64,
@@ -105,8 +105,8 @@ impl HiddenLimit {
         if refill_shortfall() == 0 { 0 } else { refill_shortfall() }
     }
 
-    /// Lowers the RAM cache's limit after the cgroup was found full. `resident_bytes` is the RAM cache's size in bytes. `missing_bytes` is the number
-    /// of bytes of ballast (reclaimable probe memory) that did not fit into the cgroup.
+    /// Lowers the RAM cache's limit after the cgroup was found full. `resident_bytes` is the RAM cache's size in bytes. `missing_bytes` is
+    /// the number of bytes of ballast (reclaimable probe memory) that did not fit into the cgroup.
     pub(super) fn cut_back(&mut self, resident_bytes: u64, missing_bytes: u64) {
         let cutback = Cutback::new(self.cutback, resident_bytes, missing_bytes, Instant::now());
         if self.cutback.replace(cutback).is_none() {

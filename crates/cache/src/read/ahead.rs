@@ -12,8 +12,8 @@ use crate::state::description::WINDOW_BYTES;
 const RUN_WINDOWS: u64 = 4;
 
 impl Object {
-    /// Starts prefetching the beginning of `remaining`, the body range that the caller has yet to send. Does not wait. Returns the offset at
-    /// which the prefetch ends; pass that as `prefetched_to` to the next call, and 0 to the first.
+    /// Starts prefetching the beginning of `remaining`, the body range that the caller has yet to send. Does not wait. Returns the offset
+    /// at which the prefetch ends; pass that as `prefetched_to` to the next call, and 0 to the first.
     ///
     /// Already verified ranges are assumed to be still in memory and are skipped, because checking costs a system call. Set `is_cold` to
     /// prefetch them too.

@@ -38,8 +38,8 @@ impl Object {
         Some(self.wrap_pinned(slice))
     }
 
-    /// Returns the body range from offset `offset` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file and
-    /// is verified as a unit. The range is empty at the end of the body.
+    /// Returns the body range from offset `offset` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file
+    /// and is verified as a unit. The range is empty at the end of the body.
     pub fn window_at(&self, offset: u64) -> Range<u64> {
         let len = self.len();
         let end = match self.divided() {
@@ -87,8 +87,8 @@ impl Object {
         self.0.was_verified(&range)
     }
 
-    /// Whether the file range `file_range` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt bytes.
-    /// Check right before sending, because the OS may evict pages at any time. Makes a system call.
+    /// Whether the file range `file_range` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt
+    /// bytes. Check right before sending, because the OS may evict pages at any time. Makes a system call.
     ///
     /// If the OS does not report page evictions, this checks only that the range is in memory now.
     pub fn is_in_memory(&self, file_range: FileRange) -> bool {
@@ -235,8 +235,8 @@ impl Object {
         extent.read_blocking(&extent.0.to_body_range(file_range).ok_or(CacheError::Closed)?)
     }
 
-    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB, and stops
-    /// early if it returns `false`. Blocks.
+    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB,
+    /// and stops early if it returns `false`. Blocks.
     pub(crate) fn verify_blocking(
         &self,
         should_continue: &mut dyn FnMut(u64) -> bool,

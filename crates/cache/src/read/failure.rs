@@ -11,8 +11,8 @@ use crate::read::side::ReadSide;
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
 impl ReadSide {
-    /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `operation` names the operation
-    /// in the error. Blocks.
+    /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `operation` names the
+    /// operation in the error. Blocks.
     ///
     /// # Errors
     /// Returns [`CacheError::Io`]. If the cache has kept objects, a permanent loss is marked as [`READING_BAD_SECTOR`], and any other

@@ -55,8 +55,8 @@ impl Object {
 }
 
 impl ReadSide {
-    /// Finds and pins the object for `key`. If `include_expired` is true, also finds an expired object stored with `keep_when_expired`. Does not
-    /// update statistics, verify the body or mark the object as used.
+    /// Finds and pins the object for `key`. If `include_expired` is true, also finds an expired object stored with `keep_when_expired`.
+    /// Does not update statistics, verify the body or mark the object as used.
     async fn find(
         self: &Arc<Self>,
         key: &str,
@@ -171,8 +171,8 @@ impl ReadSide {
         self.verify_and_count(object).await
     }
 
-    /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `counts_as_use`, also counts the lookup, marks
-    /// the object as used, and verifies a small body.
+    /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `counts_as_use`, also counts the lookup,
+    /// marks the object as used, and verifies a small body.
     pub(crate) async fn open_expired(
         self: &Arc<Self>,
         key: &str,

@@ -56,8 +56,8 @@ impl Following {
         Self { reads, progress }
     }
 
-    /// Waits for the body's bytes at offset `offset`, and returns them up to the end of their part (about 1 MiB). Returns `None` at the end of
-    /// the body. The bytes are verified, and are a slice of the memory-mapped file if possible, or else a copy.
+    /// Waits for the body's bytes at offset `offset`, and returns them up to the end of their part (about 1 MiB). Returns `None` at the end
+    /// of the body. The bytes are verified, and are a slice of the memory-mapped file if possible, or else a copy.
     ///
     /// # Errors
     /// [`CacheError::Closed`] if the writer gave up, or has ended and the bytes were evicted. [`CacheError::Corrupt`] or

@@ -130,8 +130,8 @@ impl Object {
         Ok(copy.map_or_else(Bytes::new, |copy| self.freeze_and_count(copy)))
     }
 
-    /// Starts prefetching the first few windows (2 MiB each) of the body range `remaining` into the RAM cache. Resumes at offset `prefetched_to`, where
-    /// the previous prefetch ended, and returns the new end offset.
+    /// Starts prefetching the first few windows (2 MiB each) of the body range `remaining` into the RAM cache. Resumes at offset
+    /// `prefetched_to`, where the previous prefetch ended, and returns the new end offset.
     pub(super) fn read_windows_ahead(
         &self,
         layout: DividedBody,

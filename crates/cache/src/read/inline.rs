@@ -164,8 +164,8 @@ impl Object {
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
-    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB, and stops
-    /// early if it returns `false`. Blocks.
+    /// Verifies the whole body, reading from disk if needed. Calls `should_continue` with the byte count after each step of up to 1 MiB,
+    /// and stops early if it returns `false`. Blocks.
     pub(crate) fn verify_inline_blocking(
         &self,
         should_continue: &mut dyn FnMut(u64) -> bool,

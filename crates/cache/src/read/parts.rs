@@ -231,8 +231,8 @@ impl Object {
         Ok(())
     }
 
-    /// Verifies the checksums of all body parts, for [`Object::verify_blocking`]. Calls `should_continue` with the byte count after each step, and
-    /// stops early if it returns `false`.
+    /// Verifies the checksums of all body parts, for [`Object::verify_blocking`]. Calls `should_continue` with the byte count after each
+    /// step, and stops early if it returns `false`.
     pub(crate) fn verify_parts_blocking(
         &self,
         layout: DividedBody,

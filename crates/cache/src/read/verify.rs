@@ -151,8 +151,8 @@ impl PinnedExtent {
         Ok(true)
     }
 
-    /// Reads the body at offset `start` into `buffer`, without verifying it. Returns `false` if that would need a disk read that `wait_policy`
-    /// forbids.
+    /// Reads the body at offset `start` into `buffer`, without verifying it. Returns `false` if that would need a disk read that
+    /// `wait_policy` forbids.
     fn read(
         &self,
         buffer: &mut [u8],

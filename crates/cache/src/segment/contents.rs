@@ -31,8 +31,9 @@ impl SegmentContents {
         self.note_changed(first_region);
     }
 
-    /// Records that an entry has left the segment identified by `first_region`. Its hash is removed lazily: once about half of the segment's list
-    /// is stale, only the hashes that satisfy `is_in_segment` are retained. Without this pruning, overwrites would grow the list without bound.
+    /// Records that an entry has left the segment identified by `first_region`. Its hash is removed lazily: once about half of the
+    /// segment's list is stale, only the hashes that satisfy `is_in_segment` are retained. Without this pruning, overwrites would grow the
+    /// list without bound.
     pub(crate) fn remove(&mut self, first_region: u32, is_in_segment: impl Fn(u64) -> bool) {
         self.note_changed(first_region);
         let Some(segment) = self.by_first_region.get_mut(&first_region) else { return };
@@ -52,8 +53,8 @@ impl SegmentContents {
         self.note_changed(first_region);
     }
 
-    /// The key hashes of the objects and body parts in a segment. `first_region` identifies the segment by its first region (allocation unit).
-    /// May include stale and duplicate hashes.
+    /// The key hashes of the objects and body parts in a segment. `first_region` identifies the segment by its first region (allocation
+    /// unit). May include stale and duplicate hashes.
     pub(crate) fn hashes(&self, first_region: u32) -> &[u64] {
         self.by_first_region.get(&first_region).map_or(&[], |segment| &segment.hashes)
     }

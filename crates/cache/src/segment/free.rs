@@ -18,7 +18,8 @@ impl FreeRuns {
         self.region_count
     }
 
-    /// Finds the shortest free run of at least `region_count` regions, and returns its start. Best fit saves the longer runs for large objects.
+    /// Finds the shortest free run of at least `region_count` regions, and returns its start. Best fit saves the longer runs for large
+    /// objects.
     pub(super) fn best_fit(&self, region_count: u32) -> Option<u32> {
         self.by_len.range((region_count, 0)..).next().map(|(_, start)| *start)
     }

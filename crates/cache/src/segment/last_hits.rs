@@ -18,8 +18,8 @@ impl LastHits {
         }
     }
 
-    /// Records a cache hit in a segment (a unit of eviction). `first_region` identifies the segment by the number of its first region in the
-    /// cache file. The caller must hold a pin on the segment.
+    /// Records a cache hit in a segment (a unit of eviction). `first_region` identifies the segment by the number of its first region in
+    /// the cache file. The caller must hold a pin on the segment.
     pub(crate) fn record(&self, first_region: u32, hit_at: Instant) {
         let since_start = hit_at.saturating_duration_since(self.start);
         let hit_ms = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;

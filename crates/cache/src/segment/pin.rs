@@ -78,8 +78,8 @@ impl PinTable {
         None
     }
 
-    /// Pins the segment that starts at region `first_region`. Returns `false` if the segment is free or has too many pins. The caller must hold
-    /// the allocator's lock or another pin, so that the segment cannot have been reused.
+    /// Pins the segment that starts at region `first_region`. Returns `false` if the segment is free or has too many pins. The caller must
+    /// hold the allocator's lock or another pin, so that the segment cannot have been reused.
     pub(crate) fn pin_leader(&self, first_region: u32) -> bool {
         let word = &self.words[first_region as usize];
         let old_word = word.fetch_add(PIN_ONE, Ordering::AcqRel);
@@ -106,8 +106,8 @@ impl PinTable {
         state(word) != FREE && word & ((1 << SEQ_LOW_BITS) - 1) == seq_low
     }
 
-    /// Registers a new segment with sequence number `seq`. A segment is a run of regions (fixed-size units of the cache file). `first_region` is
-    /// the index of its first region, and `region_count` is their count. All of them must be free.
+    /// Registers a new segment with sequence number `seq`. A segment is a run of regions (fixed-size units of the cache file).
+    /// `first_region` is the index of its first region, and `region_count` is their count. All of them must be free.
     pub(crate) fn open(&self, first_region: u32, region_count: u32, seq: u64) {
         self.extend(first_region, first_region..first_region + region_count);
         self.update(first_region, |word| {
@@ -132,9 +132,9 @@ impl PinTable {
         self.set_state(first_region, DRAINING);
     }
 
-    /// Frees a segment if it is marked as draining (about to be freed) and has no pins. `first_region` is the segment's first region. Returns
-    /// whether the segment was freed. Even a failed call has release ordering: a thread that unpins the segment later sees all of the
-    /// caller's earlier writes, such as a request for space.
+    /// Frees a segment if it is marked as draining (about to be freed) and has no pins. `first_region` is the segment's first region.
+    /// Returns whether the segment was freed. Even a failed call has release ordering: a thread that unpins the segment later sees all of
+    /// the caller's earlier writes, such as a request for space.
     pub(crate) fn try_free(&self, first_region: u32) -> bool {
         let word = &self.words[first_region as usize];
         // Read with a no-op `fetch_or`. A plain load could return a stale value, and would not publish this thread's writes to a later

@@ -1,7 +1,7 @@
 //! Space for writers: reservations, the pins that hold them, and the writers that wait for space.
 //!
-//! Lock order: the lock of [`SpaceDemand`] is taken before that of [`AllocatorState`]. `AllocatorState` is a leaf: nothing is locked, awaited or read from
-//! the device while it is held.
+//! Lock order: the lock of [`SpaceDemand`] is taken before that of [`AllocatorState`]. `AllocatorState` is a leaf: nothing is locked,
+//! awaited or read from the device while it is held.
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -113,8 +113,8 @@ const MAX_WAITING: usize = 1024;
 /// thread.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns how many regions to keep free for eviction, out of `region_count` in total. Eviction needs somewhere to copy a segment's surviving
-/// objects before it can free the segment.
+/// Returns how many regions to keep free for eviction, out of `region_count` in total. Eviction needs somewhere to copy a segment's
+/// surviving objects before it can free the segment.
 fn spare_regions(region_count: u32) -> u32 {
     ((region_count + 10) / 20).min(3)
 }
@@ -127,8 +127,8 @@ pub(crate) fn low_watermark(regions: u32) -> u32 {
 }
 
 impl SegmentAllocator {
-    /// Creates the allocator. `region_count` is the size of the cache file's data area, counted in regions (the fixed-size units that make up
-    /// segments).
+    /// Creates the allocator. `region_count` is the size of the cache file's data area, counted in regions (the fixed-size units that make
+    /// up segments).
     pub(crate) fn new(map: SpaceMap, pins: PinTable, region_count: u32) -> Arc<Self> {
         let space = Mutex::new(AllocatorState { map, pending_openings: Vec::new() });
         let writer_counts = (0..region_count).map(|_| AtomicU32::new(0)).collect();
@@ -173,8 +173,8 @@ impl SegmentAllocator {
         Arc::new(Lane { segments: self.clone(), body_id })
     }
 
-    /// Reserves and pins `len` bytes without waiting. The last `min_free_regions` free regions (fixed-size units of the cache file) are left
-    /// untouched. Returns `None` if there is no room.
+    /// Reserves and pins `len` bytes without waiting. The last `min_free_regions` free regions (fixed-size units of the cache file) are
+    /// left untouched. Returns `None` if there is no room.
     pub(crate) fn try_reserve_leaving(
         self: &Arc<Self>,
         min_free_regions: u32,
@@ -325,8 +325,8 @@ impl SpaceDemand {
         !self.has_waiters.load(Ordering::Relaxed)
     }
 
-    /// Updates the lock-free `is_wanted` flag to show whether any writer is waiting. Call it with `state` locked, after each change to the
-    /// request queue.
+    /// Updates the lock-free `has_waiters` flag to show whether any writer is waiting. Call it with `state` locked, after each change to
+    /// the request queue.
     fn note_requests(&self, state: &State) {
         self.has_waiters.store(!state.requests.is_empty(), Ordering::Relaxed);
     }

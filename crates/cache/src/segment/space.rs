@@ -194,7 +194,7 @@ impl SpaceMap {
         if let Some(reservation) = self.reserve_in_open(kind, len, align) {
             return Some((reservation, None));
         }
-        // Eviction (`spare == 0`) does not extend a segment that was opened for writers before the copying began.
+        // Eviction (`min_free_regions == 0`) does not extend a segment that was opened for writers before the copying began.
         let may_extend = min_free_regions > 0 || is_for_copies != Some(false);
         if let Some(opening) =
             may_extend.then(|| self.extend_open(kind, len, align, max_regions)).flatten()
@@ -223,7 +223,8 @@ impl SpaceMap {
         }
     }
 
-    /// Opens a new segment on `region_count` free regions starting at `first_region`, and closes the previously open segment of class `kind`.
+    /// Opens a new segment on `region_count` free regions starting at `first_region`, and closes the previously open segment of class
+    /// `kind`.
     pub(crate) fn open_segment(
         &mut self,
         first_region: u32,

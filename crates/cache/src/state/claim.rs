@@ -126,8 +126,8 @@ impl BodyClaim {
         }
     }
 
-    /// Releases this upload's pins on the given segments of the cache file. `first_regions` identifies each segment by the number of its first
-    /// region (unit of disk space). The data that the upload wrote to those segments must already be in the index.
+    /// Releases this upload's pins on the given segments of the cache file. `first_regions` identifies each segment by the number of its
+    /// first region (unit of disk space). The data that the upload wrote to those segments must already be in the index.
     pub(crate) fn unpin(&mut self, first_regions: &HashSet<u32>) {
         let old_len = self.unpinned_hashes.len();
         for run in self.pinned_runs.extract_if(.., |run| first_regions.contains(&run.leader())) {

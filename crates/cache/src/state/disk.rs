@@ -109,8 +109,8 @@ impl Disk {
         }
     }
 
-    /// Acquires a large buffer if the `remaining` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body does
-    /// not waste memory.
+    /// Acquires a large buffer if the `remaining` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body
+    /// does not waste memory.
     pub(crate) fn long_buffer(&self, remaining: u64) -> Result<Option<PooledBuffer>, BufferError> {
         if remaining < LONG_BUFFER_BYTES as u64 {
             return Ok(None);
@@ -131,8 +131,8 @@ impl Disk {
         usize::try_from((self.layout.size - offset).min(BLOCK_BYTES)).unwrap_or(0)
     }
 
-    /// Returns the full length of the header at `offset`, if the bytes read so far (`prefix`) hold only its beginning. Returns `None` if the
-    /// header is complete or invalid.
+    /// Returns the full length of the header at `offset`, if the bytes read so far (`prefix`) hold only its beginning. Returns `None` if
+    /// the header is complete or invalid.
     pub(crate) fn longer_header_len(&self, prefix: &[u8], offset: u64) -> Option<usize> {
         let len = ExtentHeader::peek_len(prefix)?.min(MAX_HEADER_BYTES);
         let is_in_bounds = len as u64 <= self.layout.size - offset;

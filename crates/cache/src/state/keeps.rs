@@ -166,7 +166,8 @@ impl KeepLimits {
         Self::footprint_in(self.layout.region_size, len)
     }
 
-    /// Estimates the disk space and index entries needed for a body of `len` bytes, in a cache file with a region size of `region_size` bytes.
+    /// Estimates the disk space and index entries needed for a body of `len` bytes, in a cache file with a region size of `region_size`
+    /// bytes.
     pub(crate) fn footprint_in(region_size: u64, len: u64) -> Footprint {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
@@ -180,9 +181,9 @@ impl KeepLimits {
         Footprint { bytes: padded_len.max(len) + HEADER_BYTES, entries: part_count + 1 }
     }
 
-    /// Checks that `new_table`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `old_table` already
-    /// exceeds the limit on disk space or index entries, `new_table` may use as much as `old_table`. The caller can raise the disk space limit to
-    /// `raised_limit`.
+    /// Checks that `new_table`, a proposed table of keeps (eviction exemptions), is within the limits. If the current table `old_table`
+    /// already exceeds the limit on disk space or index entries, `new_table` may use as much as `old_table`. The caller can raise the disk
+    /// space limit to `raised_limit`.
     pub(crate) fn check(
         &self,
         new_table: &KeepTable,

@@ -77,7 +77,8 @@ impl OrphanQueue {
 
     /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
     pub(crate) fn may_have_orphans(&self) -> bool {
-        // Check `claims` before the queue. An aborted upload queues its orphan before it decrements `claims`, so this order cannot miss it.
+        // Check `claim_count` before the queue. An aborted upload queues its orphan before it decrements `claim_count`, so this order
+        // cannot miss it.
         self.claim_count.load(Ordering::Acquire) > 0
             || self.is_searching.load(Ordering::Acquire)
             || self.has_waiting()

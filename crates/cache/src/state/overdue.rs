@@ -81,7 +81,8 @@ impl OverduePurges {
         }
     }
 
-    /// Whether a pending removal applies to the object with key hash `hash` at location `location`. If `location` is `None`, any location matches.
+    /// Whether a pending removal applies to the object with key hash `hash` at location `location`. If `location` is `None`, any location
+    /// matches.
     pub(super) fn covers_key(&self, hash: u64, location: Option<Location>) -> bool {
         let matches_location = |only_at: &Option<Location>| {
             only_at.zip(location).is_none_or(|(only_at, location)| only_at.is_same_extent(location))

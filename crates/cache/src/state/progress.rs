@@ -74,8 +74,8 @@ impl WriteProgress {
         self.end(Outcome::Whole);
     }
 
-    /// Waits until body offset `offset` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in that
-    /// part, or `None` at the end of the body.
+    /// Waits until body offset `offset` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in
+    /// that part, or `None` at the end of the body.
     pub(crate) async fn part_at(
         &self,
         offset: u64,

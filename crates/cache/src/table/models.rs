@@ -8,7 +8,7 @@ fn location_at(unit: u64) -> Location {
     Location::new(unit, 9, 100)
 }
 
-/// Builds the `n`th test hash whose candidate buckets are `first_bucket` and `first + ahead`.
+/// Builds the `n`th test hash whose candidate buckets are `first_bucket` and `first_bucket + distance`.
 fn hash(first_bucket: u64, distance: u64, n: u64) -> u64 {
     first_bucket << 62 | (distance - 1) << 30 | n
 }

@@ -191,7 +191,7 @@ impl IndexTable {
         None
     }
 
-    /// Shifts each entry on a cuckoo displacement path to its alternative bucket. The path ends at `reached[end]`, which has the empty slot
+    /// Shifts each entry on a cuckoo displacement path to its alternative bucket. The path ends at `visited[end]`, which has the empty slot
     /// `free_slot`. Returns the slot that becomes free at the start of the path.
     fn shift_along_path(&self, visited: &[ReachedBucket], end: usize, mut free_slot: Slot) -> Slot {
         let mut index = end;

@@ -57,8 +57,8 @@ impl UploadBudget {
         Arc::new(Self { capacity, uploads: Mutex::default() })
     }
 
-    /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept_bytes` is the number of bytes reserved for eviction-exempt
-    /// objects.
+    /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept_bytes` is the number of bytes reserved for
+    /// eviction-exempt objects.
     pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept_bytes: u64) -> bool {
         let uploads = self.uploads.lock();
         self.fits(
@@ -69,8 +69,8 @@ impl UploadBudget {
         )
     }
 
-    /// Registers an upload that is about to write its first part. `announced_len` is the body's length, if known. `kept_bytes` is the number of bytes
-    /// reserved for eviction-exempt objects.
+    /// Registers an upload that is about to write its first part. `announced_len` is the body's length, if known. `kept_bytes` is the
+    /// number of bytes reserved for eviction-exempt objects.
     pub(crate) fn register(
         self: &Arc<Self>,
         announced_len: Option<u64>,
@@ -88,8 +88,8 @@ impl UploadBudget {
 
     /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `other_lens`.
     ///
-    /// The usable capacity is the capacity minus `kept_bytes`, the bytes reserved for eviction-exempt objects. All uploads together may use 3/4
-    /// of the usable capacity, or 13/16 if `with_slack` is set. The rest is left for small objects and unreclaimed space. A very large
+    /// The usable capacity is the capacity minus `kept_bytes`, the bytes reserved for eviction-exempt objects. All uploads together may use
+    /// 3/4 of the usable capacity, or 13/16 if `with_slack` is set. The rest is left for small objects and unreclaimed space. A very large
     /// upload raises the limit to its own size plus 1/32 of the usable capacity.
     fn fits(
         &self,
@@ -154,8 +154,8 @@ impl Body {
         self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Predicts this upload's size once another upload has written `extra_bytes` further bytes, assuming equal speeds. A stalled upload is assumed
-    /// not to grow.
+    /// Predicts this upload's size once another upload has written `extra_bytes` further bytes, assuming equal speeds. A stalled upload is
+    /// assumed not to grow.
     fn projected_len(&self, extra_bytes: u64, now_ms: u64) -> u64 {
         let written_bytes = self.written();
         if now_ms.abs_diff(self.last_active_ms.load(Ordering::Relaxed)) >= STALL_TIMEOUT_MS {

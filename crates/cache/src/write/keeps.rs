@@ -31,7 +31,7 @@ pub(crate) struct KeepRecords {
     /// The `(expiry time, slot number)` of each slot that may hold a record on disk. Obsolete records are erased before each change, so
     /// that they cannot become active again after a restart.
     used_slots: BTreeSet<(u64, u32)>,
-    /// The free slot numbers that can be reused. If there are none, the next new slot is `used.len()`.
+    /// The free slot numbers that can be reused. If there are none, the next new slot is `used_slots.len()`.
     free_slots: BTreeSet<u32>,
     next_sequence: u64,
 }

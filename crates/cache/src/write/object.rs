@@ -96,7 +96,8 @@ pub struct ObjectWriter {
 pub struct BodyBuffers(Arc<Disk>);
 
 impl BodyBuffers {
-    /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `remaining` is the number remaining, if known.
+    /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `remaining` is the number remaining, if
+    /// known.
     pub fn next(&self, written: u64, remaining: Option<u64>) -> Result<BodyBuffer, BufferError> {
         if let Some(long_buffer) = self.0.body_buffer(written, remaining)? {
             return Ok(long_buffer);
@@ -339,7 +340,8 @@ impl ObjectWriter {
         Ok(self.writes.disk.body_buffer(self.written_bytes, remaining)?)
     }
 
-    /// Copies a prefix of `bytes` into the buffer `long_buffer`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes copied.
+    /// Copies a prefix of `bytes` into the buffer `long_buffer`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes
+    /// copied.
     fn append(&mut self, mut long_buffer: BodyBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
         let start = long_buffer.len() - self.tail.len();
         let bytes = &bytes[..bytes.len().min(CHUNK_BYTES - self.tail.len())];

@@ -143,8 +143,8 @@ impl PartWriter {
         self.write_part_if_full(0).await
     }
 
-    /// Starts writing one part of the body once enough bytes are buffered. The count includes `extra_bytes` bytes that the caller is about to add.
-    /// A body's last part may be longer than the others, so nothing is written while the bytes would still fit in a last part.
+    /// Starts writing one part of the body once enough bytes are buffered. The count includes `extra_bytes` bytes that the caller is about
+    /// to add. A body's last part may be longer than the others, so nothing is written while the bytes would still fit in a last part.
     async fn write_part_if_full(&mut self, extra_bytes: usize) -> Result<(), CacheError> {
         if self.buffered_bytes_plus(extra_bytes) <= self.common.divided.max_last_part_bytes() {
             return Ok(());

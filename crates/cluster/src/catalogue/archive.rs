@@ -34,8 +34,8 @@ impl<T> Archivable for T where
 {
 }
 
-/// Serializes `value` with rkyv and appends the bytes to `buffer`. No error is returned, because the catalogue's types can fail to serialize
-/// only if memory runs out. Such a failure leaves an invalid archive, which is rejected when read.
+/// Serializes `value` with rkyv and appends the bytes to `buffer`. No error is returned, because the catalogue's types can fail to
+/// serialize only if memory runs out. Such a failure leaves an invalid archive, which is rejected when read.
 pub(super) fn append<T: Archivable>(value: &T, buffer: &mut Vec<u8>) {
     let mut write = |arena: &mut Arena| {
         let result = to_bytes_in_with_alloc::<_, _, Failure>(value, &mut *buffer, arena.acquire());

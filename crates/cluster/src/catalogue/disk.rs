@@ -135,7 +135,8 @@ fn sync_folder(folder: &Path) -> Result<(), ClusterError> {
         .map_err(ClusterError::file("flush", folder))
 }
 
-/// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `operation` names the failed operation, such as `"written"`.
+/// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `operation` names the failed operation, such as
+/// `"written"`.
 pub(super) fn map_redb_error<E: Into<redb::Error>>(
     operation: &'static str,
 ) -> impl Fn(E) -> ClusterError {

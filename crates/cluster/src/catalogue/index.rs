@@ -9,8 +9,8 @@ use crate::ids::{ObjectId, RaftId};
 /// Maximum number of interned content types and tags. Interning saves memory, because most entries use the same few strings.
 const MAX_INTERNED_STRINGS: usize = 4096;
 
-/// Estimates an upper bound for the memory of one entry, including index overhead. `string_lens` has the lengths of the key, content type and
-/// content encoding, and `tags` the tag lengths. Interned strings count in full, so the result depends only on this entry.
+/// Estimates an upper bound for the memory of one entry, including index overhead. `string_lens` has the lengths of the key, content type
+/// and content encoding, and `tags` the tag lengths. Interned strings count in full, so the result depends only on this entry.
 pub(crate) fn entry_memory(string_lens: [usize; 3], tags: impl Iterator<Item = usize>) -> u64 {
     const ENTRY_BYTES: usize = 512;
     const TAG_BYTES: usize = 80;
@@ -70,8 +70,8 @@ impl EntryIndex {
         self.memory_bytes
     }
 
-    /// Iterates over the oldest entries until their total memory reaches `memory_bytes` bytes. Skips internal records, whose keys start with
-    /// `\x01`.
+    /// Iterates over the oldest entries until their total memory reaches `memory_bytes` bytes. Skips internal records, whose keys start
+    /// with `\x01`.
     pub(super) fn oldest(&self, mut memory_bytes: u64) -> impl Iterator<Item = &Arc<ObjectEntry>> {
         let entries = self.by_age.values().filter_map(|object| self.by_object(*object));
         entries.filter(|entry| !entry.key.starts_with('\u{1}')).take_while(move |entry| {

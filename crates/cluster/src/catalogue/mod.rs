@@ -220,8 +220,8 @@ impl Catalogue {
         (applied_commands, result)
     }
 
-    /// Writes the pending changes to the database in one transaction, if at least `min_rows` rows have changed. The write is not durable until
-    /// [`Self::sync`].
+    /// Writes the pending changes to the database in one transaction, if at least `min_rows` rows have changed. The write is not durable
+    /// until [`Self::sync`].
     ///
     /// Does blocking I/O, so it must not run on a runtime thread.
     ///
@@ -305,8 +305,8 @@ impl Catalogue {
         };
         state.meta.applied = Mark { index, term };
         drop(state);
-        // After a full purge, `retired_entries` holds the old index. Collect its object IDs and free it outside the lock, so that readers are not
-        // blocked.
+        // After a full purge, `retired_entries` holds the old index. Collect its object IDs and free it outside the lock, so that readers
+        // are not blocked.
         Ok(applied_command.map(|(mut applied_command, retired_entries)| {
             applied_command.forget.extend(
                 retired_entries.iter().flat_map(EntryIndex::values).map(|entry| entry.object),

@@ -59,7 +59,7 @@ pub struct SnapshotReader {
 impl std::fmt::Debug for SnapshotReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SnapshotReader")
-            .field("taken", &self.consumed_bytes)
+            .field("consumed_bytes", &self.consumed_bytes)
             .finish_non_exhaustive()
     }
 }

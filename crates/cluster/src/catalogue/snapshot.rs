@@ -76,7 +76,7 @@ impl std::fmt::Debug for SnapshotWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SnapshotWriter")
             .field("mark", &self.mark)
-            .field("sent", &self.serialized_bytes)
+            .field("serialized_bytes", &self.serialized_bytes)
             .finish_non_exhaustive()
     }
 }

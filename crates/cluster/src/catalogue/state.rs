@@ -77,7 +77,7 @@ pub(super) struct CatalogueState {
 
 impl CatalogueState {
     /// Starts applying the command at log index `index`, unless it is a duplicate or is refused. Call [`Self::continue_command`] while
-    /// `effects.rest` holds unfinished work, then call [`Self::finish_command`].
+    /// `effects.remaining_work` holds unfinished work, then call [`Self::finish_command`].
     pub(super) fn start_command(
         &mut self,
         index: u64,
@@ -355,8 +355,8 @@ impl CatalogueState {
             if let Err(position) = entry.holders.binary_search(&node) {
                 let mut holders = entry.holders.to_vec();
                 holders.insert(position, node);
-                // The member has room for this new copy, so an earlier eviction may no longer apply. Cap `evicted_copies` at the number of copies
-                // that are still absent.
+                // The member has room for this new copy, so an earlier eviction may no longer apply. Cap `evicted_copies` at the number of
+                // copies that are still absent.
                 let absent_copies = usize::from(entry.copies).saturating_sub(holders.len());
                 let evicted_copies =
                     entry.evicted.min(u8::try_from(absent_copies).unwrap_or(u8::MAX));
@@ -380,8 +380,8 @@ impl CatalogueState {
         Outcome::Done
     }
 
-    /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `is_eviction` is true, the copy
-    /// was evicted and is not replaced. Otherwise repair makes a new copy.
+    /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `is_eviction` is true, the
+    /// copy was evicted and is not replaced. Otherwise repair makes a new copy.
     fn remove_holder(
         &mut self,
         entry: &Arc<ObjectEntry>,

@@ -159,8 +159,8 @@ impl fmt::Debug for Core {
 }
 
 impl Core {
-    /// Creates the Raft core for member `id`. `applied_index` is the state machine's last applied index. `election_ticks` overrides the `(min,
-    /// max)` election timeout, which simulations vary per member.
+    /// Creates the Raft core for member `id`. `applied_index` is the state machine's last applied index. `election_ticks` overrides the
+    /// `(min, max)` election timeout, which simulations vary per member.
     pub fn new(
         id: RaftId,
         storage: RaftStorage,

@@ -220,7 +220,8 @@ impl LeaseTable {
 
     /// Grants the leases requested in `round`, and returns `(recipient, grant)` pairs. `round` comes from [`Self::confirm_wanted`]. Call
     /// this once a majority has confirmed this node's leadership at `read_index`. The leases are recorded as starting at `now`. Before a
-    /// member uses its lease, it must apply the log up to `max(read_index, commit)`, where `commit_index` is the current commit index.
+    /// member uses its lease, it must apply the log up to `max(read_index, commit_index)`, where `commit_index` is the current commit
+    /// index.
     ///
     /// If membership changes up to `read_index` are not all recorded yet, the requests are queued for the next round instead.
     pub fn confirmed(

@@ -59,7 +59,8 @@ struct State {
 }
 
 impl SegmentFactory {
-    /// Creates a factory for segments of `default_len` bytes, numbered from `next_generation`. Deletes unfinished and spare files left by an earlier process.
+    /// Creates a factory for segments of `default_len` bytes, numbered from `next_generation`. Deletes unfinished and spare files left by
+    /// an earlier process.
     pub(super) fn new(
         volume: Arc<dyn Volume>,
         storage_id: StorageId,

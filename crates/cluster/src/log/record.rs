@@ -184,8 +184,8 @@ pub(super) struct EncodedBatch {
 }
 
 impl EncodedBatch {
-    /// Resets the buffer for batch number `sequence`, to be written at offset `offset` of a segment. `salt` is the segment's checksum salt, and
-    /// `last_checksum` is the checksum of the preceding record.
+    /// Resets the buffer for batch number `sequence`, to be written at offset `offset` of a segment. `salt` is the segment's checksum salt,
+    /// and `last_checksum` is the checksum of the preceding record.
     pub(super) fn begin(&mut self, salt: u64, offset: u64, sequence: u64, last_checksum: u32) {
         self.headers.clear();
         self.data_offsets.clear();

@@ -394,8 +394,8 @@ fn len_without_zeros(mut data: &[u8]) -> usize {
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Accounts for truncating the log at index `from`. `last_indexes` holds each segment's highest entry index. Each is capped at `from - 1`, so that
-/// truncated entries do not prevent a segment's removal.
+/// Accounts for truncating the log at index `from`. `last_indexes` holds each segment's highest entry index. Each is capped at `from - 1`,
+/// so that truncated entries do not prevent a segment's removal.
 pub(super) fn clamp_last_indexes<'a>(last_indexes: impl Iterator<Item = &'a mut u64>, from: u64) {
     for last_index in last_indexes {
         *last_index = (*last_index).min(from.saturating_sub(1));

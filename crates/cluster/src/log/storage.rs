@@ -42,8 +42,8 @@ impl RaftStorage {
         Self(Arc::new(RwLock::new(tail)))
     }
 
-    /// Creates storage from a recovered log. `applied_mark` is the state machine's last applied position and membership, or `None` if nothing
-    /// was applied.
+    /// Creates storage from a recovered log. `applied_mark` is the state machine's last applied position and membership, or `None` if
+    /// nothing was applied.
     ///
     /// Raises the commit index to at least the applied index. The stored commit index can lag, because it is not written at every change.
     pub fn recover(

@@ -378,7 +378,7 @@ impl SegmentLog {
     /// Queues the oldest segments for removal if they hold no entry after `index`. Always keeps the newest segment that has records.
     fn retire_segments_through(&mut self, index: u64) {
         // Keep the newest non-empty segment, because it holds the hard state and the compaction point. If the active segment is empty, that
-        // is the last segment in `older`.
+        // is the last segment in `full_segments`.
         let min_segments = usize::from(self.active_segment.as_ref().is_none_or(Active::is_empty));
         while self.full_segments.len() > min_segments
             && self.full_segments.front().is_some_and(|segment| {

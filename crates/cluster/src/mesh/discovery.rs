@@ -117,8 +117,8 @@ impl Drop for Discovery {
     }
 }
 
-/// Opens a UDP socket for discovery beacons sent to `group`. Several nodes on one machine can share the port. For IPv4 multicast, `interface`
-/// selects the network interface by its address. The system chooses if `interface` is unspecified or IPv6.
+/// Opens a UDP socket for discovery beacons sent to `group`. Several nodes on one machine can share the port. For IPv4 multicast,
+/// `interface` selects the network interface by its address. The system chooses if `interface` is unspecified or IPv6.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the system refuses it.

@@ -206,8 +206,8 @@ impl MeshPeer {
     }
 
     /// Returns whether the direct path to the peer may be down. This is the case if the peer is already relayed or suspected, or has been
-    /// silent for the timeout `timeout` plus the expected round-trip time. Silence counts only from `awake_since`, when this node started or
-    /// last resumed from a pause.
+    /// silent for the timeout `timeout` plus the expected round-trip time. Silence counts only from `awake_since`, when this node started
+    /// or last resumed from a pause.
     pub(super) fn may_be_unreachable(
         &self,
         now: BootTime,

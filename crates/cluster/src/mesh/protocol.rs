@@ -104,8 +104,8 @@ impl Mesh {
         self.tick_in_period(self.period_number + 1, now, out);
     }
 
-    /// Sends the heartbeats that are due, and detects unresponsive peers. `period_number` is the index of the current heartbeat period. If all
-    /// members use the same numbering, they send their heartbeats at the same time.
+    /// Sends the heartbeats that are due, and detects unresponsive peers. `period_number` is the index of the current heartbeat period. If
+    /// all members use the same numbering, they send their heartbeats at the same time.
     pub(super) fn tick_in_period(
         &mut self,
         period_number: u128,
@@ -246,8 +246,8 @@ impl Mesh {
         Ok((sender_index, message))
     }
 
-    /// Handles a message from the peer at index `sender_index`: replies to a heartbeat, records a reply, or relays a message addressed to another
-    /// node.
+    /// Handles a message from the peer at index `sender_index`: replies to a heartbeat, records a reply, or relays a message addressed to
+    /// another node.
     fn handle_message(
         &mut self,
         sender_index: usize,
@@ -289,8 +289,8 @@ impl Mesh {
         }
     }
 
-    /// Records a heartbeat reply that `author_index` sent and `sender_index` delivered. Both are indexes into `peers`, and are equal for a direct
-    /// reply.
+    /// Records a heartbeat reply that `author_index` sent and `sender_index` delivered. Both are indexes into `peers`, and are equal for a
+    /// direct reply.
     fn handle_answer(
         &mut self,
         author_index: usize,
@@ -314,8 +314,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// Relays a message that `author_mac` addressed to `destination` and that `neighbour` delivered to this node. The message goes straight to `destination` if
-    /// that peer is directly reachable, and through another relay otherwise.
+    /// Relays a message that `author_mac` addressed to `destination` and that `neighbour` delivered to this node. The message goes straight
+    /// to `destination` if that peer is directly reachable, and through another relay otherwise.
     fn forward(
         &mut self,
         neighbour: MacAddr,
@@ -361,7 +361,8 @@ impl Mesh {
         self.peers.iter().enumerate().filter(is_candidate).nth(position).map(|(index, _)| index)
     }
 
-    /// Sends a heartbeat to the peer `target` through the peer `next_hop`. Both are indexes into `peers`, and are equal for a direct heartbeat.
+    /// Sends a heartbeat to the peer `target` through the peer `next_hop`. Both are indexes into `peers`, and are equal for a direct
+    /// heartbeat.
     fn probe(
         &mut self,
         target: usize,
@@ -378,8 +379,8 @@ impl Mesh {
         }
     }
 
-    /// Sends a message addressed to `destination` through the peer at index `next_hop`. Returns `false` if it cannot be sent, for example because that
-    /// peer has no address or shared secret yet.
+    /// Sends a message addressed to `destination` through the peer at index `next_hop`. Returns `false` if it cannot be sent, for example
+    /// because that peer has no address or shared secret yet.
     fn send(
         &mut self,
         next_hop: usize,

@@ -121,7 +121,7 @@ impl<'a> SealedDatagram<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 struct ReplayWindow {
     highest_counter: u64,
-    /// Bit n is set if the counter `highest - n` was accepted.
+    /// Bit n is set if the counter `highest_counter - n` was accepted.
     seen_bitmap: u64,
 }
 

@@ -71,8 +71,8 @@ fn offered_protocols(incoming: &Incoming) -> Vec<Bytes> {
     alpns.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Completes the handshake, then serves the connection as a member connection or a join request. `handshake_permit` counts the connection against
-/// the limit on concurrent handshakes.
+/// Completes the handshake, then serves the connection as a member connection or a join request. `handshake_permit` counts the connection
+/// against the limit on concurrent handshakes.
 async fn handle_incoming(
     shared: Arc<NetworkState>,
     incoming: Incoming,

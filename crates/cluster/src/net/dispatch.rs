@@ -47,8 +47,8 @@ impl Dispatcher {
 
     /// Handles a received message. Waits while the node's queue is full, which applies backpressure to the peer.
     ///
-    /// `buffer_bytes` is the size in bytes of the receive buffer behind the frame's payload. Any slice of the payload keeps that whole buffer
-    /// alive.
+    /// `buffer_bytes` is the size in bytes of the receive buffer behind the frame's payload. Any slice of the payload keeps that whole
+    /// buffer alive.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame,
@@ -75,7 +75,7 @@ impl Dispatcher {
             let frames = self.response_buffer.finish().first_mut().map(std::mem::take);
             self.response_buffer.clear();
             if let (Some(frames), Some(out_lane)) = (frames, peer.out_lane(*lane)) {
-                // Copy the response frames, because `self.out` reuses its buffer.
+                // Copy the response frames, because `self.response_buffer` reuses its buffer.
                 let frames = Bytes::copy_from_slice(&frames);
                 let is_heartbeat = kind == MessageType::Heartbeat;
                 // The response is dropped if the send queue is full. The drop is not reported, because it does not mean that the peer is

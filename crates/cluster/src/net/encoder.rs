@@ -39,8 +39,8 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Creates an encoder without compression. `max_message_bytes` limits the message size until [`Self::apply_negotiated`] sets the negotiated
-    /// limit.
+    /// Creates an encoder without compression. `max_message_bytes` limits the message size until [`Self::apply_negotiated`] sets the
+    /// negotiated limit.
     pub(crate) fn new(max_message_bytes: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
         Self {

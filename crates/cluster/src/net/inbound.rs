@@ -29,8 +29,8 @@ const MAX_CHUNKS_PER_READ: usize = 64;
 /// and even a small slice retains that whole buffer.
 const MIN_RETAINED_BYTES: usize = 64 << 10;
 
-/// Validates a member's inbound connection, then handles its messages or transfers until it closes. `handshake_permit` counts against the limit on
-/// concurrent handshakes, and is released after validation.
+/// Validates a member's inbound connection, then handles its messages or transfers until it closes. `handshake_permit` counts against the
+/// limit on concurrent handshakes, and is released after validation.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     lane: Lane,

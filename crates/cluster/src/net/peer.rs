@@ -146,8 +146,8 @@ impl Peer {
         registered.iter().chain(extra_addresses).copied().collect()
     }
 
-    /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per `min_interval`, so
-    /// that forged addresses cannot cause unlimited traffic.
+    /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per
+    /// `min_interval`, so that forged addresses cannot cause unlimited traffic.
     pub(crate) fn hint_addresses(
         &self,
         addresses: &[SocketAddr],

@@ -151,8 +151,8 @@ impl LaneQueue {
         }
     }
 
-    /// Fills `batch` with messages that may overtake a partly sent large message, up to a total size of about `max_bytes`. Only Raft's append
-    /// responses and non-Raft messages may overtake.
+    /// Fills `batch` with messages that may overtake a partly sent large message, up to a total size of about `max_bytes`. Only Raft's
+    /// append responses and non-Raft messages may overtake.
     pub(crate) fn drain_overtaking(&mut self, batch: &mut Vec<OutgoingMessage>, max_bytes: usize) {
         let mut batch_bytes = 0_usize;
         let mut index = 0;

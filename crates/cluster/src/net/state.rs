@@ -246,8 +246,8 @@ impl NetworkState {
         }
     }
 
-    /// Adds one received message to the peer's counters for `lane`. `bytes` is the message's size, and `gathered_bytes` is the number of bytes
-    /// copied to reassemble it.
+    /// Adds one received message to the peer's counters for `lane`. `bytes` is the message's size, and `gathered_bytes` is the number of
+    /// bytes copied to reassemble it.
     pub(crate) fn count_received(peer: &Peer, lane: Lane, bytes: usize, gathered_bytes: u64) {
         if let Some(out_lane) = peer.out_lane(lane) {
             super::lane::add(&out_lane.counters.received, 1);

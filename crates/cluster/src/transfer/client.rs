@@ -252,7 +252,7 @@ impl<About: fmt::Debug> fmt::Debug for Pull<About> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pull")
             .field("peer", &self.peer)
-            .field("about", &self.description)
+            .field("description", &self.description)
             .finish_non_exhaustive()
     }
 }

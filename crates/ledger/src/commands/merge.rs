@@ -81,9 +81,9 @@ fn all_keys<K: Ord + Clone, V>(local: &BTreeMap<K, V>, joiner: &BTreeMap<K, V>) 
     local.keys().chain(joiner.keys()).cloned().collect()
 }
 
-/// Finds a repository name on which two ledgers conflict. The ledger `importing_side` imported a local folder under the name. The ledger `keeping_side`
-/// independently protects an upstream version of that name from eviction. A local import hides upstream versions, so merging would silently
-/// hide the protected version.
+/// Finds a repository name on which two ledgers conflict. The ledger `importing_side` imported a local folder under the name. The ledger
+/// `keeping_side` independently protects an upstream version of that name from eviction. A local import hides upstream versions, so merging
+/// would silently hide the protected version.
 fn own_name_conflict<'a>(
     importing_side: &'a Content,
     keeping_side: &Content,

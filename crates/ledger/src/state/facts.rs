@@ -52,8 +52,8 @@ impl<T> Facts<T> {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Removes the values that match `is_removed`, but only if the version vector `position` includes the change that added them. Values added
-    /// concurrently therefore survive.
+    /// Removes the values that match `is_removed`, but only if the version vector `position` includes the change that added them. Values
+    /// added concurrently therefore survive.
     pub(crate) fn remove_known_to(
         &mut self,
         position: &Position,

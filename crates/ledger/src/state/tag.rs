@@ -69,7 +69,7 @@ impl TagHistory {
         let local_indices: BTreeMap<_, _> = local.iter().zip(0..).collect();
         let last_known_before =
             |end: usize| local[..end].iter().rposition(|fact| sides.joiner.has(fact.made_by));
-        // Each entry's sort key is `(index in ours, index in theirs)`. A new entry from `joiner` takes the index of the local entry that it
+        // Each entry's sort key is `(index in self, index in joiner)`. A new entry from `joiner` takes the index of the local entry that it
         // follows.
         let mut merged_entries = Vec::new();
         let mut is_shared = vec![false; local.len()];

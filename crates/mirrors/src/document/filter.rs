@@ -15,7 +15,7 @@ const RATIO_EXEMPT_BYTES: u64 = 64 << 20;
 /// Maximum compression ratio, as protection against decompression bombs. Real documents reach a ratio of 30.
 const MAX_COMPRESSION_RATIO: u64 = 200;
 /// The number of bytes allowed for gzip overhead, enough for the largest gzip header (192 KiB). A document is rejected once
-/// `compressed > 2 * decoded + MAX_PADDING_BYTES`, which stops an endless stream of empty gzip blocks.
+/// `compressed > 2 * decoded_bytes + MAX_PADDING_BYTES`, which stops an endless stream of empty gzip blocks.
 const MAX_PADDING_BYTES: u64 = 256 << 10;
 /// Maximum number of input bytes processed per call to `step`. The decoder's output per call is at most a few times as large.
 const STEP_BYTES: usize = 32 * 1024;

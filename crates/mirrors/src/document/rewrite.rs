@@ -64,8 +64,8 @@ impl Rewriter {
         Self { syntax, map_link }
     }
 
-    /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `max_file_size` stay unchanged. Has no effect
-    /// if `max_file_size` is `None`.
+    /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `max_file_size` stay unchanged. Has
+    /// no effect if `max_file_size` is `None`.
     #[must_use]
     pub fn sparing_above(self, max_file_size: Option<u64>) -> Self {
         let syntax = match (self.syntax, max_file_size) {

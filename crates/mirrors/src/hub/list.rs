@@ -317,9 +317,9 @@ impl ListEntry {
             .unwrap_or(self)
     }
 
-    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than `size_threshold` bytes
-    /// gets the hub's hash, or its own SHA-256 if the hub gave none. Any other file's hash is moved to a field that clients ignore. If
-    /// `size_threshold` is `None`, no file gets `xetHash`.
+    /// Decides whether clients see `xetHash`, which lets them download with the hub's Xet protocol. An LFS file larger than
+    /// `size_threshold` bytes gets the hub's hash, or its own SHA-256 if the hub gave none. Any other file's hash is moved to a field that
+    /// clients ignore. If `size_threshold` is `None`, no file gets `xetHash`.
     pub(crate) fn with_xet_above(mut self, size_threshold: Option<u64>) -> Self {
         let hub_hash = self.xet_hash.take();
         if let Some(lfs) = self
@@ -357,8 +357,8 @@ impl ListEntry {
         self.kind == "file"
     }
 
-    /// Formats this file as an element of `siblings`, the file list in the repository metadata. `hub_sibling` is the hub's own element for the
-    /// file, if known. `has_blobs` adds the file's size and digests.
+    /// Formats this file as an element of `siblings`, the file list in the repository metadata. `hub_sibling` is the hub's own element for
+    /// the file, if known. `has_blobs` adds the file's size and digests.
     fn to_sibling_json(&self, hub_sibling: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = hub_sibling.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {

@@ -60,8 +60,8 @@ impl HubRequest {
     /// An alias of the default branch. Request parsing replaces it with [`Self::MAIN`].
     pub const HEAD: &str = "HEAD";
 
-    /// Parses the path and query in `location`. Returns `None` if a file listing cannot answer the request. The caller must have checked that
-    /// `preset` treats the request as cacheable or as a read-only `POST`.
+    /// Parses the path and query in `location`. Returns `None` if a file listing cannot answer the request. The caller must have checked
+    /// that `preset` treats the request as cacheable or as a read-only `POST`.
     pub fn of(preset: &dyn Preset, location: &Place) -> Option<Self> {
         if !preset.is_hub() {
             return None;
@@ -157,8 +157,8 @@ impl HubRequest {
             && header(headers, ERROR_CODE_HEADER) == Some(ENTRY_NOT_FOUND)
     }
 
-    /// Whether the hub's response means that the client may no longer list the repository's files. `has_credentials` is true if the request had
-    /// credentials. A `GatedRepo` error for an anonymous request does not count, because the listing of a gated repository is public.
+    /// Whether the hub's response means that the client may no longer list the repository's files. `has_credentials` is true if the request
+    /// had credentials. A `GatedRepo` error for an anonymous request does not count, because the listing of a gated repository is public.
     pub fn is_withdrawn(status: StatusCode, headers: &HeaderMap, has_credentials: bool) -> bool {
         match (status, header(headers, ERROR_CODE_HEADER)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
@@ -239,8 +239,8 @@ impl HubRepository {
         format!("{}/tree/{revision}?recursive=true&expand=false", self.api_path())
     }
 
-    /// Returns the path of the next listing page, from the `Link` header in `headers`. Only the link's query is used, so credentials are never
-    /// sent to another path.
+    /// Returns the path of the next listing page, from the `Link` header in `headers`. Only the link's query is used, so credentials are
+    /// never sent to another path.
     pub fn next_page(&self, revision: &str, headers: &HeaderMap) -> Option<String> {
         let lines =
             headers.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));

@@ -28,8 +28,8 @@ impl SortedFiles {
         self.files.iter().map(|file| size_of::<ListedFile>() + file.path.len()).sum()
     }
 
-    /// Returns the next batch of files. `wants_range` is called with the first and last path of a range of files, and returns `false` to skip
-    /// that range.
+    /// Returns the next batch of files. `wants_range` is called with the first and last path of a range of files, and returns `false` to
+    /// skip that range.
     pub fn next_batch(
         &mut self,
         wants_range: impl Fn(&str, &str) -> bool,

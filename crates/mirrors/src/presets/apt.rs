@@ -178,8 +178,8 @@ fn parse_release_line(line: &[u8]) -> Option<(Digest, &str)> {
     Some((digest, words.nth(1)?.trim_start_matches("./")))
 }
 
-/// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index_path`. A stanza matches if its `Filename` is a
-/// suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
+/// Creates a search for the SHA-256 of the package at `path` in the `Packages` file at `index_path`. A stanza matches if its `Filename` is
+/// a suffix of `path`. `Filename` is relative to the repository URL in apt's sources, which the node does not know.
 fn search_packages(index_path: &str, path: &str) -> Box<dyn Search> {
     let index_path = format!("/{}", percent_decode(index_path));
     let path = format!("/{}", percent_decode(path));

@@ -399,8 +399,8 @@ fn to_document_entry(version: &ArtifactRecord, file: &RecordedFile, link: String
     entry.into()
 }
 
-/// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual_integrity`. This matters because clients skip
-/// verification if they cannot parse the string.
+/// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual_integrity`. This matters because
+/// clients skip verification if they cannot parse the string.
 fn matches_integrity(text: &str, actual_integrity: &str) -> bool {
     text.split(' ').all(|hash| {
         let (algorithm, base64) = hash.split_once('-').unwrap_or_default();

@@ -41,8 +41,8 @@ pub trait KindRules: Sync {
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
     /// Builds the records of a cached version by filling in `record`. `files` are the version's files and `pages` are its cached index
-    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier_records` records. For a
-    /// package, returns one record for each index that lists any of the files.
+    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier_records` records.
+    /// For a package, returns one record for each index that lists any of the files.
     fn describe(
         &self,
         record: ArtifactRecord,
@@ -69,8 +69,8 @@ pub trait PackagePage: Send {
     /// Whether a record belongs on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
-    /// Merges in an upstream `page` in any supported format. For npm, `base_url` is prepended to relative links. Returns `false` if the page
-    /// cannot be used.
+    /// Merges in an upstream `page` in any supported format. For npm, `base_url` is prepended to relative links. Returns `false` if the
+    /// page cannot be used.
     fn read(&mut self, page: &[u8], base_url: &str) -> bool;
 
     /// Lists `file` on the page with the URL `link`. `tags` are the npm dist-tags of its version. Returns whether the page has changed.
@@ -83,8 +83,8 @@ pub trait PackagePage: Send {
         edit: PageEdit,
     ) -> bool;
 
-    /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its `.metadata`
-    /// file.
+    /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its
+    /// `.metadata` file.
     fn retain(&mut self, should_retain: &mut dyn FnMut(&str) -> bool);
 
     /// Renders the page in a format that matches `accept`. Returns `None` if the requested version is not on the page.

@@ -49,8 +49,8 @@ impl XetFile {
     }
 }
 
-/// Removes the hub's Xet headers, which would make the client bypass the node. For a file larger than `xet_threshold` bytes, advertises the node's
-/// Xet endpoint instead.
+/// Removes the hub's Xet headers, which would make the client bypass the node. For a file larger than `xet_threshold` bytes, advertises the
+/// node's Xet endpoint instead.
 pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, xet_threshold: u64) {
     if revision_of_file(client.path).is_none() {
         return;

@@ -110,8 +110,8 @@ impl OriginFallback {
         self.request.hasher(self.head.headers(), self.len)
     }
 
-    /// Requests the range `wanted_range` of the body again. `offset` is the reader's current offset, which lies after `wanted.start` if earlier bytes
-    /// must be reread. The returned body covers at least `wanted.start..=at`.
+    /// Requests the range `wanted_range` of the body again. `offset` is the reader's current offset, which lies after `wanted_range.start`
+    /// if earlier bytes must be reread. The returned body covers at least `wanted_range.start..=offset`.
     ///
     /// Without a [safe validator](Stored::has_safe_validator) the content may have changed, so the caller must compare the bytes.
     pub(crate) async fn resume(
@@ -274,8 +274,8 @@ impl OriginFallback {
         self.range_in_message(head.status, &head.headers, body.size_hint().exact())
     }
 
-    /// Returns which bytes of the body a new response contains, given its `status`, its headers (`new`) and its content length (`content_len`).
-    /// A whole body gives `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
+    /// Returns which bytes of the body a new response contains, given its `status`, its headers (`new`) and its content length
+    /// (`content_len`). A whole body gives `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
     pub(crate) fn range_in_message(
         &self,
         status: StatusCode,
@@ -329,8 +329,8 @@ impl OriginFallback {
             && self.has_witness_in(body.head.headers())
     }
 
-    /// Whether the headers `new_headers` match the original response's, apart from [`VOLATILE_HEADERS`]. Always true if the original has an `ETag`
-    /// or `Last-Modified`. The caller must already have checked those validators by calling [`Self::range_in_response`].
+    /// Whether the headers `new_headers` match the original response's, apart from [`VOLATILE_HEADERS`]. Always true if the original has an
+    /// `ETag` or `Last-Modified`. The caller must already have checked those validators by calling [`Self::range_in_response`].
     fn has_same_head(&self, new_headers: &HeaderMap) -> bool {
         let original_headers = self.head.headers();
         let mut common_names = original_headers.keys().filter(|name| {

@@ -191,8 +191,8 @@ impl BodyService {
     }
 
     /// Locks the request's key so that the caller can store a response. Returns `None` if a successful response was stored since the
-    /// caller's cache lookup. This stops a slow fetch from overwriting a newer response that is protected from eviction. `seen_response_time` is the
-    /// receive time of the response that the lookup found.
+    /// caller's cache lookup. This stops a slow fetch from overwriting a newer response that is protected from eviction.
+    /// `seen_response_time` is the receive time of the response that the lookup found.
     pub(crate) async fn lock_unless_superseded(
         &self,
         request: &ProxyRequest,

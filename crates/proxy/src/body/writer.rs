@@ -81,8 +81,8 @@ pub(crate) struct BodyWriter {
 }
 
 impl BodyWriter {
-    /// Creates a writer for a body of `len` bytes, which `writer` stores under `object_key`. `fallback` supplies the response head and resumes
-    /// an interrupted transfer.
+    /// Creates a writer for a body of `len` bytes, which `writer` stores under `object_key`. `fallback` supplies the response head and
+    /// resumes an interrupted transfer.
     pub(crate) fn new(
         guard: LeaderGuard,
         fallback: OriginFallback,
@@ -118,8 +118,9 @@ impl BodyWriter {
         }
     }
 
-    /// Records which stored response this body replaces. `seen_response_time` is the time at which that response was received. This matters for a key
-    /// that is protected from eviction: an error response must not overwrite a successful response that is newer than `seen_response_time`.
+    /// Records which stored response this body replaces. `seen_response_time` is the time at which that response was received. This matters
+    /// for a key that is protected from eviction: an error response must not overwrite a successful response that is newer than
+    /// `seen_response_time`.
     pub(crate) fn replacing(self, seen_response_time: Option<Timestamp>) -> Self {
         Self { seen_response_time, ..self }
     }
@@ -128,8 +129,8 @@ impl BodyWriter {
         &self.shared_body
     }
 
-    /// Starts receiving a whole body in the background, and shares it with waiting clients. A body longer than `max_bytes` is delivered but not
-    /// stored. `is_for_client` is true if a client's request caused the fetch.
+    /// Starts receiving a whole body in the background, and shares it with waiting clients. A body longer than `max_bytes` is delivered but
+    /// not stored. `is_for_client` is true if a client's request caused the fetch.
     pub(crate) fn start(self, response: OriginResponse, mut max_bytes: u64, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared_body.clone()));
         let is_short = self.shared_body.len.is_some_and(|len| len <= UNIT_BYTES);
@@ -157,8 +158,8 @@ impl BodyWriter {
         (stream_receiver, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    /// Receives the body, and stores it if it is at most `max_bytes` bytes long. `is_for_client` is true if a client's request caused the fetch.
-    /// If such a fetch has an unknown length, it is abandoned once it has no readers.
+    /// Receives the body, and stores it if it is at most `max_bytes` bytes long. `is_for_client` is true if a client's request caused the
+    /// fetch. If such a fetch has an unknown length, it is abandoned once it has no readers.
     async fn run(self, mut upstream: Transfer, max_bytes: u64, is_for_client: bool) {
         let Self {
             shared_body,
@@ -486,8 +487,8 @@ impl Sink<Received> for Storing<'_> {
 }
 
 /// Commits a response whose key is protected from eviction. Also removes the previous response's slices, because eviction would never free
-/// them. `seen_response_time` is the receive time of the response that this request found in the cache. If a successful response was stored since that
-/// lookup, an error response does not overwrite it.
+/// them. `seen_response_time` is the receive time of the response that this request found in the cache. If a successful response was stored
+/// since that lookup, an error response does not overwrite it.
 async fn finish_kept(
     writer: TimedWriter,
     object_key: &str,

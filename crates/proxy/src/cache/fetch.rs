@@ -396,8 +396,8 @@ impl OriginFetch {
         self.forward_uncached(response, obstacle)
     }
 
-    /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If `oversize_reason` is
-    /// set, the body is too large to cache and is only shared among current clients.
+    /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If
+    /// `oversize_reason` is set, the body is too large to cache and is only shared among current clients.
     async fn store_whole(
         &mut self,
         head: Stored,

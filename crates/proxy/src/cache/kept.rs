@@ -60,8 +60,8 @@ impl HttpCache {
             .or_else(|| self.is_kept(request, stale).then(|| Grant::for_kept(stale, request))?)
     }
 
-    /// If `origin_result` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
-    /// `origin_result`.
+    /// If `origin_result` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise
+    /// returns `origin_result`.
     pub(super) fn fall_back_to_holders<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,

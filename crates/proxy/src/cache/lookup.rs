@@ -123,9 +123,9 @@ impl HttpCache {
             && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Applies soft purges and package index changes to the cached response `cached_response`. If the index now lists a different file, sets `cached_response`
-    /// to `None`. After a soft purge or another index change, marks `cached_response` stale. A body shared by several mirror URLs is never marked
-    /// stale, because each URL has its own entry to revalidate.
+    /// Applies soft purges and package index changes to the cached response `cached_response`. If the index now lists a different file,
+    /// sets `cached_response` to `None`. After a soft purge or another index change, marks `cached_response` stale. A body shared by
+    /// several mirror URLs is never marked stale, because each URL has its own entry to revalidate.
     fn mark_stale_if_outdated(
         &self,
         request: &ProxyRequest,

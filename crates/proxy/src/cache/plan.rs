@@ -214,9 +214,9 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// Widens the client's `Range` header `header` to the whole slice in which its first range starts. Slices are `slice_len` bytes long. Suffix
-/// ranges and `bytes=0-` are not widened. Neither is a short range far into a slice, because the client would have to wait for the bytes
-/// before it. Returns `None` if the header cannot be parsed.
+/// Widens the client's `Range` header `header` to the whole slice in which its first range starts. Slices are `slice_len` bytes long.
+/// Suffix ranges and `bytes=0-` are not widened. Neither is a short range far into a slice, because the client would have to wait for the
+/// bytes before it. Returns `None` if the header cannot be parsed.
 fn first_slice_range(header: &HeaderValue, slice_len: u64) -> Option<HeaderValue> {
     let ranges = header.to_str().ok()?.strip_prefix("bytes=")?;
     let first_range = ranges.split(',').next()?.trim();

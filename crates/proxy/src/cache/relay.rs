@@ -59,8 +59,8 @@ impl HttpCache {
         });
     }
 
-    /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails. `purge_count` is
-    /// the purge count before the lookup.
+    /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails.
+    /// `purge_count` is the purge count before the lookup.
     pub(crate) fn relay<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,

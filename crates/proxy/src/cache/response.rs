@@ -183,8 +183,8 @@ impl ProxyBody {
 }
 
 impl StoredBody {
-    /// Returns a stream of the range after its first `sent_bytes` bytes. The stream falls back to the origin if the object is corrupt or the
-    /// cache reclaims its space. `None` if the object is not an origin response.
+    /// Returns a stream of the range after its first `sent_bytes` bytes. The stream falls back to the origin if the object is corrupt or
+    /// the cache reclaims its space. `None` if the object is not an origin response.
     pub fn rest(self, sent_bytes: u64) -> Option<Delivery> {
         let Self { object, range, bodies, request } = self;
         let len = range.end - range.start - sent_bytes;

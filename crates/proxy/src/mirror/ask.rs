@@ -257,8 +257,8 @@ impl Ask<'_> {
     }
 
     /// Decides whether to retry once after the error `status`, and returns where to send the retry. A 403, 404 or 410 is retried with the
-    /// usual spelling of the URL. A 500 or 501 is retried without the conditional headers, which are removed from `request_headers`. Without the
-    /// retry, an error caused by this one request would affect all clients.
+    /// usual spelling of the URL. A 500 or 501 is retried without the conditional headers, which are removed from `request_headers`.
+    /// Without the retry, an error caused by this one request would affect all clients.
     fn prepare_retry(
         &self,
         status: StatusCode,
@@ -321,8 +321,8 @@ impl Ask<'_> {
             .is_some_and(|link| self.request.is_target_of(link)))
     }
 
-    /// Adds a file's digest and `ETag` to the headers to be stored (`stored_headers`). Also prevents a web page, such as a login form, from being
-    /// stored as the file.
+    /// Adds a file's digest and `ETag` to the headers to be stored (`stored_headers`). Also prevents a web page, such as a login form, from
+    /// being stored as the file.
     async fn examine_file(
         &self,
         followed: &FollowedResponse,
@@ -369,9 +369,9 @@ impl Ask<'_> {
 
     /// Adds the file's expected digest to the headers to be stored (`stored_headers`).
     ///
-    /// `origin_digest` is the digest that the origin itself sent. `relayed_digest` is the digest that a redirect target sent. A relayed digest does not
-    /// give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a different version of
-    /// the file than was requested.
+    /// `origin_digest` is the digest that the origin itself sent. `relayed_digest` is the digest that a redirect target sent. A relayed
+    /// digest does not give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a
+    /// different version of the file than was requested.
     async fn add_expected_digest(
         &self,
         followed: &FollowedResponse,

@@ -22,8 +22,8 @@ use crate::request::mirrored::{
 const PER_RESPONSE_HEADERS: [HeaderName; 5] =
     [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER_VERSION_HEADER];
 
-/// Embeds the headers of a file's previous version in `new_headers`, the headers of its new version. The previous version can then still be served
-/// during an outage. Does nothing if the new version's body is already stored.
+/// Embeds the headers of a file's previous version in `new_headers`, the headers of its new version. The previous version can then still be
+/// served during an outage. Does nothing if the new version's body is already stored.
 pub(super) async fn embed_headers(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,

@@ -93,7 +93,8 @@ pub(super) async fn find_entry<'a>(
                                 None
                             });
                 }
-                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite `first_error`.
+                // A link to another path counts only with a digest, or else it would let an unverified file be stored despite
+                // `first_error`.
                 if entry.link.is_some() && (file_path == requested_path || entry.digest.is_some()) {
                     return Ok(entry);
                 }

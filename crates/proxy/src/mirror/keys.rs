@@ -17,8 +17,8 @@ use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
 use crate::upstream::NODE_USER_AGENT;
 
-/// Builds a cache request on behalf of `client_request`. `path` is the resource's path on this node. `headers` holds the range, conditional and
-/// `Cache-Control` headers.
+/// Builds a cache request on behalf of `client_request`. `path` is the resource's path on this node. `headers` holds the range, conditional
+/// and `Cache-Control` headers.
 pub(super) fn build_request(
     mirrors: &Arc<MirrorService>,
     client_request: &ProxyRequest,
@@ -45,8 +45,8 @@ pub(super) fn select_headers(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
     selected.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Returns the cache key for `mirror_request`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is stored
-/// only under such an old key, returns the old key.
+/// Returns the cache key for `mirror_request`, based on the normalized URL. Earlier releases did not normalize the URL. If a response is
+/// stored only under such an old key, returns the old key.
 pub(super) fn key(
     mirrors: &MirrorService,
     client_request: &ProxyRequest,
@@ -70,8 +70,8 @@ pub(super) fn key(
     }
 }
 
-/// Returns the possible cache key suffixes for `mirror_request`, such as `#name-HASH`. The hash is keyed with a secret and the node may know
-/// several secrets, so there is one suffix per secret.
+/// Returns the possible cache key suffixes for `mirror_request`, such as `#name-HASH`. The hash is keyed with a secret and the node may
+/// know several secrets, so there is one suffix per secret.
 pub(super) fn key_suffixes(
     mirrors: &MirrorService,
     client_request: &ProxyRequest,

@@ -245,11 +245,11 @@ impl Lesson {
     }
 }
 
-/// Prefetches the hub document that says which commit a branch points to. `file_request` is a request for a file on that branch. `commit` is the
-/// commit that the hub reported in its response.
+/// Prefetches the hub document that says which commit a branch points to. `file_request` is a request for a file on that branch. `commit`
+/// is the commit that the hub reported in its response.
 ///
-/// If `file_request` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed, because the
-/// new document could point to a newer commit whose files the node lacks.
+/// If `file_request` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed,
+/// because the new document could point to a newer commit whose files the node lacks.
 async fn prefetch_branch_info(reader: OwnReader<'_>, file_request: &HubRequest, commit: &str) {
     let names_commit = file_request.commit().is_some();
     let revision = if names_commit { HubRequest::MAIN } else { &file_request.revision };

@@ -164,8 +164,8 @@ fn set_redirect_headers(headers: &mut HeaderMap, oid: &str, link: &str) -> Statu
     StatusCode::FOUND
 }
 
-/// Requests the download link of one Git LFS object, and returns it as a redirect that also states the digest. `request_headers` holds the headers of
-/// the request for the object.
+/// Requests the download link of one Git LFS object, and returns it as a redirect that also states the digest. `request_headers` holds the
+/// headers of the request for the object.
 pub(super) async fn locate(
     mirrors: &MirrorService,
     client: &OriginClient,

@@ -57,8 +57,8 @@ impl OwnReader<'_> {
     }
 
     /// Resolves the requested revision to a commit during an outage, using the node's artifact records. Returns a copy of `request` with
-    /// that commit ID, and with the repository name spelled as in the record. `last_commit` is the commit that the hub last reported for the
-    /// branch.
+    /// that commit ID, and with the repository name spelled as in the record. `last_commit` is the commit that the hub last reported for
+    /// the branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,

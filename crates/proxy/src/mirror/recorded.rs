@@ -162,8 +162,8 @@ impl<'a> RecordReader<'a> {
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }
 
-    /// Resolves a branch or tag to a version without contacting the service. `last_reported` is the version that the service last reported. Returns
-    /// `None` if no artifact record has the tag.
+    /// Resolves a branch or tag to a version without contacting the service. `last_reported` is the version that the service last reported.
+    /// Returns `None` if no artifact record has the tag.
     pub(super) async fn resolve_tag(
         &self,
         tag: &str,

@@ -107,7 +107,7 @@ pub(super) struct ServedIndex {
     /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
     validator_hash: Option<u64>,
     last_served: Mutex<Instant>,
-    /// The hash of this index's key in `VersionTables::tags`, used to mark that entry as recently used.
+    /// The hash of this index's key in `VersionTables::validators`, used to mark that entry as recently used.
     validator_entry: u64,
     /// The hashes of this index's keys in `VersionTables::families`, used to mark those entries as recently used.
     family_entries: Box<[u64]>,

@@ -404,7 +404,8 @@ impl<'a> MirrorVisit<'a> {
     }
 
     /// Finds a cached, possibly stale response to serve during an outage. First looks up the entry of kind `client_step` that is cached for
-    /// the client's credentials. Then tries `anonymous_request`, a request without credentials. Returns the kind of entry found, and the response.
+    /// the client's credentials. Then tries `anonymous_request`, a request without credentials. Returns the kind of entry found, and the
+    /// response.
     async fn find_last_good(
         &self,
         client_step: Option<&MirrorStep>,
@@ -426,8 +427,8 @@ impl<'a> MirrorVisit<'a> {
         is_usable.then_some((anonymous_request?.step.clone(), response))
     }
 
-    /// Returns the cached shared body that the response headers `name_headers` identify by `ETag` or digest. Returns `None` if the body is not
-    /// cached, or if those headers do not grant access to it.
+    /// Returns the cached shared body that the response headers `name_headers` identify by `ETag` or digest. Returns `None` if the body is
+    /// not cached, or if those headers do not grant access to it.
     async fn stored_body_of(&self, name_headers: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::from_headers(name_headers)?);
         let body =
@@ -435,8 +436,9 @@ impl<'a> MirrorVisit<'a> {
         name_grants_access(name_headers, body.head.headers()).then_some(body)
     }
 
-    /// Falls back to a file's previous version during an outage, for both `HEAD` and `GET`. `name_headers` holds the current version's headers. If
-    /// the current body is missing but the previous body is cached, `name_headers` is replaced with the previous version's headers.
+    /// Falls back to a file's previous version during an outage, for both `HEAD` and `GET`. `name_headers` holds the current version's
+    /// headers. If the current body is missing but the previous body is cached, `name_headers` is replaced with the previous version's
+    /// headers.
     async fn use_complete_version(&self, name_headers: &mut HeaderMap) {
         if let Some(former_headers) = former::extract_headers(name_headers)
             && self.stored_body_of(name_headers).await.is_none()

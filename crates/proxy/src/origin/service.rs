@@ -151,8 +151,8 @@ impl OriginService {
         }
     }
 
-    /// Asks the other members for a cached response, using the request headers `headers`. Normally a response of any age is accepted. If the
-    /// client sent `only-if-cached`, its `Cache-Control` is forwarded instead, so that its age limit applies.
+    /// Asks the other members for a cached response, using the request headers `headers`. Normally a response of any age is accepted. If
+    /// the client sent `only-if-cached`, its `Cache-Control` is forwarded instead, so that its age limit applies.
     pub(crate) async fn ask_holders(
         &self,
         request: &ProxyRequest,
@@ -176,8 +176,8 @@ impl OriginService {
     }
 
     /// Requests a fresh cached response from the members that owned the cache key before this member joined or returned. `outgoing` builds
-    /// the request as it would be sent to the origin. If `accepts_head_only` is set and the body is split across members, only the headers are
-    /// returned.
+    /// the request as it would be sent to the origin. If `accepts_head_only` is set and the body is split across members, only the headers
+    /// are returned.
     pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
         &'a self,
         request: &'a ProxyRequest,
@@ -204,7 +204,8 @@ impl OriginService {
         }
     }
 
-    /// Sends each request in `member_requests` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached response found.
+    /// Sends each request in `member_requests` to its member in turn, with `directive` as `Cache-Control`. Returns the first cached
+    /// response found.
     async fn find_stored_on_members(
         &self,
         request: &ProxyRequest,

@@ -10,8 +10,8 @@ use crate::route::OriginAddress;
 use crate::upstream::StatusClass;
 
 impl Reason {
-    /// Returns the miss reason for a response that was fetched and then stored. `forward_reason` is the outcome of the cache lookup, and `head` holds
-    /// the stored status and headers.
+    /// Returns the miss reason for a response that was fetched and then stored. `forward_reason` is the outcome of the cache lookup, and
+    /// `head` holds the stored status and headers.
     pub(crate) fn for_fetched(
         request: &ProxyRequest,
         forward_reason: Forward,

@@ -79,10 +79,11 @@ pub(crate) fn witnesses_agree(headers: &HeaderMap, other_headers: &HeaderMap) ->
         || other_headers.contains_key(IMPORTED_HEADER)
 }
 
-/// Whether a client may read the shared body with the headers `body_headers`. `name_headers` holds the headers of the origin's response to that client.
+/// Whether a client may read the shared body with the headers `body_headers`. `name_headers` holds the headers of the origin's response to
+/// that client.
 ///
-/// If `name_headers` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported. Digests
-/// are not compared here.
+/// If `name_headers` has a fingerprint ([`WITNESS_HEADER`]), the body's fingerprint must be equal, unless either response was imported.
+/// Digests are not compared here.
 pub(crate) fn name_grants_access(name_headers: &HeaderMap, body_headers: &HeaderMap) -> bool {
     !name_headers.contains_key(WITNESS_HEADER) || witnesses_agree(name_headers, body_headers)
 }

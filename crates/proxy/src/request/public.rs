@@ -31,9 +31,9 @@ impl ProxyRequest {
         })
     }
 
-    /// Adapts the conditional headers in `headers` for a document whose links are rewritten to the client's public address. An `ETag` issued
-    /// for that address is mapped back to the cached `ETag`. Other `ETag`s and `If-Modified-Since` are removed, because a 304 could make
-    /// the client reuse a copy with the wrong links.
+    /// Adapts the conditional headers in `headers` for a document whose links are rewritten to the client's public address. An `ETag`
+    /// issued for that address is mapped back to the cached `ETag`. Other `ETag`s and `If-Modified-Since` are removed, because a 304 could
+    /// make the client reuse a copy with the wrong links.
     pub(crate) fn map_public_conditions(&self, headers: &mut HeaderMap) {
         let Some(public_url) = &self.client.public_url else { return };
         let is_conditional =

@@ -116,8 +116,8 @@ impl Route {
         matching_origins.find_map(|(index, _)| self.object_at(index, target).ok())
     }
 
-    /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `continuation` is the continuation token from
-    /// the previous page.
+    /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `continuation` is the continuation
+    /// token from the previous page.
     pub(crate) fn folder_query(
         &self,
         uri: &Uri,

@@ -36,9 +36,9 @@ pub(super) struct OriginFinding {
 }
 
 impl Centre {
-    /// Rewrites a link from the upstream mirror's public address (`self.public`) to its configured address (`self.origin`). Returns `None`
-    /// if the link is not under the public address. The public path is also recognized on the configured host, because relative links
-    /// resolve to that host.
+    /// Rewrites a link from the upstream mirror's public address (`self.public_url`) to its configured address (`self.origin`). Returns
+    /// `None` if the link is not under the public address. The public path is also recognized on the configured host, because relative
+    /// links resolve to that host.
     fn rewrite_to_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public_url.path())?;

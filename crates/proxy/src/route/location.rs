@@ -33,8 +33,8 @@ impl Route {
                 let OriginAddress::Server { scheme: origin_scheme, authority, .. } = origin else {
                     return false;
                 };
-                // Accept the origin's scheme, and also the client's, which applications read from `X-Forwarded-Proto`. A redirect to any other
-                // scheme, or one that changes only the scheme, must stay unchanged, because the node would not switch schemes itself.
+                // Accept the origin's scheme, and also the client's, which applications read from `X-Forwarded-Proto`. A redirect to any
+                // other scheme, or one that changes only the scheme, must stay unchanged, because the node would not switch schemes itself.
                 (scheme == origin_scheme
                     || scheme == client_scheme
                         && url.path_and_query() != Some(&sent_target.path_and_query))

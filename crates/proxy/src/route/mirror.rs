@@ -229,8 +229,8 @@ impl Route {
         }
     }
 
-    /// Resolves a route-relative path and query to a mirror resource. `parse_place` parses them into an upstream host, path and query. Returns
-    /// `None` if `parse_place` rejects them.
+    /// Resolves a route-relative path and query to a mirror resource. `parse_place` parses them into an upstream host, path and query.
+    /// Returns `None` if `parse_place` rejects them.
     fn locate_by(
         &self,
         mirror: &MirrorSettings,
@@ -253,8 +253,8 @@ impl Route {
             if is_normalized || query.is_none() && spelling::has_needless_escape(raw_path) {
                 None
             } else {
-                // Keep the client's spelling only if it resolves to the same host and path. Percent-encoding could hide a part that the preset
-                // would rewrite, such as a host.
+                // Keep the client's spelling only if it resolves to the same host and path. Percent-encoding could hide a part that the
+                // preset would rewrite, such as a host.
                 parse_place(raw_path, raw_query).filter(|unnormalized| {
                     *unnormalized != place
                         && unnormalized.host == place.host

@@ -111,7 +111,7 @@ pub struct Route {
     pub settings: RouteSettings,
     name: Arc<str>,
     id: RouteId,
-    /// The [`Routes::number`] of the routing table that contains this route.
+    /// The [`Routes::table_id`] of the routing table that contains this route.
     pub(crate) table_id: u64,
     /// The route's path prefix as different origin servers might decode and resolve it. There is one entry per interpretation, in the order
     /// of [`reading::all`].

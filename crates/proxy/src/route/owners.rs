@@ -148,8 +148,8 @@ impl Route {
         rest.starts_with('/').then_some((host, relative_target))
     }
 
-    /// Converts a cache key prefix to the path that clients request. `node_host` is the host through which the user reaches this node. Returns a
-    /// full URL if the route needs a different host.
+    /// Converts a cache key prefix to the path that clients request. `node_host` is the host through which the user reaches this node.
+    /// Returns a full URL if the route needs a different host.
     pub(crate) fn client_path(&self, prefix: &str, node_host: &str) -> Option<String> {
         let (host, rest) = match self.split_key(prefix) {
             Some((host, rest)) => (host, rest.to_owned()),

@@ -3,8 +3,8 @@ use percent_encoding::percent_decode_str;
 
 use super::settings::QueryRule;
 
-/// Appends `?` and the filtered `query` to `out`, preserving order and encoding. A parameter is kept if `rule` allows it or `unkeyed_names` names
-/// it. `unkeyed_names` lists parameters that go to the origin but are not part of the cache key.
+/// Appends `?` and the filtered `query` to `out`, preserving order and encoding. A parameter is kept if `rule` allows it or `unkeyed_names`
+/// names it. `unkeyed_names` lists parameters that go to the origin but are not part of the cache key.
 pub(super) fn push_filtered(
     out: &mut String,
     query: Option<&str>,

@@ -62,8 +62,8 @@ fn interpret_path(path: &[u8], flags: u8) -> PathReading {
     PathReading { path, climbs: escapes_root }
 }
 
-/// Whether every server would read the first `prefix_len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or `//`,
-/// or if the path has a `.` or `..` segment anywhere. Does not allocate, because it runs for every request.
+/// Whether every server would read the first `prefix_len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or
+/// `//`, or if the path has a `.` or `..` segment anywhere. Does not allocate, because it runs for every request.
 pub fn is_literal(path: &str, prefix_len: usize) -> bool {
     let bytes = path.as_bytes();
     // `dots` counts the dots since the last separator. It is `None` if the segment contains any other character.

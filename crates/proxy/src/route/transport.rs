@@ -66,7 +66,7 @@ impl Eq for RouteTls {}
 
 impl fmt::Debug for RouteTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RouteTls").field("name", &self.server_name).finish_non_exhaustive()
+        f.debug_struct("RouteTls").field("server_name", &self.server_name).finish_non_exhaustive()
     }
 }
 

@@ -26,8 +26,8 @@ pub struct ResolvedKey {
 }
 
 impl Routes {
-    /// Resolves the user input `input` (a path, client URL or cache key) to a cache key and a matching request. `node_host` is the host through
-    /// which the user reaches the node. Returns `None` if no route with an origin matches.
+    /// Resolves the user input `input` (a path, client URL or cache key) to a cache key and a matching request. `node_host` is the host
+    /// through which the user reaches the node. Returns `None` if no route with an origin matches.
     pub fn resolve(&self, input: &str, node_host: &str) -> Option<ResolvedKey> {
         if ResponseKey::parse(input).is_shortened() {
             return None;
@@ -112,17 +112,17 @@ impl Routes {
 }
 
 impl Route {
-    /// Whether clients can reach this route through `host`, which comes from a user-supplied URL. `node_host` is the node's own host. The input
-    /// may also be a cache key, which looks like a URL at an origin. Without this check, a catch-all route would mistake such a key for one
-    /// of its own URLs.
+    /// Whether clients can reach this route through `host`, which comes from a user-supplied URL. `node_host` is the node's own host. The
+    /// input may also be a cache key, which looks like a URL at an origin. Without this check, a catch-all route would mistake such a key
+    /// for one of its own URLs.
     fn is_client_host(&self, host: &str, node_host: &str) -> bool {
         host.eq_ignore_ascii_case(node_host)
             || self.settings.host.is_some()
             || matches!(self.settings.host_header, HostHeader::Client)
     }
 
-    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`. The host defaults to `node_host`, the
-    /// node's own host.
+    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`. The host defaults to `node_host`,
+    /// the node's own host.
     fn request_for(&self, key: &str, node_host: &str) -> Option<(String, String)> {
         let host = match &self.settings.host {
             Some(pattern) if !self.settings.is_for(bare_host(node_host)) => {

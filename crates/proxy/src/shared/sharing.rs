@@ -145,8 +145,8 @@ impl Grant {
         &self.response.body
     }
 
-    /// Adapts the stored headers in `headers` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
-    /// On a cache miss (`is_miss`), that client gets an `Age` header only if the origin sent one.
+    /// Adapts the stored headers in `headers` to this client. Private headers, such as cookies, go only to the client that caused the
+    /// fetch. On a cache miss (`is_miss`), that client gets an `Age` header only if the origin sent one.
     pub(crate) fn personalize(
         &self,
         headers: &mut HeaderMap,

@@ -30,8 +30,8 @@ impl ResponseStore {
             && !request.is_warming()
     }
 
-    /// Decides whether `len` more bytes of a large body may be cached. `stored_bytes` is the number of its bytes already in the cache. Rejections
-    /// are recorded, so that a body that is requested repeatedly is more likely to be admitted.
+    /// Decides whether `len` more bytes of a large body may be cached. `stored_bytes` is the number of its bytes already in the cache.
+    /// Rejections are recorded, so that a body that is requested repeatedly is more likely to be admitted.
     pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored_bytes: u64) -> bool {
         if !self.needs_admission(request, len)
             || self.cache.used_bytes() + len <= self.largest_possible()

@@ -38,7 +38,7 @@ struct WriteQueue {
     lines: Vec<u8>,
     /// The total number of entries appended since the journal was opened.
     appended_count: u64,
-    /// The number of entries written or lost. A writer thread runs while `finished < appended`.
+    /// The number of entries written or lost. A writer thread runs while `finished_count < appended_count`.
     finished_count: u64,
     is_stalled: bool,
 }

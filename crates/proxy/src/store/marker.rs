@@ -114,7 +114,7 @@ impl PurgeMarker {
                 Err(CacheError::Closed) => return,
                 Err(_) => continue,
             }
-            // Clear `exists` before removing the marker file, so that a purge that fails from now on waits for a new file.
+            // Clear `file_exists` before removing the marker file, so that a purge that fails from now on waits for a new file.
             if self.change_unless_failed(seen_failures, |state| state.file_exists = false) {
                 self.remove().await;
                 if self.change_unless_failed(seen_failures, |state| *state = State::default()) {
@@ -124,8 +124,8 @@ impl PurgeMarker {
         }
     }
 
-    /// Applies `change` only if the count of failed purges still equals `seen_failures`, the value that the caller read earlier. Returns whether
-    /// `change` was applied.
+    /// Applies `change` only if the count of failed purges still equals `seen_failures`, the value that the caller read earlier. Returns
+    /// whether `change` was applied.
     fn change_unless_failed(&self, seen_failures: usize, change: fn(&mut State)) -> bool {
         self.state.send_if_modified(|state| {
             (state.failed_purges == seen_failures).then(|| change(state)).is_some()

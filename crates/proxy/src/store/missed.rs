@@ -77,8 +77,8 @@ impl ResponseStore {
         Ok(())
     }
 
-    /// Marks the store as safe to serve again after missed purges. `seen_count` is the count that [`Self::doubt`] returned before the cleanup.
-    /// Does nothing if more purges have been missed since.
+    /// Marks the store as safe to serve again after missed purges. `seen_count` is the count that [`Self::doubt`] returned before the
+    /// cleanup. Does nothing if more purges have been missed since.
     pub async fn end_doubt(&self, seen_count: u64) {
         let marker_path = self.doubt.marker_path.lock().await;
         let reset_result = self.doubt.missed_count.compare_exchange(

@@ -90,8 +90,8 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// Opens a replica's object to send to another member. `applied_index` is this member's applied log index, read before the call. Returns
-    /// `Ok(None)` if this member lacks the object in that version.
+    /// Opens a replica's object to send to another member. `applied_index` is this member's applied log index, read before the call.
+    /// Returns `Ok(None)` if this member lacks the object in that version.
     pub async fn send_replica(
         &self,
         object: &ReplicaObject,
@@ -128,8 +128,8 @@ impl ResponseStore {
     }
 
     /// Copies the slices with the indices in `parts` from other members, and then stores the response headers. `sources` holds
-    /// `(member ID, replica)` pairs, which must all have the same version. `local_replica` is this member's current replica, which is served until
-    /// the copy completes.
+    /// `(member ID, replica)` pairs, which must all have the same version. `local_replica` is this member's current replica, which is
+    /// served until the copy completes.
     ///
     /// # Cancel safety
     /// A later call reuses the slices already copied.

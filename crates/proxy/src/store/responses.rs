@@ -129,8 +129,8 @@ impl ResponseStore {
         store
     }
 
-    /// Reopens the response that an earlier lookup identified as `handle`, without disk I/O. `list_handle` identifies the response's list of `Vary`
-    /// variants, if any. Returns `None` if either object has changed, or if a disk read would be needed.
+    /// Reopens the response that an earlier lookup identified as `handle`, without disk I/O. `list_handle` identifies the response's list
+    /// of `Vary` variants, if any. Returns `None` if either object has changed, or if a disk read would be needed.
     pub(crate) fn find_again(&self, handle: &Known, list_handle: Option<&Known>) -> Option<Object> {
         let is_current = list_handle.is_none_or(|list_handle| self.cache.is_current(list_handle));
         if is_current { self.cache.open_known(handle) } else { None }
@@ -217,8 +217,8 @@ impl ResponseStore {
         Ok(self.reopen(&cache_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
-    /// Copies a sliced response's headers (`head_key`) and its variant list (`request_key`, if different) to a second disk. Slices are found only
-    /// through these objects. Without the copies, losing one disk would make the slices on all disks unreachable.
+    /// Copies a sliced response's headers (`head_key`) and its variant list (`request_key`, if different) to a second disk. Slices are
+    /// found only through these objects. Without the copies, losing one disk would make the slices on all disks unreachable.
     pub(super) async fn add_spares(&self, request_key: &str, head_key: &str) {
         self.cache.add_spare(head_key).await;
         if head_key != request_key {

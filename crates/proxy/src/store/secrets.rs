@@ -84,8 +84,8 @@ impl ResponseStore {
         secrets
     }
 
-    /// Builds a cache key that contains hashed credentials. A cluster may have several hashing secrets, and `build_key` builds the key for one
-    /// of them. Tries each secret, and returns the first key that appears to be cached. If none does, returns the key for the oldest
+    /// Builds a cache key that contains hashed credentials. A cluster may have several hashing secrets, and `build_key` builds the key for
+    /// one of them. Tries each secret, and returns the first key that appears to be cached. If none does, returns the key for the oldest
     /// secret.
     pub(crate) fn hashed_key(&self, build_key: impl Fn([u8; 16]) -> String) -> String {
         let Some(default_key) =

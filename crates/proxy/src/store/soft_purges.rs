@@ -78,8 +78,8 @@ impl SoftPurges {
         self.update_count.load(Ordering::Acquire)
     }
 
-    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `mutable_url` returns the URL if the response
-    /// is a mirror's mutable resource, such as a tag.
+    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `mutable_url` returns the URL if the
+    /// response is a mirror's mutable resource, such as a tag.
     pub(crate) fn stale_copy_if_purged<'a>(
         &self,
         key: &str,

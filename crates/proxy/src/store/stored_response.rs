@@ -67,8 +67,8 @@ impl StoredResponse {
         self.slices.is_some_and(|slices| slices.body_id == body.slices.body_id)
     }
 
-    /// Whether this is a non-error response (status below 400) that has replaced the one the caller saw earlier. `seen_received_at` is the time at
-    /// which that earlier response was received, if there was one.
+    /// Whether this is a non-error response (status below 400) that has replaced the one the caller saw earlier. `seen_received_at` is the
+    /// time at which that earlier response was received, if there was one.
     pub(crate) fn supersedes(&self, seen_received_at: Option<Timestamp>) -> bool {
         self.head.status().as_u16() < 400 && seen_received_at != Some(self.head.times().received)
     }

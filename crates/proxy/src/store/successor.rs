@@ -13,8 +13,8 @@ impl ResponseStore {
         self.head_locks.lock(key).await
     }
 
-    /// Opens the response stored under `cache_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once its
-    /// current readers finish.
+    /// Opens the response stored under `cache_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once
+    /// its current readers finish.
     pub(super) async fn reopen_unless_transient(
         &self,
         cache_key: &str,

@@ -15,8 +15,8 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 const MAX_VARY_SETS: usize = 8;
 
 impl ResponseStore {
-    /// Creates or updates the variant list for a response, and returns the variant's key. `existing` is the entry currently stored under the
-    /// request's key.
+    /// Creates or updates the variant list for a response, and returns the variant's key. `existing` is the entry currently stored under
+    /// the request's key.
     pub(super) async fn add_variant(
         &self,
         request: &ProxyRequest,
@@ -104,7 +104,8 @@ impl ResponseStore {
         Ok(Arc::new(variants))
     }
 
-    /// Stores an alias for the variant at `variant_key`. For example, if it has `Content-Language: de`, `Accept-Language: de` then finds it.
+    /// Stores an alias for the variant at `variant_key`. For example, if it has `Content-Language: de`, `Accept-Language: de` then finds
+    /// it.
     async fn add_language_alias(
         &self,
         key: &str,

@@ -81,8 +81,8 @@ pub(crate) fn join_vary_lines(vary: &HeaderMap) -> HeaderMap {
     line.filter(|line| !line.is_empty()).map(|line| (VARY, line)).into_iter().collect()
 }
 
-/// Sets `Accept-Encoding` in `request_headers`, the request headers that choose a variant, to the response's actual content coding. All requests
-/// that get this coding then share one variant key.
+/// Sets `Accept-Encoding` in `request_headers`, the request headers that choose a variant, to the response's actual content coding. All
+/// requests that get this coding then share one variant key.
 pub(crate) fn use_response_coding(request_headers: &mut HeaderMap, head: &Stored) {
     if let Some(Ok(coding)) = head.shared_coding().map(HeaderValue::from_bytes) {
         request_headers.insert(ACCEPT_ENCODING, coding);

@@ -37,7 +37,8 @@ impl ResponseStore {
         has_all_slices
     }
 
-    /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in `held_slices`.
+    /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in
+    /// `held_slices`.
     pub(crate) fn favor_slices(&self, body: &SlicedBody, held_slices: &HeldSlices) {
         self.favor(&body.head_key);
         for index in (0..body.slice_count().min(MAX_SLICES)).filter(|index| held_slices.has(*index))

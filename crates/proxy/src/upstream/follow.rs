@@ -357,8 +357,9 @@ impl OriginClient {
         }
     }
 
-    /// Sends the request for the redirect target `url`. If the redirects have left the first server (`is_cross_server`), a `HEAD` is sent as a
-    /// one-byte `GET`, because signed URLs often allow only `GET`. `is_for_origin` allows the route's headers and credentials to be added.
+    /// Sends the request for the redirect target `url`. If the redirects have left the first server (`is_cross_server`), a `HEAD` is sent
+    /// as a one-byte `GET`, because signed URLs often allow only `GET`. `is_for_origin` allows the route's headers and credentials to be
+    /// added.
     async fn send_redirected(
         &self,
         route: &Route,

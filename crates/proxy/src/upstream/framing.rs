@@ -36,7 +36,7 @@ pub(super) fn parse_transfer_encoding(
         ends_chunked = is_coding("chunked");
         if ends_chunked { chunked_count += 1 } else { other_count += 1 }
     }
-    // hyper decodes `chunked_count` only once, and only if it is the last coding. Reject any other use of it.
+    // hyper decodes `chunked` only once, and only if it is the last coding. Reject any other use of it.
     if chunked_count > 1 || chunked_count == 1 && !ends_chunked {
         return Err(framing_error(
             "its bytes are coded after they were cut into chunks".to_owned(),

@@ -32,9 +32,9 @@ impl std::fmt::Debug for LastRedirect {
 }
 
 impl LastRedirect {
-    /// Sends a range request directly to the remembered redirect target. Any other request awaits `origin_request`, which sends it to the origin and
-    /// follows the redirects. If the remembered target rejects a request, one caller uses `origin_request` to get a new target while the other callers
-    /// wait.
+    /// Sends a range request directly to the remembered redirect target. Any other request awaits `origin_request`, which sends it to the
+    /// origin and follows the redirects. If the remembered target rejects a request, one caller uses `origin_request` to get a new target
+    /// while the other callers wait.
     pub(crate) async fn send(
         &self,
         client: &OriginClient,

@@ -172,7 +172,8 @@ impl OriginClient {
         let mut outgoing = self.prepare_request(route, request)?;
         let first_target = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
-        // `tried_origins` holds the indices of the origins that were asked. `failed_origins` holds the indices of origins that failed or were skipped.
+        // `tried_origins` holds the indices of the origins that were asked. `failed_origins` holds the indices of origins that failed or
+        // were skipped.
         let mut tried_origins = Vec::new();
         let mut failed_origins = Vec::new();
         let mut last_error = OriginError::Unreachable("the route has no origin".into());

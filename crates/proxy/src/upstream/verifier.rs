@@ -33,7 +33,8 @@ impl ListedVerifier {
         Self { inner, certificates, server_kind: ServerKind::Origin }
     }
 
-    /// Creates a verifier for connections to nodes. A certificate in `certificates` is accepted without a trusted issuer if it is marked as a CA.
+    /// Creates a verifier for connections to nodes. A certificate in `certificates` is accepted without a trusted issuer if it is marked as
+    /// a CA.
     ///
     /// If such a certificate has no `subjectAltName`, it is accepted for any host name, because the node proves that it holds a trusted
     /// CA's key.

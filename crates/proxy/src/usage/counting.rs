@@ -45,8 +45,8 @@ pub struct UsageCounter<'a> {
 }
 
 impl<'a> UsageCounter<'a> {
-    /// Creates a counter for the objects under `user_prefix`, a user-supplied prefix of a key, path or URL. `node_host` is the host name that the
-    /// operator uses for this node.
+    /// Creates a counter for the objects under `user_prefix`, a user-supplied prefix of a key, path or URL. `node_host` is the host name
+    /// that the operator uses for this node.
     pub fn new(routes: &'a Routes, user_prefix: &str, node_host: &'a str) -> Self {
         let mut prefixes = routes.resolve_prefix(user_prefix, node_host);
         prefixes.push(user_prefix.to_owned());
@@ -256,8 +256,8 @@ fn up_to_slash(text: &str, start: usize) -> &str {
 }
 
 /// Returns the URL prefix under which the usage report counts a response. The URL is cut after the first slash beyond
-/// `max(matched, start)`, where `matched_len` is the length of the prefix that the user asked for. The query may hold secrets, so it appears
-/// only as far as the user typed it.
+/// `max(matched_len, start)`, where `matched_len` is the length of the prefix that the user asked for. The query may hold secrets, so it
+/// appears only as far as the user typed it.
 fn row_of<'k>(key: &'k str, url: &'k str, matched_len: usize, start: usize) -> &'k str {
     let path = url.split('?').next().unwrap_or(url);
     let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));

@@ -205,7 +205,7 @@ impl Health {
                 self.add(loss_status, ReasonKind::Disk, path, &text);
             }
         }
-        // `signs.troubles` sums the counters of all disks, so each health reason names the disk with the highest count.
+        // `signs.error_counts` sums the counters of all disks, so each health reason names the disk with the highest count.
         let worst_disk = |count: fn(&CacheStats) -> u64| {
             let worst_disk =
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));

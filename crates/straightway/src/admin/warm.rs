@@ -128,7 +128,8 @@ fn default_host(node: &NodeState, headers: &HeaderMap) -> String {
     data_authority.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// Finds a `host:port` at which a mirror serves `target`. Tries `preferred_host` first, then each route's configured host with the port of `preferred_host`.
+/// Finds a `host:port` at which a mirror serves `target`. Tries `preferred_host` first, then each route's configured host with the port of
+/// `preferred_host`.
 fn host_of_mirror(node: &NodeState, preferred_host: &str, target: &WarmTarget) -> Option<String> {
     let proxy = node.proxy()?;
     let kind = target.name()?.kind;

@@ -118,8 +118,8 @@ impl KeptState {
         }
     }
 
-    /// Returns advice on how to get the version's missing files. The suggested command normally repeats `input_name`, the name that the user
-    /// entered. For lost files it uses the exact `versioned_name`, because a branch may now point to another revision.
+    /// Returns advice on how to get the version's missing files. The suggested command normally repeats `input_name`, the name that the
+    /// user entered. For lost files it uses the exact `versioned_name`, because a branch may now point to another revision.
     pub(crate) fn remedy(&self, input_name: &ArtifactName, versioned_name: &str) -> String {
         let recovery_hint =
             if self.lost { "bring back any disk or member that is away, or " } else { "" };

@@ -74,8 +74,8 @@ impl ExplainArgs {
         Ok(())
     }
 
-    /// The query for `/api/explain`. `node_url` is the URL of the data listener, which supplies the host and scheme if the user typed only a
-    /// path.
+    /// The query for `/api/explain`. `node_url` is the URL of the data listener, which supplies the host and scheme if the user typed only
+    /// a path.
     fn query(&self, node_url: &str) -> String {
         let scheme = if node_url.starts_with("https:") { "https" } else { "http" };
         // The node uses the first `x-forwarded-proto` header, so add this default after the user's headers.

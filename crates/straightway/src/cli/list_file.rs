@@ -18,7 +18,8 @@ pub(super) struct ListFiles {
     /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm or Yarn; - for standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_parser = path_parser())]
     file: Vec<PathBuf>,
-    /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
+    /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this
+    /// machine's architecture]
     #[arg(long, value_name = "OS/ARCH", value_delimiter = ',')]
     pub(super) platform: Vec<Platform>,
     /// Version of Python for a lock's packages, such as 3.12; repeatable [default: all]

@@ -109,8 +109,8 @@ fn load_read_token(token_file: Option<&PathBuf>) -> Result<Option<Secret>, Confi
 
 /// Returns the admin URL that the user gave, or else derives it from the data listener's URL by adding 1 to the port.
 ///
-/// If the derived address is on loopback and refuses connections, but the `default_address` address accepts them, returns the URL of `default_address`.
-/// This finds a node that was started with `--listen` but without `--admin`.
+/// If the derived address is on loopback and refuses connections, but the `default_address` address accepts them, returns the URL of
+/// `default_address`. This finds a node that was started with `--listen` but without `--admin`.
 async fn admin_url(global: &GlobalOptions, default_address: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();

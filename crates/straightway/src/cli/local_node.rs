@@ -27,7 +27,7 @@ pub(super) struct LocalNode {
     /// The URL scheme and address of each data listener, in order of preference. Commands connect to the first.
     data_listeners: Vec<(&'static str, SocketAddr)>,
     admin_listener: SocketAddr,
-    /// Whether the settings specify the `admin_listener` address explicitly.
+    /// Whether the settings specify the `admin` address explicitly.
     pub(super) has_admin: bool,
     /// Whether the node's first cache file exists, which shows that it has run on this machine.
     pub(super) has_cache: bool,
@@ -137,8 +137,8 @@ impl LocalNode {
         }
     }
 
-    /// Whether a running node listens on the configuration file's preferred data address. `actual_addresses` holds the addresses that the node has
-    /// reported.
+    /// Whether a running node listens on the configuration file's preferred data address. `actual_addresses` holds the addresses that the
+    /// node has reported.
     pub(super) fn matches_addresses(&self, actual_addresses: &NodeAddresses) -> bool {
         let Some(&(scheme, expected_address)) = self.data_listeners.first() else { return false };
         let listeners =

@@ -33,8 +33,8 @@ pub(super) fn format_lines(
     mirrors.flat_map(|mirror| mirror.lines()).collect()
 }
 
-/// Warns about mirrors whose typical files exceed `max_object`. `is_explicit` is true if that limit was configured explicitly, and false if it
-/// was derived from the cache size.
+/// Warns about mirrors whose typical files exceed `max_object`. `is_explicit` is true if that limit was configured explicitly, and false if
+/// it was derived from the cache size.
 pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_explicit: bool) {
     for (route, preset) in
         reachable_mirrors(routes).filter(|(_, preset)| preset.about().has_large_files)

@@ -163,8 +163,8 @@ fn locate(node: &mut LocalNode, default_admin: SocketAddr, machine: &impl Machin
         && node.data_address().is_some_and(|data_address| machine.accepts(data_address))
 }
 
-/// Whether the admin address in the configuration file should be used for the node that listens on `data_address`. Probes the admin address,
-/// because the node may have been started with a different `--admin`.
+/// Whether the admin address in the configuration file should be used for the node that listens on `data_address`. Probes the admin
+/// address, because the node may have been started with a different `--admin`.
 fn knows_admin_of(node: &LocalNode, data_address: SocketAddr, machine: &impl Machine) -> bool {
     // The file's implicit admin address is not needed for 127.0.0.1, because commands already try the data port plus one and then the
     // default admin address.

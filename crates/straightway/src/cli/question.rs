@@ -40,8 +40,8 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     Err(Failure::Printed)
 }
 
-/// Asks the user to confirm deleting the eviction-protected artifacts in `kept_names`, and fails if the user declines. The list can grow while
-/// the prompt waits, so this refetches it with `preview` after each confirmation and asks again if it has new entries.
+/// Asks the user to confirm deleting the eviction-protected artifacts in `kept_names`, and fails if the user declines. The list can grow
+/// while the prompt waits, so this refetches it with `preview` after each confirmation and asks again if it has new entries.
 pub(super) async fn confirm_deletion(
     mut kept_names: KeptNames,
     mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,

@@ -140,8 +140,8 @@ fn warn_of_unused_settings(settings: &Settings) {
     }
 }
 
-/// Warns about `--mirror` routes that conflict with an earlier route. The first `file_route_count` entries of `routes` come from the configuration
-/// file, and the `--mirror` routes follow.
+/// Warns about `--mirror` routes that conflict with an earlier route. The first `file_route_count` entries of `routes` come from the
+/// configuration file, and the `--mirror` routes follow.
 fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
     let route_refs: Vec<&RouteSettings> = routes.iter().collect();
     for (index, route) in routes.iter().enumerate().skip(file_route_count) {
@@ -156,8 +156,8 @@ fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
     }
 }
 
-/// Describes `route` for a warning about conflicting routes. `is_from_file` is true if the route is known to come from a `[[route]]` table in
-/// the configuration file.
+/// Describes `route` for a warning about conflicting routes. `is_from_file` is true if the route is known to come from a `[[route]]` table
+/// in the configuration file.
 fn name_of(route: &RouteSettings, is_from_file: bool) -> String {
     match route.mirror.as_ref().filter(|_| !is_from_file) {
         Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
@@ -258,8 +258,8 @@ fn file_len(path: &Path) -> u64 {
     std::fs::metadata(path).map_or(0, |file| file.len())
 }
 
-/// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `file_sizes` is the cache file's
-/// length before and after startup. `max_response` is the size limit for caching a response of known length.
+/// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `file_sizes` is the cache
+/// file's length before and after startup. `max_response` is the size limit for caching a response of known length.
 fn print_startup_summary(
     ready: &Ready,
     file_sizes: (u64, u64),

@@ -78,8 +78,8 @@ impl StatArgs {
     }
 }
 
-/// Returns an error with the node's problems if its health is `failing_reasons`. A `degraded` node passes, because it still serves clients and a
-/// restart would not help.
+/// Returns an error with the node's problems if its health is `failing_reasons`. A `degraded` node passes, because it still serves clients
+/// and a restart would not help.
 fn check_health(statistics: &Value) -> Result<(), Failure> {
     let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();
     let failing_reasons = reasons.filter(|reason| reason["status"] == "failing");

@@ -20,8 +20,8 @@ fn collect_variables<'a>(command: &'a Command, known_names: &mut Vec<&'a str>) {
     command.get_subcommands().for_each(|subcommand| collect_variables(subcommand, known_names));
 }
 
-/// Returns a warning if `name` looks like a misspelling of a `known_names` environment variable. Other unknown names are ignored, because other
-/// programs may set them. For example, Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
+/// Returns a warning if `name` looks like a misspelling of a `known_names` environment variable. Other unknown names are ignored, because
+/// other programs may set them. For example, Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
 fn typo_warning(name: &str, known_names: &[&str]) -> Option<String> {
     let upper_name = name.to_ascii_uppercase();
     let has_similar_prefix = strsim::osa_distance(upper_name.get(..PREFIX.len())?, PREFIX) <= 3;

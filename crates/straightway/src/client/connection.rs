@@ -159,8 +159,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Awaits `future` for up to `timeout`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not done
-/// `description`, such as `"answered"`.
+/// Awaits `future` for up to `timeout`. On timeout, returns [`ClientError::Silent`], whose message says that the host `authority` has not
+/// done `description`, such as `"answered"`.
 pub(super) async fn with_timeout<T>(
     authority: &str,
     description: &'static str,

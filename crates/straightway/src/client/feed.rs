@@ -88,8 +88,8 @@ enum Said {
 impl std::fmt::Debug for FeedClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("FeedClient")
-            .field("wanted", &self.subscription)
-            .field("place", &self.position)
+            .field("subscription", &self.subscription)
+            .field("position", &self.position)
             .finish_non_exhaustive()
     }
 }
@@ -192,9 +192,9 @@ impl FeedClient {
         }
     }
 
-    /// Replaces the subscription with `subscription`, without waiting for the node's reply. If the node rejects it, [`Self::next`] returns the
-    /// error, and the caller must subscribe again. If `subscription` has a start position, the client reconnects, so that in-flight events of the
-    /// old subscription are not mistaken for events of the new one.
+    /// Replaces the subscription with `subscription`, without waiting for the node's reply. If the node rejects it, [`Self::next`] returns
+    /// the error, and the caller must subscribe again. If `subscription` has a start position, the client reconnects, so that in-flight
+    /// events of the old subscription are not mistaken for events of the new one.
     pub async fn subscribe(&mut self, subscription: Subscribe) -> Result<(), ClientError> {
         self.subscription = subscription;
         if self.subscription.from.is_some() {

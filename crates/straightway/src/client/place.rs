@@ -58,8 +58,8 @@ impl FeedPosition {
             if has_restarted { BTreeSet::new() } else { self.early_offsets.split_off(&offset) };
     }
 
-    /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first_offset` is the offset to start at
-    /// if there is no position yet.
+    /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first_offset` is the offset to
+    /// start at if there is no position yet.
     pub(super) fn on_connect(&mut self, epoch: u64, first_offset: u64) {
         if self.epoch.is_some_and(|known_epoch| known_epoch != epoch) {
             // The feed has restarted, so the old offsets are invalid, and the node will report a gap. Reset the offset to 0, so that if the
@@ -96,8 +96,8 @@ impl Backoff {
         self.next_attempt_at = Some(Instant::now() + jittered_delay(self.attempts.max(1)));
     }
 
-    /// Starts the reconnect delay after losing a connection that was open for `connection_age`. There is a delay even after a stable connection,
-    /// because all subscribers of a restarted node would otherwise reconnect at once.
+    /// Starts the reconnect delay after losing a connection that was open for `connection_age`. There is a delay even after a stable
+    /// connection, because all subscribers of a restarted node would otherwise reconnect at once.
     pub(super) fn on_disconnect(&mut self, connection_age: Duration) {
         if connection_age > STABLE_CONNECTION_AGE {
             self.attempts = 1;

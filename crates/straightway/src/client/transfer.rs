@@ -297,8 +297,8 @@ pub(crate) async fn download_to_writer(
 /// The destination of a download.
 trait Sink {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError>;
-    /// Tells the sink that the next bytes start the object version that `resume_state` describes. `is_restart` is true if the sink already has
-    /// bytes from an earlier response, which are now invalid.
+    /// Tells the sink that the next bytes start the object version that `resume_state` describes. `is_restart` is true if the sink already
+    /// has bytes from an earlier response, which are now invalid.
     async fn identify(
         &mut self,
         resume_state: &Partial,
@@ -426,8 +426,8 @@ async fn fetch(
     Ok((Fetched { bytes: downloaded_len, resumed: resumed_len, sha256 }, has_digest))
 }
 
-/// Makes one attempt to download the rest of the object into `sink`. `resume_state` describes the object version that the `received` bytes belong
-/// to. If the node sends the whole object instead, the download restarts and `resume_state` is replaced.
+/// Makes one attempt to download the rest of the object into `sink`. `resume_state` describes the object version that the `received` bytes
+/// belong to. If the node sends the whole object instead, the download restarts and `resume_state` is replaced.
 async fn fetch_remaining(
     client: &Client,
     key: &str,
@@ -503,7 +503,8 @@ async fn fetch_remaining(
     Ok(())
 }
 
-/// Whether the 206 response `response` is for the object version `resume_state` and covers exactly the bytes from offset `downloaded_len` to the end.
+/// Whether the 206 response `response` is for the object version `resume_state` and covers exactly the bytes from offset `downloaded_len`
+/// to the end.
 fn is_remaining_range(response: &Reply, resume_state: &Partial, downloaded_len: u64) -> bool {
     let range = format!(
         "bytes {downloaded_len}-{}/{}",

@@ -205,8 +205,8 @@ impl ConfigFile {
                         if options.cluster.is_some() || options.join.is_some() {
                             return Ok(None);
                         }
-                        // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an error
-                        // for a cluster member, but only a warning for a standalone node, which ignores it.
+                        // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an
+                        // error for a cluster member, but only a warning for a standalone node, which ignores it.
                         options.cluster = Some("yes".to_owned());
                         match options.settings() {
                             Err(error) if is_member => Err(error),
@@ -288,8 +288,8 @@ struct Fault {
     next: Option<Box<Fault>>,
 }
 
-/// Adds one option to the table `group`, and records its problems in `findings`. `validate` validates the option: it returns `Err` for an error,
-/// `Ok(Some(_))` for a warning, and `Ok(None)` for a valid value.
+/// Adds one option to the table `group`, and records its problems in `findings`. `validate` validates the option: it returns `Err` for an
+/// error, `Ok(Some(_))` for a warning, and `Ok(None)` for a valid value.
 fn read_option<T: DeserializeOwned>(
     name: &str,
     value: &Spanned<DeValue<'_>>,

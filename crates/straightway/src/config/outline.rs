@@ -30,7 +30,8 @@ impl ConfigOutline {
         DeTable::parse(&self.0).is_err()
     }
 
-    /// Returns the value of the setting `key` as a string. List items are joined with the setting's [`separator`], as in an environment variable.
+    /// Returns the value of the setting `key` as a string. List items are joined with the setting's [`separator`], as in an environment
+    /// variable.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
         let value = table.get_ref().get(key)?.get_ref();

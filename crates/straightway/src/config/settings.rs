@@ -114,8 +114,8 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Creates the default cluster settings. `data_addresses` lists the addresses on which the node serves clients, and the cluster listener binds to
-    /// the IP address of the first one.
+    /// Creates the default cluster settings. `data_addresses` lists the addresses on which the node serves clients, and the cluster
+    /// listener binds to the IP address of the first one.
     pub(in crate::config) fn new(start: Start, data_addresses: &[SocketAddr]) -> Self {
         let ip = data_addresses.first().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), SocketAddr::ip);
         Self {

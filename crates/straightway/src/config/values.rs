@@ -83,8 +83,8 @@ pub(super) fn parse_choice<T: Copy>(
     Err(format!("{text:?} is no {description}; choose {} or {last}", others.join(", ")))
 }
 
-/// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off_value`, and a true value gives `on_value`. If `on_value` is `None`,
-/// a true value is looked up in `names` like any other text.
+/// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off_value`, and a true value gives `on_value`. If
+/// `on_value` is `None`, a true value is looked up in `names` like any other text.
 pub(super) fn parse_choice_or_bool<T: Copy>(
     text: &str,
     description: &str,

@@ -4,7 +4,8 @@
 /// (990 for p99). Values above the last bound count as that bound. Returns 0 for an empty histogram.
 pub(crate) fn quantile(bounds: &[u64], buckets: &[u64], thousandths: u64) -> u64 {
     let total: u64 = buckets.iter().sum();
-    // `rank` is the rank of the quantile, and `cumulative_count` is the number of samples passed so far. Both are scaled by 1000 to avoid fractions.
+    // `rank` is the rank of the quantile, and `cumulative_count` is the number of samples passed so far. Both are scaled by 1000 to avoid
+    // fractions.
     let rank = u128::from(total) * u128::from(thousandths);
     let mut cumulative_count = 0;
     let mut lower_bound = 0;

@@ -40,7 +40,7 @@ pub(super) struct SubscriberConnection {
     /// for the next one starts after it.
     pub(super) last_urgent_offset: u64,
     /// Whether the connection still had data to read or write when its turn in the event loop ended. If so, it waits in
-    /// [`FeedHub::talkative`](super::hub::FeedHub) for another turn.
+    /// [`FeedHub::rescheduled`](super::hub::FeedHub) for another turn.
     pub(super) is_rescheduled: bool,
     /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.
     pub(super) max_lag: u64,

@@ -175,8 +175,8 @@ impl Feed {
         EventBatch { slots, next_offset, gap }
     }
 
-    /// Returns the node's latest statistics, or `None` if the caller already has them or they have expired. `seen_version` is the version number
-    /// that the caller last saw, and this call updates it.
+    /// Returns the node's latest statistics, or `None` if the caller already has them or they have expired. `seen_version` is the version
+    /// number that the caller last saw, and this call updates it.
     pub(crate) fn newer_stats(&self, seen_version: &mut u64) -> Option<Arc<EventSlot>> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if version == *seen_version {

@@ -374,8 +374,8 @@ impl FeedHub {
         Ok(())
     }
 
-    /// Builds the batch for one write from the events that `filter_index` accepts, beginning at the offset `start_offset`. Skips expired events, and the
-    /// offsets in `early_offsets`, which were already sent out of order.
+    /// Builds the batch for one write from the events that `filter_index` accepts, beginning at the offset `start_offset`. Skips expired
+    /// events, and the offsets in `early_offsets`, which were already sent out of order.
     fn build_burst(
         &mut self,
         start_offset: u64,

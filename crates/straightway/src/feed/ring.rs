@@ -61,8 +61,8 @@ pub(super) struct FinishedRequest {
     pub(super) event: RequestEvent,
 }
 
-/// Tracks the memory used by one event's lazily built encodings, such as JSON. `slot_bytes` is this event's byte count, and `feed_bytes` is the total
-/// for the feed. Dropping this value subtracts `slot_bytes` from `feed_bytes`.
+/// Tracks the memory used by one event's lazily built encodings, such as JSON. `slot_bytes` is this event's byte count, and `feed_bytes` is
+/// the total for the feed. Dropping this value subtracts `slot_bytes` from `feed_bytes`.
 #[derive(Debug)]
 struct Weight {
     feed_bytes: Arc<AtomicUsize>,
@@ -120,7 +120,8 @@ impl EventEncoder {
 const MIN_DEFLATE_BYTES: usize = 1024;
 
 impl EventSlot {
-    /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `published_at` is the time since the feed started.
+    /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `published_at` is the time since the feed
+    /// started.
     pub(crate) fn new(
         message: PooledBuffer,
         kind: Kind,

@@ -45,7 +45,9 @@ enum Way {
 
 impl fmt::Debug for ArrivingBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ArrivingBody").field("rest", &self.remaining_range).finish_non_exhaustive()
+        f.debug_struct("ArrivingBody")
+            .field("remaining_range", &self.remaining_range)
+            .finish_non_exhaustive()
     }
 }
 

@@ -12,8 +12,8 @@ use super::{forwarded, host, key};
 use crate::auth::{GuardedAction, TokenRefusal};
 use crate::state::NodeState;
 
-/// Checks that the request has a token that allows `action`, if `action` needs one. A node without tokens instead rejects writes that a browser
-/// sends from an untrusted site.
+/// Checks that the request has a token that allows `action`, if `action` needs one. A node without tokens instead rejects writes that a
+/// browser sends from an untrusted site.
 pub(crate) fn authorize(
     node: &NodeState,
     headers: &HeaderMap,
@@ -50,8 +50,8 @@ pub(crate) fn admin_requester(
     requester(node, headers, client)
 }
 
-/// Checks access to a resource that is reachable under several `paths`. If any path is private, the token must allow `action` on at least one
-/// of the paths.
+/// Checks access to a resource that is reachable under several `paths`. If any path is private, the token must allow `action` on at least
+/// one of the paths.
 pub(super) fn authorize_aliases<'a>(
     node: &NodeState,
     headers: &HeaderMap,

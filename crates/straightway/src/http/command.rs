@@ -45,8 +45,8 @@ pub(crate) const RETRY_HOST_HEADER: &str = "straightway-host";
 /// The response header that tells the CLI which path and query to use when it retries a read.
 pub(crate) const RETRY_TARGET_HEADER: &str = "straightway-target";
 
-/// Builds the 204 response to the CLI's `OPTIONS` request. `put_destination` says where a `PUT` to the path would go (`cache` or `origin`), and is
-/// sent in [`PUT_DESTINATION_HEADER`].
+/// Builds the 204 response to the CLI's `OPTIONS` request. `put_destination` says where a `PUT` to the path would go (`cache` or `origin`),
+/// and is sent in [`PUT_DESTINATION_HEADER`].
 pub(super) fn options_response(put_destination: &'static str) -> Response<Body> {
     let mut response = empty_response(StatusCode::NO_CONTENT);
     response.headers_mut().insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_NAME));
@@ -165,8 +165,8 @@ async fn explain(exchange: &Exchange, proxy: &Arc<Proxy>, parts: &Parts) -> Opti
     Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&explanation).ok()?))))
 }
 
-/// Builds a 421 response that tells the CLI to retry its read with the host and target in `resolved_key`. Serving that URL directly would hide it
-/// from any reverse proxy in front of the node, and so bypass that proxy's access rules.
+/// Builds a 421 response that tells the CLI to retry its read with the host and target in `resolved_key`. Serving that URL directly would
+/// hide it from any reverse proxy in front of the node, and so bypass that proxy's access rules.
 fn retry_response(resolved_key: &ResolvedKey) -> Result<Response<Body>, Problem> {
     let mut response = empty_response(StatusCode::MISDIRECTED_REQUEST);
     for (name, text) in

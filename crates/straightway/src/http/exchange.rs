@@ -322,8 +322,8 @@ impl Exchange {
         dummy_request.into_parts().0.extensions
     }
 
-    /// Records the start of a body of `len` bytes, sent by the method `read_path`. `object` stays pinned until the last byte is sent, unless the
-    /// cache needs its space earlier.
+    /// Records the start of a body of `len` bytes, sent by the method `read_path`. `object` stays pinned until the last byte is sent,
+    /// unless the cache needs its space earlier.
     pub(crate) fn start_body(&self, read_path: ReadPath, len: u64, object: Option<Object>) {
         let path_code = read_path as u8 + 1;
         let body_count = self.body_count.load(Ordering::Relaxed);

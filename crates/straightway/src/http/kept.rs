@@ -29,8 +29,8 @@ const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 /// The `Content-Encoding` with which S3 clients mark a chunked upload. It describes the transfer, not the stored object.
 const AWS_CHUNKED: &[u8] = b"aws-chunked";
 
-/// Returns the request headers to store with the object, in their original order. `extra_headers` names the headers configured in addition to the
-/// standard set.
+/// Returns the request headers to store with the object, in their original order. `extra_headers` names the headers configured in addition
+/// to the standard set.
 pub(crate) fn headers_to_store(
     headers: &HeaderMap,
     extra_headers: &KeptHeaders,

@@ -244,8 +244,8 @@ impl ObjectBody {
         );
     }
 
-    /// Returns the prefix of `range` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body at
-    /// the next multiple of [`COPY_BYTES`].
+    /// Returns the prefix of `range` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body
+    /// at the next multiple of [`COPY_BYTES`].
     fn next_window(&self, range: &Range<u64>) -> Range<u64> {
         let end = match self.form {
             BodyForm::Framed => range.end,

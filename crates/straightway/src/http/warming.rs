@@ -75,7 +75,8 @@ pub(crate) async fn check_cached(
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
 
-/// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `page_token` is the continuation token, which is empty for the first page.
+/// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `page_token` is the continuation token, which is empty for the first
+/// page.
 pub(crate) async fn list_bucket(
     proxy: &Proxy,
     request: &ProxyRequest,

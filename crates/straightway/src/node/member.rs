@@ -230,8 +230,8 @@ async fn wait_for_all_members(cluster: &Cluster) {
     }
 }
 
-/// Sets the memory limit of the cluster's object catalogue to `configured_limit`, or to a default. The default takes the catalogue's current size
-/// into account, so call this after importing existing objects.
+/// Sets the memory limit of the cluster's object catalogue to `configured_limit`, or to a default. The default takes the catalogue's
+/// current size into account, so call this after importing existing objects.
 pub(super) fn limit_catalogue(cluster: &Cluster, configured_limit: Option<u64>, storage: &Storage) {
     let default_limit =
         || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
@@ -240,8 +240,8 @@ pub(super) fn limit_catalogue(cluster: &Cluster, configured_limit: Option<u64>, 
 
 /// Returns the default memory limit of the cluster's object catalogue: `capacity / 16`, clamped to between 16 MiB and 1 GiB.
 ///
-/// `current_bytes` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`, rounded up
-/// to a power of two. Rounding gives members the same limit even if they start at different times.
+/// `current_bytes` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`,
+/// rounded up to a power of two. Rounding gives members the same limit even if they start at different times.
 fn default_catalogue_limit(capacity: u64, current_bytes: u64) -> u64 {
     // Concurrent PUTs can overshoot the limit slightly. This allowance keeps the overshoot from raising the limit at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

@@ -181,8 +181,8 @@ impl Reloader {
         self.apply(&node, new_config, token_changes)
     }
 
-    /// Whether the new storage settings `storage_settings` can be applied without a restart. They must keep every working disk, and the same first
-    /// disk, which determines the default data folder.
+    /// Whether the new storage settings `storage_settings` can be applied without a restart. They must keep every working disk, and the
+    /// same first disk, which determines the default data folder.
     fn only_adds_disks(
         &self,
         node: &NodeState,

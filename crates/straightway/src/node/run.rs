@@ -16,8 +16,8 @@ use crate::server::inherited::InheritedSockets;
 /// During shutdown, a connection stays open until it has been idle for this long, because its client may be about to send another request.
 const REUSE_GRACE: Duration = Duration::from_secs(2);
 
-/// Runs a node until SIGTERM or SIGINT, then shuts it down gracefully. Calls `on_ready` once the node accepts requests. SIGHUP reloads the TLS
-/// certificate.
+/// Runs a node until SIGTERM or SIGINT, then shuts it down gracefully. Calls `on_ready` once the node accepts requests. SIGHUP reloads the
+/// TLS certificate.
 pub async fn run(settings: NodeSettings, on_ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
     run_with(settings, MoreSettings::default(), on_ready).await
 }

@@ -23,8 +23,8 @@ impl<'a> WriteCondition<'a> {
         self.0.is_none()
     }
 
-    /// Evaluates the preconditions against the `stored_meta` object, which is `None` if the key does not exist. The caller must ensure that the
-    /// object is not replaced between this check and the write.
+    /// Evaluates the preconditions against the `stored_meta` object, which is `None` if the key does not exist. The caller must ensure that
+    /// the object is not replaced between this check and the write.
     ///
     /// # Errors
     /// Returns [`ObjectError::Precondition`] if a precondition fails.

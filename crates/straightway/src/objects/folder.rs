@@ -106,8 +106,8 @@ impl Objects {
     }
 }
 
-/// Converts the cursor `cursor` into the key after which a listing resumes. If `cursor` is a subfolder, returns the last possible key in it,
-/// so that its contents are skipped.
+/// Converts the cursor `cursor` into the key after which a listing resumes. If `cursor` is a subfolder, returns the last possible key in
+/// it, so that its contents are skipped.
 fn resume_key(prefix: &str, cursor: &str) -> String {
     let mut key = format!("{prefix}{cursor}");
     if cursor.ends_with('/') {

@@ -14,7 +14,7 @@ pub(crate) struct ObjectOptions {
     pub(crate) ttl: Option<Duration>,
     /// Tags by which the object can be purged.
     pub(crate) tags: Vec<String>,
-    /// The headers to return when the object is read. The flag `fields.shared_second` (another version may have been stored in the same
-    /// second) is not set until the object is stored.
+    /// The headers to return when the object is read. The flag `stored_headers.has_weak_date` (another version may have been stored in the
+    /// same second) is not set until the object is stored.
     pub(crate) stored_headers: StoredFields,
 }

@@ -11,7 +11,7 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    /// Creates a limit of `count` requests or bytes per `period`. Bursts may exceed the rate by `count * ahead / period`. A `count` of 0 is
+    /// Creates a limit of `count` requests or bytes per `period`. Bursts may exceed the rate by `count * burst / period`. A `count` of 0 is
     /// treated as 1.
     pub(super) fn new(count: u64, period: Duration, burst: Duration) -> Self {
         let to_nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);

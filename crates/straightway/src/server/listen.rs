@@ -88,8 +88,8 @@ async fn accept_with_permit(
     })
 }
 
-/// Queues the connection for the worker at index `next_worker`, or for the next worker with room. Waits if all queues are full. Returns the `next_worker`
-/// for the next call.
+/// Queues the connection for the worker at index `next_worker`, or for the next worker with room. Waits if all queues are full. Returns the
+/// `next_worker` for the next call.
 async fn dispatch_to_worker(
     workers: &[mpsc::Sender<AcceptedConnection>],
     next_worker: usize,

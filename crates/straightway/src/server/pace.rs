@@ -34,8 +34,8 @@ impl BandwidthPacer {
         Some(Self { max_write_bytes, delay: None })
     }
 
-    /// Waits until the client's bandwidth limit allows a write, and returns the leading bytes of `slices` that may be sent. `slice_buffer` provides
-    /// the storage for the returned slices.
+    /// Waits until the client's bandwidth limit allows a write, and returns the leading bytes of `slices` that may be sent. `slice_buffer`
+    /// provides the storage for the returned slices.
     pub(super) fn poll_allowed_slices<'a>(
         &mut self,
         cx: &mut Context<'_>,

@@ -22,7 +22,7 @@ pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The baseline for counting recent errors, whose number is `latest - quiet`. It is set to the counter's value whenever no error has
+    /// The baseline for counting recent errors, whose number is `latest - baseline`. It is set to the counter's value whenever no error has
     /// occurred for [`RECENT_WINDOW`].
     baseline: u64,
     latest: u64,

@@ -26,7 +26,7 @@ pub(crate) struct UrlCounts {
 #[derive(Debug)]
 pub(super) struct Sketch<T> {
     entries: BTreeMap<u64, Box<Entry<T>>>,
-    /// The index of the current time bucket in each entry's `steps` ring buffer.
+    /// The index of the current time bucket in each entry's `buckets` ring buffer.
     current_bucket: usize,
 }
 

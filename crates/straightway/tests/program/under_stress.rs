@@ -238,7 +238,8 @@ fn hot_gets() -> Result<(), String> {
         trace.lines().filter(|line| names.iter().any(|name| line.contains(name))).collect()
     };
     assert!(calls(&["sendfile(", "writev(", "sendmsg("]).len() >= 100, "{trace}");
-    // Only the long body is corked, and again if a full socket has left a short rest. The last uncorking may come after the end of the trace.
+    // Only the long body is corked, and again if a full socket has left a short rest. The last uncorking may come after the end of the
+    // trace.
     let [corked, uncorked] = ["TCP_CORK, [1]", "TCP_CORK, [0]"].map(|call| calls(&[call]).len());
     assert!((50..100).contains(&corked) && uncorked + 1 >= corked, "{trace}");
     let mut reads = calls(&["pread64(", "preadv(", "preadv2(", "io_uring_enter("]);

@@ -266,7 +266,8 @@ impl Judge<'_> {
         self.check_log_position()?;
         let behind = (m.log_term, m.index) < (facts.last_term, facts.last_index);
         if self.msg_type == MessageType::MsgRequestPreVote && facts.term == 0 && behind {
-            // raft-rs would reject this pre-vote with a response that carries this node's term, and would panic because that term is still 0.
+            // raft-rs would reject this pre-vote with a response that carries this node's term, and would panic because that term is still
+            // 0.
             return self.refuse_stale(
                 "without a term nothing is refused",
                 m.index,

@@ -70,8 +70,8 @@ async fn scan(
     Ok((name, stored_artifacts, missing_members))
 }
 
-/// Selects the versions that match `name` and are kept (protected from eviction). Each result lists only its kept files. `stored_artifacts` must
-/// contain all versions of the matching repositories.
+/// Selects the versions that match `name` and are kept (protected from eviction). Each result lists only its kept files. `stored_artifacts`
+/// must contain all versions of the matching repositories.
 pub(super) fn select_from_stored(
     ledger: &Ledger,
     name: &ArtifactName,
@@ -149,7 +149,8 @@ pub(super) fn add_locks(ledger: &Ledger, artifacts: &mut [Artifact]) {
 }
 
 /// Builds an artifact for one platform of a multi-platform image. `digest` identifies the platform's manifest. A single platform can be
-/// kept (protected from eviction), but `stored_artifacts` lists only the whole image. Returns `None` if no image in `stored_artifacts` includes the manifest.
+/// kept (protected from eviction), but `stored_artifacts` lists only the whole image. Returns `None` if no image in `stored_artifacts`
+/// includes the manifest.
 fn platform_of_index(
     stored_artifacts: &[Artifact],
     repository: &RepositoryId,

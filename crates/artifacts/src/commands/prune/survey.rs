@@ -212,8 +212,8 @@ fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     versions
 }
 
-/// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `include_highest` is true, as
-/// for npm, each tag is also listed under the highest version that it has ever pointed to.
+/// Reads the repository's tags from the ledger, and lists each in `tags` under the version that it points to. If `include_highest` is true,
+/// as for npm, each tag is also listed under the highest version that it has ever pointed to.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,

@@ -97,8 +97,8 @@ impl StemCensus {
         })
     }
 
-    /// Returns `(replica count, byte offset)` for the file's least replicated slice. Only members that satisfy `member_filter` and protect the
-    /// file from eviction are counted.
+    /// Returns `(replica count, byte offset)` for the file's least replicated slice. Only members that satisfy `member_filter` and protect
+    /// the file from eviction are counted.
     ///
     /// A file has two components: its body and its URL-to-file mapping. Each may exist in several variants, such as one per login. The best
     /// replicated variant is used, so that a newly cached variant does not look like a shortage.

@@ -51,8 +51,8 @@ impl Replicator {
             .any(|stem_census| stem_census.0.len() == member_count && !stem_census.has_body())
     }
 
-    /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `other_members`. Afterwards, `other_members` contains
-    /// only the members that responded.
+    /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `other_members`. Afterwards,
+    /// `other_members` contains only the members that responded.
     pub(in crate::keep) async fn take_census(
         &self,
         other_members: &mut Vec<u64>,

@@ -86,8 +86,8 @@ impl Replicator {
         )))
     }
 
-    /// Fails if a member other than `leaving_member` is already being removed. Two members that leave concurrently could each count on the other's
-    /// replica, and so lose a file.
+    /// Fails if a member other than `leaving_member` is already being removed. Two members that leave concurrently could each count on the
+    /// other's replica, and so lose a file.
     fn require_no_other_leaving(&self, leaving_member: Option<u64>) -> Result<(), KeepError> {
         let leaving_pair = leaving_member.filter(|id| *id != NO_MEMBER).zip(self.leaving_member());
         if leaving_pair
@@ -101,7 +101,8 @@ impl Replicator {
     }
 
     /// Runs replication passes on all reachable members, in rounds, until there is no more progress. `names` restricts the passes to some
-    /// kept artifacts or leases, and `leaving_member` is a member to move replicas away from. Returns the last round's reports, by member ID.
+    /// kept artifacts or leases, and `leaving_member` is a member to move replicas away from. Returns the last round's reports, by member
+    /// ID.
     pub(in crate::keep) async fn run_rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,

@@ -14,8 +14,8 @@ const BUSY_TIME_DIVISOR: u32 = 10;
 /// For rate limiting, each read counts as at least this many bytes, because smaller reads cost the disk just as much.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
-/// Whether an object last verified at `checked_at` must be verified again now. A time in the future comes from a wrong clock, and also makes
-/// the object due.
+/// Whether an object last verified at `checked_at` must be verified again now. A time in the future comes from a wrong clock, and also
+/// makes the object due.
 pub(super) fn is_due(checked_at: Option<u32>, now: u32) -> bool {
     let age_secs = checked_at.and_then(|checked_at| now.checked_sub(checked_at));
     age_secs.is_none_or(|age_secs| u64::from(age_secs) >= CHECK_INTERVAL.as_secs())

@@ -150,8 +150,8 @@ impl PartReader<'_> {
         findings
     }
 
-    /// Returns the indices of the slices in a member's replica that differ from `verified_read`, a read that matched the digest. Returns `None` if
-    /// the member cannot read a slice.
+    /// Returns the indices of the slices in a member's replica that differ from `verified_read`, a read that matched the digest. Returns
+    /// `None` if the member cannot read a slice.
     async fn find_corrupt_parts(
         &self,
         member: u64,

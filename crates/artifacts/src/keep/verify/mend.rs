@@ -9,8 +9,8 @@ use crate::keep::stored::stored_parts;
 use crate::keep::watch::refetch;
 
 impl Keeps {
-    /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `files_by_keep` maps each
-    /// keep's name to its files. Cancel-safe.
+    /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `files_by_keep` maps
+    /// each keep's name to its files. Cancel-safe.
     pub(crate) async fn repair(&self, files_by_keep: &BTreeMap<String, Vec<File>>) {
         self.detect_unreachable().await;
         let stems = files_by_keep.values().flatten().flat_map(stored_parts).collect();

@@ -130,7 +130,7 @@ pub(super) struct WatchPlan {
     scrub_schedule: Schedule,
     /// The backoff after a failed scrub round. It doubles up to [`MAX_ROUND_TIME`].
     scrub_backoff: Duration,
-    /// The value of [`SiteConditions::disks`] when obsolete body slices were last cleaned up. The cleanup runs again when that value
+    /// The value of [`SiteConditions::disk_mask`] when obsolete body slices were last cleaned up. The cleanup runs again when that value
     /// changes, which means that a disk was added or removed.
     cleaned_disk_mask: Option<u64>,
     is_cleaning_up: bool,

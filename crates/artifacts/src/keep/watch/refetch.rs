@@ -67,8 +67,8 @@ pub(super) async fn attempt(
     RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-/// Downloads the lost files in `stems` from their origins again. Skips a file if some member still has it. Also skips it if `is_duty(key)`
-/// is `false`, meaning that this node is not responsible for the file.
+/// Downloads the lost files in `stems` from their origins again. Skips a file if some member still has it. Also skips it if
+/// `is_responsible(key)` is `false`, meaning that this node is not responsible for the file.
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,

@@ -8,8 +8,8 @@ use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::locate_file;
 
-/// Builds the health report entry for an eviction-protected artifact or path that has lost files. Set `has_refetch_failed` if the last attempt to
-/// fetch them again failed. Returns `None` if clients are not affected.
+/// Builds the health report entry for an eviction-protected artifact or path that has lost files. Set `has_refetch_failed` if the last
+/// attempt to fetch them again failed. Returns `None` if clients are not affected.
 pub(super) fn loss_of(
     routes: &Routes,
     damage: &ItemDamage,

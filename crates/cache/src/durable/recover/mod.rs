@@ -275,8 +275,8 @@ fn install_segment(space_map: &mut SpaceMap, layout: &FileLayout, entry: &Segmen
     }
 }
 
-/// Replays the journal on top of the checkpoint `checkpoint`, stopping at the first block that is missing or damaged in both journal copies.
-/// Returns the position at which writing resumes.
+/// Replays the journal on top of the checkpoint `checkpoint`, stopping at the first block that is missing or damaged in both journal
+/// copies. Returns the position at which writing resumes.
 fn replay(
     device: &dyn Device,
     layout: &FileLayout,
@@ -495,8 +495,8 @@ impl State<'_> {
     }
 }
 
-/// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `should_shrink` is true, drops entries that point
-/// into freed space, and recounts each segment's live bytes.
+/// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `should_shrink` is true, drops entries that
+/// point into freed space, and recounts each segment's live bytes.
 fn finish_recovery(
     state: State<'_>,
     (index_memory, should_shrink): (u64, bool),

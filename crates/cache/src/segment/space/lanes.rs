@@ -2,8 +2,8 @@
 use super::{ExtentReservation, SegmentClass, SegmentOpening, SpaceMap};
 
 impl SpaceMap {
-    /// Reserves `len` bytes in a segment dedicated to the body with ID `body_id`, leaving `min_free_regions` regions free. Uses the segment shared by all
-    /// writers if too many bodies already have dedicated segments (lanes).
+    /// Reserves `len` bytes in a segment dedicated to the body with ID `body_id`, leaving `min_free_regions` regions free. Uses the segment
+    /// shared by all writers if too many bodies already have dedicated segments (lanes).
     pub(crate) fn reserve_in_lane(
         &mut self,
         body_id: u64,

@@ -98,8 +98,8 @@ impl From<NotDialled> for NotJoined {
     }
 }
 
-/// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last_error` is the error from the
-/// previous round, and is returned again if it is more informative than the new errors.
+/// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last_error` is the error from
+/// the previous round, and is returned again if it is more informative than the new errors.
 async fn request_join_from_any(
     endpoint: &Endpoint,
     secret: &SecretKey,

@@ -20,8 +20,8 @@ use crate::net::refusals::Refusal;
 use crate::net::state::NetworkState;
 use crate::net::ticket::{JoinRole, TicketId};
 
-/// Reads one join request from `connection` and answers it. `handshake_permit` counts against the limit on concurrent handshakes, and is released
-/// once the request has arrived.
+/// Reads one join request from `connection` and answers it. `handshake_permit` counts against the limit on concurrent handshakes, and is
+/// released once the request has arrived.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     connection: Connection,

@@ -128,8 +128,8 @@ pub(super) async fn receive_request(
     Ok((id, from_json(&request.payload)?))
 }
 
-/// Waits for the response to the join request `id`. `read_timeout` is the timeout for each read from the stream. The response may take an extra
-/// `JOIN_COMMIT_TIMEOUT` to start, because the cluster must commit the join first.
+/// Waits for the response to the join request `id`. `read_timeout` is the timeout for each read from the stream. The response may take an
+/// extra `JOIN_COMMIT_TIMEOUT` to start, because the cluster must commit the join first.
 pub(super) async fn receive_reply(
     stream: &mut RecvStream,
     id: RequestId,
@@ -149,8 +149,8 @@ pub(super) async fn receive_reply(
     }
 }
 
-/// Reads a stream's only message, which must be of type `kind`, and returns its request ID and payload. `idle_timeout` is the timeout for the
-/// message to start, and `read_timeout` is the timeout for each read after that.
+/// Reads a stream's only message, which must be of type `kind`, and returns its request ID and payload. `idle_timeout` is the timeout for
+/// the message to start, and `read_timeout` is the timeout for each read after that.
 async fn read(
     stream: &mut RecvStream,
     kind: MessageType,

@@ -128,8 +128,8 @@ impl PeerList {
         ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)
     }
 
-    /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `previous_address`, this node's listen
-    /// address from its previous run.
+    /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `previous_address`, this
+    /// node's listen address from its previous run.
     pub(super) async fn local_ip(&self, previous_address: Option<SocketAddr>) -> Option<IpAddr> {
         let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();

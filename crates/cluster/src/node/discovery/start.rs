@@ -40,9 +40,9 @@ pub struct PeerDiscovery {
 }
 
 impl PeerDiscovery {
-    /// Starts a member that finds its peers through `peer_list`. A new node without a join ticket waits for its peers, then joins their cluster.
-    /// If all nodes are new, the one with the highest `priority` creates the cluster. Pass an `Err` as `priority` if this node must not
-    /// create it. The node then ranks lowest, and fails with that error if it is still chosen.
+    /// Starts a member that finds its peers through `peer_list`. A new node without a join ticket waits for its peers, then joins their
+    /// cluster. If all nodes are new, the one with the highest `priority` creates the cluster. Pass an `Err` as `priority` if this node
+    /// must not create it. The node then ranks lowest, and fails with that error if it is still chosen.
     ///
     /// Cancel-safe: the next start resumes from the state in the data folder.
     ///

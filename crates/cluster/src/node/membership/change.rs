@@ -200,8 +200,8 @@ impl Membership {
         Ok(Bytes::new())
     }
 
-    /// Picks the member of `candidates` with the longest log, preferring members that answer UDP heartbeats. Members that do not answer stay
-    /// eligible, because a firewall may block only the heartbeat port.
+    /// Picks the member of `candidates` with the longest log, preferring members that answer UDP heartbeats. Members that do not answer
+    /// stay eligible, because a firewall may block only the heartbeat port.
     pub(crate) fn healthiest(&self, candidates: impl Iterator<Item = RaftId>) -> Option<RaftId> {
         let progress = self.leader.progress.detail().members;
         let matched_index = |id: RaftId| {

@@ -45,8 +45,9 @@ pub(crate) struct PutReplication {
 }
 
 impl PutReplication {
-    /// Starts replicating `object` to `required_copies` members, counting this node. If the semaphore `background_permits` has a free permit, also starts optional
-    /// copies to reachable members, up to `copies` in total. The permit lets replication continue after the put has returned.
+    /// Starts replicating `object` to `required_copies` members, counting this node. If the semaphore `background_permits` has a free
+    /// permit, also starts optional copies to reachable members, up to `copies` in total. The permit lets replication continue after the
+    /// put has returned.
     pub(crate) fn begin(
         replicas: &Arc<Replicas>,
         object: ObjectId,
@@ -88,8 +89,8 @@ impl PutReplication {
         &self.holders
     }
 
-    /// Makes more copies after a membership change, until `required_copies` members hold the object. `holders` already have a copy. Returns the
-    /// members that gained a copy.
+    /// Makes more copies after a membership change, until `required_copies` members hold the object. `holders` already have a copy. Returns
+    /// the members that gained a copy.
     pub(crate) async fn add_copies(
         &mut self,
         holders: &[RaftId],

@@ -72,8 +72,8 @@ impl RepairProgress {
     }
 }
 
-/// Recreates missing copies until the node stops. A member that is unreachable for `repair_after` counts as lost. A zero `repair_after` disables
-/// all repair.
+/// Recreates missing copies until the node stops. A member that is unreachable for `repair_after` counts as lost. A zero `repair_after`
+/// disables all repair.
 pub(crate) async fn run(repairer: Weak<Repairer>, repair_after: Duration) {
     if repair_after.is_zero() {
         return;
@@ -115,8 +115,8 @@ fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
 
-/// Repairs the under-replicated objects that were put at or before log index `end_index`. If a member has been unreachable for too long, also
-/// scans the whole catalogue for its copies. Returns `None` if the node is stopping.
+/// Repairs the under-replicated objects that were put at or before log index `end_index`. If a member has been unreachable for too long,
+/// also scans the whole catalogue for its copies. Returns `None` if the node is stopping.
 async fn run_repair_pass(
     repairer: &Weak<Repairer>,
     scheduler: &mut Watch,

@@ -1,8 +1,8 @@
 //! Weighted rendezvous hashing, for candidates with different capacities.
 use super::unlogged::rendezvous_hash;
 
-/// Computes the weighted rendezvous hash of `key` for the candidate with ID `candidate_id`. Each candidate scores highest for a share of keys
-/// proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
+/// Computes the weighted rendezvous hash of `key` for the candidate with ID `candidate_id`. Each candidate scores highest for a share of
+/// keys proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
 #[doc(hidden)]
 pub fn weighted_rank(key: &str, candidate_id: u64, weight: u64) -> f64 {
     // Map the hash to a value strictly between 0 and 1, so that its logarithm is finite and non-zero.

@@ -34,10 +34,10 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// Maximum number of inputs that the Raft loop drains from each queue before it processes Raft's output.
 const MAX_INPUTS: usize = 1024;
 /// Compaction keeps a fraction of the log, so that slightly lagging followers need no snapshot. It keeps up to
-/// `cut_entries / RETAINED_LOG_DIVISOR` entries, where `cut_entries` is the log length that triggers compaction.
+/// `compaction_entries / RETAINED_LOG_DIVISOR` entries, where `compaction_entries` is the log length that triggers compaction.
 const RETAINED_LOG_DIVISOR: u64 = 10;
-/// The lower bound for the log size in bytes that triggers compaction. That size is 1 KiB times the configured entry limit (`cut_entries`),
-/// clamped between this value and [`MAX_COMPACTION_BYTES`].
+/// The lower bound for the log size in bytes that triggers compaction. That size is 1 KiB times the configured entry limit
+/// (`compaction_entries`), clamped between this value and [`MAX_COMPACTION_BYTES`].
 const MIN_COMPACTION_BYTES: u64 = 16 << 20;
 /// The upper bound for the log size that triggers compaction.
 const MAX_COMPACTION_BYTES: u64 = 64 << 20;

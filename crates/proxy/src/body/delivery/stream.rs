@@ -41,7 +41,8 @@ impl Delivery {
         Self { bytes: Box::pin(bytes), len }
     }
 
-    /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `closing_boundary`. `len` is the total length.
+    /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `closing_boundary`. `len` is the total
+    /// length.
     pub(crate) fn multipart(parts: Vec<(Bytes, Self)>, closing_boundary: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);
         let parts = stream::iter(parts)

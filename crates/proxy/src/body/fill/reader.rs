@@ -66,7 +66,7 @@ pub(crate) struct SliceReader {
     is_whole: bool,
     /// Whether the body can be sent without hashing, because its stored metadata says that all slices already passed the digest check.
     trusts_head: bool,
-    /// Handles that keep the upcoming slices readable even after a purge or eviction. The first handle is for slice `rest.start`.
+    /// Handles that keep the upcoming slices readable even after a purge or eviction. The first handle is for slice `remaining.start`.
     pinned_slices: VecDeque<Object>,
     enrolment: Option<FillEnrolment>,
     /// The shared download of this body that was running when the response began. Even if this reader's own slices are all stored, it may

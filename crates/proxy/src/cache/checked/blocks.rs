@@ -73,7 +73,7 @@ impl BlockReader {
         Ok((self.checksum.finalize_reset(), std::mem::take(&mut self.chunks)))
     }
 
-    /// Converts a file offset to an index into `chunk`, the chunk at the current read position. The index is clamped to `0..=next.len()`.
+    /// Converts a file offset to an index into `chunk`, the chunk at the current read position. The index is clamped to `0..=chunk.len()`.
     fn index_in_chunk(&self, offset: u64, chunk: &[u8]) -> usize {
         chunk
             .len()

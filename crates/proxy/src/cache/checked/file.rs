@@ -151,8 +151,8 @@ impl CheckedFile {
         self.abort_if_corrupt().await
     }
 
-    /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a quorum
-    /// received them.
+    /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a
+    /// quorum received them.
     async fn share_checksums(&self, block_sums: &BlockSums) -> bool {
         self.ledger.send_modify(RangeLedger::mark_sending_unverified);
         for delay_ms in QUORUM_RETRY_DELAYS_MS {
@@ -195,8 +195,9 @@ impl CheckedFile {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
-    /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums. `has_last_byte`
-    /// is true if the range includes the file's last byte. That byte is tracked because every client needs it to complete the file.
+    /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums.
+    /// `has_last_byte` is true if the range includes the file's last byte. That byte is tracked because every client needs it to complete
+    /// the file.
     pub(super) async fn may_finish_range(&self, has_last_byte: bool) -> bool {
         let is_first_end = has_last_byte && !self.ledger.borrow().has_sent_end;
         let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_last_byte));
@@ -273,8 +274,8 @@ impl CheckedFile {
         self.is_quorum_with(current_replies.map(|(id, _)| *id))
     }
 
-    /// Whether this member has verified the file, but the member that replied with `peer_state` still has unverified blocks on record. Those
-    /// blocks could be corrupt, so the reply does not count towards a quorum.
+    /// Whether this member has verified the file, but the member that replied with `peer_state` still has unverified blocks on record.
+    /// Those blocks could be corrupt, so the reply does not count towards a quorum.
     fn is_sender_behind(&self, peer_state: &LedgerNews) -> bool {
         peer_state.is_open && self.stage() == LedgerStage::Settled
     }

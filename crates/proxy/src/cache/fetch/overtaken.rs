@@ -29,7 +29,7 @@ impl OriginFetch {
 
     /// Repeats the cache lookup, in case another task stored a response during this fetch. If that response can be served, returns it.
     /// Otherwise saves it in `self.stale`, and this fetch may overwrite it only with a complete body. To enforce that restriction,
-    /// `self.seen` keeps the result of the first lookup.
+    /// `self.seen_response_time` keeps the result of the first lookup.
     pub(super) async fn repeat_lookup(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let candidate = self.cache.look_up_in(&store, &self.request, false).await;

@@ -72,9 +72,9 @@ impl OriginFetch {
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
-    /// Stores the response's status and headers, and starts downloading its body in slices. If the body is too large to cache, `oversize_reason`
-    /// gives the reason, and the slices are stored only while the current readers need them. If the cache cannot accept the response now,
-    /// hands it back as `Err`.
+    /// Stores the response's status and headers, and starts downloading its body in slices. If the body is too large to cache,
+    /// `oversize_reason` gives the reason, and the slices are stored only while the current readers need them. If the cache cannot accept
+    /// the response now, hands it back as `Err`.
     pub(super) async fn store_sliced(
         &mut self,
         head: Stored,

@@ -96,7 +96,7 @@ enum RequestKind {
 
 /// An entry in the per-thread table of recent responses, with the host, target and `Vary` header values that a request must match.
 struct Hot {
-    /// The version of the routing table (`Routes::number`) when the response was remembered.
+    /// The version of the routing table (`Routes::table_id`) when the response was remembered.
     routes_version: u64,
     /// The soft purge counter when this entry was created. The entry is valid only while the counter is unchanged.
     soft_purge_count: u64,

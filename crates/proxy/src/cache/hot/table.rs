@@ -44,8 +44,8 @@ impl<T> HotTable<T> {
         Some(&mut slot.value)
     }
 
-    /// Inserts the value built by `make_value`, whose size is `value_bytes`. First removes any old value that has this `hash` and satisfies the
-    /// predicate `is_match`. A full table skips most insertions (see [`ADMIT_EVERY`]).
+    /// Inserts the value built by `make_value`, whose size is `value_bytes`. First removes any old value that has this `hash` and satisfies
+    /// the predicate `is_match`. A full table skips most insertions (see [`ADMIT_EVERY`]).
     pub(crate) fn replace(
         &mut self,
         hash: u64,

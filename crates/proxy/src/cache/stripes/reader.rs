@@ -33,7 +33,7 @@ pub(in crate::cache) struct StripeReader {
     source: Arc<StripeSource>,
     /// The bytes that are still to be read.
     remaining: Range<u64>,
-    /// The stream being read, positioned at `rest.start`. It covers at least the requested bytes that remain in the current slice.
+    /// The stream being read, positioned at `remaining.start`. It covers at least the requested bytes that remain in the current slice.
     current_stream: Option<Delivery>,
     /// The number of times that a slice stream has failed or ended since the last byte arrived.
     interruptions: u32,

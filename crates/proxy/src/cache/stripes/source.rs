@@ -73,8 +73,8 @@ impl StripeSource {
         Ok(was_stored)
     }
 
-    /// Opens the range `range`, which must lie within one slice. `counts_as_hit` says whether the read counts as a cache hit. Pass `false` if the
-    /// slice was only just prefetched for this reader.
+    /// Opens the range `range`, which must lie within one slice. `counts_as_hit` says whether the read counts as a cache hit. Pass `false`
+    /// if the slice was only just prefetched for this reader.
     pub(super) async fn open(
         &self,
         range: &Range<u64>,

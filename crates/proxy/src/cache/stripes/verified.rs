@@ -56,8 +56,8 @@ impl VerifiedRead {
     }
 
     /// Opens this member's verified copy of the next slice, if it has one. `remaining` is the unread byte range. If the previous local read
-    /// failed partway through a slice, `remaining` is rewound to that slice's start. The slice must then come from another copy, whose checksum
-    /// can only be checked over the whole slice.
+    /// failed partway through a slice, `remaining` is rewound to that slice's start. The slice must then come from another copy, whose
+    /// checksum can only be checked over the whole slice.
     pub(super) async fn open_local(
         &mut self,
         source: &StripeSource,

@@ -204,8 +204,8 @@ impl CommitPins {
         Ok(Holding { member: Some(member), ..reply })
     }
 
-    /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `proposed_commit`. Returns the
-    /// replies that arrived.
+    /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `proposed_commit`.
+    /// Returns the replies that arrived.
     async fn ask_all(&self, name: &PinName, proposed_commit: Option<&Commit>) -> Vec<Holding> {
         let peer_ids = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
         let calls =

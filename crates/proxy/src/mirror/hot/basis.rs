@@ -80,8 +80,8 @@ impl AnswerBasis {
         }
     }
 
-    /// Makes reuse of the response `body_response` also depend on `name_response`, the headers-only cache entry that pointed to it. If `name_response` was not a
-    /// fresh hit, `body_response` cannot be reused at all.
+    /// Makes reuse of the response `body_response` also depend on `name_response`, the headers-only cache entry that pointed to it. If
+    /// `name_response` was not a fresh hit, `body_response` cannot be reused at all.
     pub(in crate::mirror) fn link_name_to_body(
         name_response: &mut ProxyResponse,
         body_response: &mut ProxyResponse,

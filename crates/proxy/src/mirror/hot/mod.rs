@@ -78,7 +78,7 @@ pub(super) struct NodeCounters {
 
 struct HotAnswer {
     selector: OwnedSelector,
-    /// The version of the routing table (`Routes::number`) when the answer was remembered.
+    /// The version of the routing table (`Routes::table_id`) when the answer was remembered.
     routes_version: u64,
     route_id: RouteId,
     soft_purge_count: u64,
@@ -288,8 +288,8 @@ impl HotAnswer {
     }
 }
 
-/// Extracts the source and body of `response`, to store them in this thread's table of recent responses. Returns `None` if `response` cannot be
-/// reused. `revision` is the cache's change counter. The caller must read it before building `response`.
+/// Extracts the source and body of `response`, to store them in this thread's table of recent responses. Returns `None` if `response`
+/// cannot be reused. `revision` is the cache's change counter. The caller must read it before building `response`.
 fn source_and_body(
     basis: &AnswerBasis,
     revision: Option<StoredRevision>,

@@ -250,7 +250,8 @@ impl TableState {
 
 impl CountedVersion {
     /// Counts a pull (download) of this version. Returns `true` if the caller must queue the new count for appending to the statistics
-    /// file. Pass `false` for `may_append_repeats` if the file has grown too long. Repeated pulls by the same clients are then no longer appended.
+    /// file. Pass `false` for `may_append_repeats` if the file has grown too long. Repeated pulls by the same clients are then no longer
+    /// appended.
     fn record(
         &mut self,
         pull: &Pull,

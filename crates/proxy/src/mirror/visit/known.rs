@@ -46,8 +46,8 @@ impl MirrorVisit<'_> {
     }
 
     /// Answers a model request from the cache, using the stored artifact records to resolve the revision to a commit. Returns `None` if
-    /// data is missing. `last_headers` holds the headers of the hub's last response. If that response is already from the resolved commit, also
-    /// returns `None`.
+    /// data is missing. `last_headers` holds the headers of the hub's last response. If that response is already from the resolved commit,
+    /// also returns `None`.
     pub(super) async fn recorded_model(
         &self,
         last_headers: Option<&HeaderMap>,
@@ -89,8 +89,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Returns the file from the branch's newer commit, if the branch has moved since the response with the headers `stale_headers` was cached.
-    /// Serving the stale response would mix files from two commits.
+    /// Returns the file from the branch's newer commit, if the branch has moved since the response with the headers `stale_headers` was
+    /// cached. Serving the stale response would mix files from two commits.
     pub(super) async fn file_in_newer_commit(
         &self,
         stale_headers: &HeaderMap,
@@ -198,9 +198,9 @@ impl MirrorVisit<'_> {
         self.stored_body(name_entry?, &paths).await
     }
 
-    /// Finds a file's name entry (a bodiless response that points to a shared body). Looks in the commit that `commit_request` requests, and then
-    /// in other revisions where the file is identical. `stored_files` lists the cached files as `REVISION/FILE`. If no entry is found, `Err`
-    /// holds a response generated from the commit's file list, or `None` without such a list.
+    /// Finds a file's name entry (a bodiless response that points to a shared body). Looks in the commit that `commit_request` requests,
+    /// and then in other revisions where the file is identical. `stored_files` lists the cached files as `REVISION/FILE`. If no entry is
+    /// found, `Err` holds a response generated from the commit's file list, or `None` without such a list.
     async fn name_in_commit(
         &self,
         commit_request: &HubRequest,
@@ -233,9 +233,9 @@ impl MirrorVisit<'_> {
         Err(Some(list_response))
     }
 
-    /// Handles a file that is not cached for this client. `list_response` is a response generated from the commit's file list, and is returned if
-    /// the client may see it. A 404 is always returned. Any other response requires a `HEAD` request, and read access to one of the
-    /// repository's cached files (`stored_files`).
+    /// Handles a file that is not cached for this client. `list_response` is a response generated from the commit's file list, and is
+    /// returned if the client may see it. A 404 is always returned. Any other response requires a `HEAD` request, and read access to one of
+    /// the repository's cached files (`stored_files`).
     async fn answer_from_file_list(
         &self,
         commit_request: &HubRequest,
@@ -278,8 +278,8 @@ impl MirrorVisit<'_> {
     }
 
     /// Returns the paths under which a file may be cached, one per revision. The order is `commit`, the default branch, and then the
-    /// revisions that occur in `stored_files` (the locally cached files). The default branch is always included, because its cache entries may be
-    /// on other members.
+    /// revisions that occur in `stored_files` (the locally cached files). The default branch is always included, because its cache entries
+    /// may be on other members.
     fn candidate_paths(
         &self,
         hub_request: &HubRequest,
@@ -299,8 +299,8 @@ impl MirrorVisit<'_> {
             .collect()
     }
 
-    /// Finds the cached body that the headers of `name_entry` identify, and combines both into one response. A body without a SHA-256 is stored
-    /// under the path that fetched it, so each of `paths` is tried.
+    /// Finds the cached body that the headers of `name_entry` identify, and combines both into one response. A body without a SHA-256 is
+    /// stored under the path that fetched it, so each of `paths` is tried.
     pub(super) async fn stored_body(
         &self,
         name_entry: ProxyResponse,

@@ -16,8 +16,8 @@ use crate::request::mirrored::{BodyName, LENGTH_HEADER, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
 
 impl MirrorVisit<'_> {
-    /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a response that
-    /// has only headers, and refers to a shared body that is stored separately.
+    /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a
+    /// response that has only headers, and refers to a shared body that is stored separately.
     pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> Answer {
         if name_entry.result.reason == Some(Reason::OriginError) {
             Box::pin(self.use_complete_version(name_entry.head.headers_mut())).await;
@@ -93,8 +93,8 @@ impl MirrorVisit<'_> {
         self.request(MirrorStep::Body(name), None)
     }
 
-    /// Handles a file that has changed since the client's `HEAD` request. If the response `name_entry` refers to a different version than the
-    /// client saw, returns a redirect to the version that the client saw.
+    /// Handles a file that has changed since the client's `HEAD` request. If the response `name_entry` refers to a different version than
+    /// the client saw, returns a redirect to the version that the client saw.
     fn redirect_to_seen_version(&self, name_entry: &ProxyResponse) -> Option<ProxyResponse> {
         let preset = self.client_request.preset()?;
         let client = as_client(self.client_request, "");

@@ -58,8 +58,8 @@ impl MirrorVisit<'_> {
         reader.get_stored_for(request).await.is_some()
     }
 
-    /// Whether the shared body that `name_entry` points to is cached or being downloaded. `name_entry` is a bodiless response whose headers identify
-    /// that body.
+    /// Whether the shared body that `name_entry` points to is cached or being downloaded. `name_entry` is a bodiless response whose headers
+    /// identify that body.
     async fn has_body(&self, name_entry: &Response<()>) -> bool {
         let is_found = name_entry.status() == StatusCode::OK;
         let Some(name) = BodyName::from_headers(name_entry.headers()).filter(|_| is_found) else {

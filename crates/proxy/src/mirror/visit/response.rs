@@ -22,14 +22,14 @@ use crate::request::mirrored::{
 /// body.
 const BODY_HEADERS: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
-/// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `name_entry`, the header-only cache
-/// entry for the client's URL. Always true if `body` is not a 2xx response.
+/// Whether a client may read `body`, a cached file that several URLs can share. The decision is based on `name_entry`, the header-only
+/// cache entry for the client's URL. Always true if `body` is not a 2xx response.
 pub(super) fn grants_access(name_entry: &Response<()>, body: &Response<()>) -> bool {
     name_grants_access(name_entry.headers(), body.headers()) || !body.status().is_success()
 }
 
-/// Builds one response from a mirror's two cache entries for a file. `name_entry` is the per-URL entry, and supplies the headers. `body` is the
-/// shared entry that it points to, and supplies the status and content.
+/// Builds one response from a mirror's two cache entries for a file. `name_entry` is the per-URL entry, and supplies the headers. `body` is
+/// the shared entry that it points to, and supplies the status and content.
 pub(super) fn join_name_and_body(
     mut name_entry: ProxyResponse,
     mut body: ProxyResponse,

@@ -259,8 +259,8 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// Builds a response from the artifact records. `last_headers` holds the headers of the service's last non-error response. Returns `None` if
-    /// the records cannot answer the request, or would only repeat that last response.
+    /// Builds a response from the artifact records. `last_headers` holds the headers of the service's last non-error response. Returns
+    /// `None` if the records cannot answer the request, or would only repeat that last response.
     async fn answer_from_records(&self, last_headers: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirror_request.located;
         let records = RecordReader::load(self.reader(), &located.place).await?;

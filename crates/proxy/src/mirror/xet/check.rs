@@ -187,8 +187,8 @@ impl FileCheck {
 
     /// Requests verification of the file up to the byte range with the index `term`. `ledger_id` is the ID of the download's checksum list.
     ///
-    /// `open_file` opens the whole file, and is awaited only if this member does the reading. `is_digest_mismatch` decides whether a read error was a
-    /// digest mismatch.
+    /// `open_file` opens the whole file, and is awaited only if this member does the reading. `is_digest_mismatch` decides whether a read
+    /// error was a digest mismatch.
     pub(super) async fn request_verification(
         self: &Arc<Self>,
         ledger_id: u64,
@@ -215,8 +215,8 @@ impl FileCheck {
         self.sync_with_members().await;
     }
 
-    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `ledger_id` is the ID of the
-    /// download's checksum list. The origin timeouts bound the wait. Returns `None` if verification has failed.
+    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `ledger_id` is the ID of
+    /// the download's checksum list. The origin timeouts bound the wait. Returns `None` if verification has failed.
     pub(super) async fn wait_for_checksum(
         self: &Arc<Self>,
         ledger_id: u64,
@@ -296,8 +296,8 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `ledger_id` is the ID of the checksum list.
-    /// Concurrent callers share disk writes, so each caller waits for at most two writes.
+    /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `ledger_id` is the ID of the
+    /// checksum list. Concurrent callers share disk writes, so each caller waits for at most two writes.
     async fn save(self: &Arc<Self>, ledger_id: u64, term_count: u64) {
         let mut state_rx = self.state.subscribe();
         loop {

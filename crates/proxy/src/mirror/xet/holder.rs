@@ -101,8 +101,8 @@ impl TicketHolder<'_> {
         Err(XetRefusal::UNKNOWN_FILE)
     }
 
-    /// Starts reading the file version whose `ETag` is `etag`. If `range` is `None`, the body is verified and ends with an error on a digest
-    /// mismatch.
+    /// Starts reading the file version whose `ETag` is `etag`. If `range` is `None`, the body is verified and ends with an error on a
+    /// digest mismatch.
     pub(super) async fn read(
         &self,
         target: &str,

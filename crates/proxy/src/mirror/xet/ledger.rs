@@ -157,8 +157,8 @@ impl TermLedger {
         *self = Self { round: self.round.saturating_add(1), ..Self::default() };
     }
 
-    /// Builds the next synchronization message for a member whose last message was `last_page`. If `last_page` is `None`, assumes that the member
-    /// lacks at most the newest checksum.
+    /// Builds the next synchronization message for a member whose last message was `last_page`. If `last_page` is `None`, assumes that the
+    /// member lacks at most the newest checksum.
     pub(super) fn next_page(&self, last_page: Option<&LedgerPage>) -> LedgerPage {
         let Self { round, max_requested_term: wanted, claim, .. } = self;
         let checksum_count = self.chain.len();

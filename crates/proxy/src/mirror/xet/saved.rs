@@ -51,9 +51,9 @@ impl SaveState {
         Self { saved, written_at: None, failed_at: None, writer }
     }
 
-    /// Returns the next action needed to save at least `term_count` checksums. `ledger` is the file's list of range checksums, and `ledger_id` is
-    /// the ID by which a download refers to that list. If the disk may hold outdated checksums that cannot be replaced or removed, resets
-    /// `ledger`. Downloads that depend on it then fail.
+    /// Returns the next action needed to save at least `term_count` checksums. `ledger` is the file's list of range checksums, and
+    /// `ledger_id` is the ID by which a download refers to that list. If the disk may hold outdated checksums that cannot be replaced or
+    /// removed, resets `ledger`. Downloads that depend on it then fail.
     pub(super) fn next_step(
         &mut self,
         ledger: &mut TermLedger,

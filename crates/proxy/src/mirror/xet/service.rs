@@ -309,8 +309,8 @@ impl XetService {
         check
     }
 
-    /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `etag`. A reader that
-    /// joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
+    /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `etag`. A reader
+    /// that joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
     /// mismatches.
     fn mismatch_detector(&self, etag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
         let bodies = self.mirrors.bodies.clone();

@@ -103,8 +103,8 @@ impl InFlightTable {
         self.purge_count.load(Ordering::Acquire)
     }
 
-    /// Joins an in-flight fetch of `key` for which `can_join` returns `true`, or else registers a new fetch. `purge_count` is the purge count that
-    /// the caller read before its cache lookup. If a purge has happened since, returns [`CollapseRole::Outdated`].
+    /// Joins an in-flight fetch of `key` for which `can_join` returns `true`, or else registers a new fetch. `purge_count` is the purge
+    /// count that the caller read before its cache lookup. If a purge has happened since, returns [`CollapseRole::Outdated`].
     pub(crate) fn join_or_lead(
         self: &Arc<Self>,
         key: &str,
@@ -205,8 +205,8 @@ impl LeaderGuard {
         self.flight.purge_mark.record_tags(&[head]);
     }
 
-    /// Records the tags of a revalidated response from both its old headers (`old_head`) and its new headers (`new_head`). A purge of any of
-    /// these tags then applies to the response.
+    /// Records the tags of a revalidated response from both its old headers (`old_head`) and its new headers (`new_head`). A purge of any
+    /// of these tags then applies to the response.
     pub(crate) fn record_renewed_tags(&self, old_head: &Stored, new_head: &Stored) {
         self.flight.purge_mark.record_tags(&[old_head, new_head]);
     }

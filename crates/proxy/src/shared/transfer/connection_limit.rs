@@ -66,8 +66,8 @@ impl ConnectionLimit {
         self.ceiling
     }
 
-    /// Permanently lowers the hard concurrency limit after the origin has throttled a request. The new limit is `running_requests`, the number of
-    /// requests still in progress, but at least 1.
+    /// Permanently lowers the hard concurrency limit after the origin has throttled a request. The new limit is `running_requests`, the
+    /// number of requests still in progress, but at least 1.
     pub(crate) fn lower_to(&mut self, running_requests: usize) {
         self.ceiling = running_requests.clamp(1, self.ceiling);
     }

@@ -131,7 +131,7 @@ impl SliceFill {
 /// All running slice downloads ([`SliceFill`]) of a node.
 #[derive(Debug, Default)]
 pub(crate) struct FillTable {
-    /// The running downloads, by body ID ([`SliceLayout::number`]). Lock this before any [`SliceFill::state`].
+    /// The running downloads, by body ID ([`SliceLayout::body_id`]). Lock this before any [`SliceFill::state`].
     pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
     /// The downloads that will start as soon as their response headers are stored, by body ID. Readers wait on the channel, which closes
     /// when the download starts.

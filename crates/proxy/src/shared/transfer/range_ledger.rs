@@ -30,7 +30,7 @@ const RESAVE_AFTER: Duration = Duration::from_mins(1);
 /// The value is shorter than the timeout for calls between members. Suppose that another member tries to notify this member of unverified
 /// bytes, and the call times out. By then the old replies have expired, so this member asks the quorum again.
 const QUORUM_REPLY_LIFETIME: Duration = Duration::from_secs(1);
-/// The highest possible bid ([`RangeLedger::claim`]). Cluster members bid for the job of verifying a file, and the highest bid wins. A
+/// The highest possible bid ([`RangeLedger::bid`]). Cluster members bid for the job of verifying a file, and the highest bid wins. A
 /// member that is already verifying bids this value, so that it keeps the job.
 pub(crate) const VERIFYING_BID: u64 = u64::MAX;
 
@@ -160,8 +160,8 @@ impl RangeLedger {
         matches!(self.stage, LedgerStage::Refusing(_))
     }
 
-    /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_last_byte` is true
-    /// if the range includes the file's last byte.
+    /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_last_byte` is
+    /// true if the range includes the file's last byte.
     pub(crate) fn must_await_verification(&self, has_last_byte: bool) -> bool {
         self.stage == LedgerStage::Open && (has_last_byte || self.has_sent_end)
     }
@@ -186,8 +186,8 @@ impl RangeLedger {
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
     }
 
-    /// Returns whether a range response may finish without waiting for verification. `has_last_byte` is true if the range includes the file's
-    /// last byte. Admitting such a range records that the last byte was sent.
+    /// Returns whether a range response may finish without waiting for verification. `has_last_byte` is true if the range includes the
+    /// file's last byte. Admitting such a range records that the last byte was sent.
     pub(crate) fn admit(&mut self, has_last_byte: bool) -> bool {
         let is_admitted = !self.is_refusing() && !self.must_await_verification(has_last_byte);
         self.has_sent_end |= is_admitted && has_last_byte;
@@ -298,8 +298,8 @@ impl RangeLedger {
         Some(self.news(now))
     }
 
-    /// Restores the state summary `summary` and the checksums in `block_sums` from a journal entry that was written at `written_at`. The checksums of a
-    /// verified file are not restored.
+    /// Restores the state summary `summary` and the checksums in `block_sums` from a journal entry that was written at `written_at`. The
+    /// checksums of a verified file are not restored.
     pub(super) fn replay(
         &mut self,
         summary: &LedgerNews,

@@ -81,8 +81,8 @@ impl RangeLedgers {
         new_ledger
     }
 
-    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `block_sums`. Call it whenever checksums are added to
-    /// `ledger` or its [`LedgerStage`] changes.
+    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `block_sums`. Call it whenever checksums are added
+    /// to `ledger` or its [`LedgerStage`] changes.
     pub(crate) fn save(
         &self,
         name: LedgerName,

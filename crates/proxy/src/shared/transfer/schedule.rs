@@ -217,8 +217,8 @@ impl SliceSchedule {
         self.has_changed |= progress(self) != old_progress;
     }
 
-    /// Chooses the slices to request now, marks them as requested, and returns them as `(slice index, reader ID)` pairs. `prefetch_limit` is
-    /// the concurrency limit for prefetching slices that no client is waiting for.
+    /// Chooses the slices to request now, marks them as requested, and returns them as `(slice index, reader ID)` pairs. `prefetch_limit`
+    /// is the concurrency limit for prefetching slices that no client is waiting for.
     pub(crate) fn next_requests(&mut self, now: Instant, prefetch_limit: usize) -> Vec<(u64, u64)> {
         let is_long_pause =
             self.paused_until.is_some_and(|until| until > now + self.max_retry_after());
@@ -271,8 +271,8 @@ impl SliceSchedule {
         requests
     }
 
-    /// Whether `reader_id` needs its own range request to avoid waiting for bytes that it does not want. That is the case if its first slice
-    /// is `index`, and the origin's whole-body response is still delivering slice `index - 1`. A reader that started earlier does not
+    /// Whether `reader_id` needs its own range request to avoid waiting for bytes that it does not want. That is the case if its first
+    /// slice is `index`, and the origin's whole-body response is still delivering slice `index - 1`. A reader that started earlier does not
     /// qualify. It has already read slice `index - 1`, even if that slice is not yet marked as complete.
     fn begins_ahead_of_stream(&self, reader_id: u64, index: u64) -> bool {
         self.is_stream_receiving()
@@ -428,8 +428,8 @@ impl SliceSchedule {
             .is_some_and(|streamed_slice| self.state(streamed_slice) == SliceState::Arriving)
     }
 
-    /// Adapts the concurrency limit to the measured throughput. `received_bytes` is the total number of bytes downloaded, and `active_responses` is the
-    /// number of origin responses in progress. `slice_len` is in bytes.
+    /// Adapts the concurrency limit to the measured throughput. `received_bytes` is the total number of bytes downloaded, and
+    /// `active_responses` is the number of origin responses in progress. `slice_len` is in bytes.
     pub(crate) fn observe(
         &mut self,
         now: Instant,

@@ -50,8 +50,8 @@ impl FileBody {
 }
 
 impl FileCursor {
-    /// Reads the next chunk of the `remaining` bytes that remain. The final read fails if the file has changed since it was opened, because the
-    /// chunks could mix different versions.
+    /// Reads the next chunk of the `remaining` bytes that remain. The final read fails if the file has changed since it was opened, because
+    /// the chunks could mix different versions.
     fn read(&self, remaining: u64) -> io::Result<Bytes> {
         let len = remaining.min(CHUNK_BYTES);
         let mut chunk = Vec::with_capacity(usize::try_from(len).unwrap_or_default());

@@ -44,7 +44,7 @@ pub(super) fn write_rows<S>(out: &mut String, prefix: &str, path: &str, table: &
 }
 
 /// Appends a Markdown row for each statistic in `table`, with its metric name `straightway_{prefix}_{name}` and its JSON path
-/// `{path}.{name}.{by}`. `label` is a placeholder for the label value, such as `REASON`, or empty if there is no label.
+/// `{path}.{name}.{label}`. `label` is a placeholder for the label value, such as `REASON`, or empty if there is no label.
 pub(super) fn write_labelled_rows<S>(
     out: &mut String,
     prefix: &str,

@@ -61,7 +61,8 @@ pub(super) struct ImportArgs {
     /// Import an update without the versions for which the node lacks files of earlier bundles
     #[arg(long)]
     skip_missing: bool,
-    /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of its kind]
+    /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of
+    /// its kind]
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
     /// File with the node's bearer token

@@ -179,8 +179,8 @@ const CACHING_KEYS: &[&str] = &[
     "fill_connections",
 ];
 
-/// Parses one `[[route]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys` lists
-/// the top-level settings, which get a specific error if they appear in the table.
+/// Parses one `[[route]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys`
+/// lists the top-level settings, which get a specific error if they appear in the table.
 pub(super) fn read(
     table: &DeTable<'_>,
     span: &Range<usize>,

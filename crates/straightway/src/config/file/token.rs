@@ -13,8 +13,8 @@ use crate::config::token_file;
 /// The valid keys of a `[[token]]` table, in the order in which error messages list them.
 const KEYS: &[&str] = &["file", "path", "access", "name"];
 
-/// Parses one `[[token]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys` lists
-/// the top-level settings, which get a specific error if they appear in the table.
+/// Parses one `[[token]]` table and records its problems in `findings`. The result is valid only if no error was recorded. `node_keys`
+/// lists the top-level settings, which get a specific error if they appear in the table.
 pub(super) fn read(
     table: &DeTable<'_>,
     span: &Range<usize>,

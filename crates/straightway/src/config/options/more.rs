@@ -28,7 +28,8 @@ options! {
     /// [`ServeOptions`](super::ServeOptions).
     #[non_exhaustive]
     pub struct MoreOptions into |more: MoreSettings, text| {
-        /// Be a caching reverse proxy for this server, such as `http://127.0.0.1:3000`, or for a directory, such as ./files; repeatable for failover
+        /// Be a caching reverse proxy for this server, such as `http://127.0.0.1:3000`, or for a directory, such as ./files; repeatable for
+        /// failover
         #[arg(env = "STRAIGHTWAY_ORIGIN", value_name = "URL", value_delimiter = ',', display_order = 0)]
         origin: Vec<String>, Live => add_origin(&mut more.routes, text)?,
         /// Host header that the server of --origin is sent: origin, client (which many logins need) or a name [default: origin]
@@ -73,13 +74,17 @@ options! {
         /// Further header of a PUT that is stored and returned to readers; repeatable
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
         keep_header: Vec<String>, Restart => more.keep_headers.add(clean(text))?,
-        /// Memory for the bodies of large objects, taken as needed and given back when the system runs short; 0 leaves them to the page cache [default: the cache's size, up to seven eighths of a cgroup's limit or else half of the machine's memory; 0 for a cache of up to 1GiB, on tmpfs, and without direct I/O or vmsplice]
+        /// Memory for the bodies of large objects, taken as needed and given back when the system runs short; 0 leaves them to the page
+        /// cache [default: the cache's size, up to seven eighths of a cgroup's limit or else half of the machine's memory; 0 for a cache of
+        /// up to 1GiB, on tmpfs, and without direct I/O or vmsplice]
         #[arg(env = "STRAIGHTWAY_MEMORY", value_name = "SIZE")]
         memory: Option<String>, Live => more.memory = Some(size(text)?),
-        /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a quarter of the memory; at least 64MiB and what an existing cache needs]
+        /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a
+        /// quarter of the memory; at least 64MiB and what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
-        /// Form a cluster without tickets: the DNS name of every node, this one included, as HOST or HOST:PORT; repeatable or comma-separated
+        /// Form a cluster without tickets: the DNS name of every node, this one included, as HOST or HOST:PORT; repeatable or
+        /// comma-separated
         #[arg(env = "STRAIGHTWAY_CLUSTER_PEERS", value_name = "NAMES", value_delimiter = ',')]
         cluster_peers: Vec<String>, Restart => more.peers.names.extend(parse_peer_names(text)?),
         /// File with the secret that all nodes of --cluster-peers share, of at least 32 characters
@@ -88,7 +93,8 @@ options! {
         /// Serve kept files while this member cannot reach a majority; purges and removals at the other members may not hold here then
         #[arg(env = "STRAIGHTWAY_SERVE_WITHOUT_MAJORITY", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         serve_without_majority: Option<String>, Live => more.serve_without_majority = parse_bool(text)?,
-        /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the cache, from 16MiB to 1GiB, and what an existing catalogue needs]
+        /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the
+        /// cache, from 16MiB to 1GiB, and what an existing catalogue needs]
         #[arg(env = "STRAIGHTWAY_CATALOGUE_MEMORY", value_name = "SIZE")]
         catalogue_memory: Option<String>, Restart => more.catalogue_memory = Some(size(text)?),
         /// Serve stored objects as a web server does: index pages, lists of directories, types by file extension, and KEY for KEY?query
@@ -104,7 +110,8 @@ options! {
         /// Require a token to read paths that begin with this, such as / or /builds/; repeatable
         #[arg(env = "STRAIGHTWAY_PRIVATE", value_name = "PATH", value_delimiter = ',')]
         private: Vec<String>, Live => more.private.push(clean(text).parse()?),
-        /// Answer only clients from these networks, such as 10.0.0.0/8, and others with a token for a private path; routes may name their own; repeatable
+        /// Answer only clients from these networks, such as 10.0.0.0/8, and others with a token for a private path; routes may name their
+        /// own; repeatable
         #[arg(env = "STRAIGHTWAY_ALLOW_CLIENTS", value_name = "NETWORKS", value_delimiter = ',')]
         allow_clients: Vec<String>, Live => more.allow_clients.push(clean(text).parse()?),
         /// File with a token that only allows reading private paths

@@ -30,7 +30,8 @@ options! {
         /// Cache file or block device, also as FILE=SIZE; repeatable, for several disks [default: ./straightway.cache]
         #[arg(env = "STRAIGHTWAY_CACHE", value_name = "FILE")]
         cache: Option<String>, Restart => node.cache = parse_disks(text)?.swap_remove(0).path,
-        /// Size of each cache file, or a share of the free space such as 80%; a larger size keeps the objects of an existing cache [default: that of the file, 1GiB for a new one]
+        /// Size of each cache file, or a share of the free space such as 80%; a larger size keeps the objects of an existing cache
+        /// [default: that of the file, 1GiB for a new one]
         #[arg(env = "STRAIGHTWAY_SIZE", value_name = "SIZE")]
         size: Option<String>, Restart => if parse_percent(text)?.is_none() { node.size = size(text)? },
         /// Alignment of large objects, a power of two from 512 to 1MiB [default: 4KiB]
@@ -111,8 +112,8 @@ options! {
         /// Adapt the encoding of events to measurements: off, observe or on [default: on]
         #[arg(env = "STRAIGHTWAY_FEED_OPTIMIZER", value_name = "MODE")]
         feed_optimizer: Option<String>, Restart => node.optimizer = parse_choice_or_bool(text, "mode", OPTIMIZER_MODES, OptimizerMode::Off, Some(OptimizerMode::On))?,
-        /// Older name of --allow-origin: web pages such as `https://tools.example`, comma-separated. --origin, in contrast, names servers to
-        /// fetch from
+        /// Older name of --allow-origin: web pages such as `https://tools.example`, comma-separated. --origin, in contrast, names servers
+        /// to fetch from
         #[arg(env = "STRAIGHTWAY_ORIGINS", value_name = "PAGES")]
         origins: Option<String>, Live => node.origins = text.split(',').map(|page| page.trim().to_owned()).collect(),
         /// Log of requests on standard error: off, text or json [default: off]
@@ -124,7 +125,8 @@ options! {
         /// Join the cluster that issued this ticket; a node that has joined before continues as the same member
         #[arg(env = "STRAIGHTWAY_JOIN", value_name = "TICKET", hide_env_values = true)]
         join: Option<String>, Restart => enable_cluster(node, parse_join_ticket(text)?),
-        /// UDP address for members of the cluster; with --cluster-peers also TCP [default: the data listener's address, port 8082 or any free port]
+        /// UDP address for members of the cluster; with --cluster-peers also TCP [default: the data listener's address, port 8082 or any
+        /// free port]
         #[arg(env = "STRAIGHTWAY_CLUSTER_LISTEN", value_name = "ADDR")]
         cluster_listen: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.listen = parse_listener(text)? },
         /// Addresses under which other members reach this node; repeatable or comma-separated [default: the one it listens on]
@@ -133,10 +135,12 @@ options! {
         /// Find members whose addresses have changed, and be found, by multicast on the local network [default: no]
         #[arg(env = "STRAIGHTWAY_CLUSTER_DISCOVER", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
         cluster_discover: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.discover = parse_bool(text)? },
-        /// Replicas of each object of a PUT (never fewer than a majority), and of each kept file (as far as the voters have room) [default: 3]
+        /// Replicas of each object of a PUT (never fewer than a majority), and of each kept file (as far as the voters have room) [default:
+        /// 3]
         #[arg(env = "STRAIGHTWAY_COPIES", value_name = "N")]
         copies: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.copies = parse_count(text)? },
-        /// When a member has not answered for this long, recreate its replicas of objects and kept files on others, and remove it if it joined as a learner; 0: never, and no repair of uploaded objects at all [default: 10m]
+        /// When a member has not answered for this long, recreate its replicas of objects and kept files on others, and remove it if it
+        /// joined as a learner; 0: never, and no repair of uploaded objects at all [default: 10m]
         #[arg(env = "STRAIGHTWAY_REPAIR_AFTER", value_name = "DURATION")]
         repair_after: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.repair_after = duration(text)? },
         /// Compress log entries that are sent to members with the same setting: no, zstd or lz4 [default: no]
@@ -145,7 +149,8 @@ options! {
         /// Entries at which the log of changes is truncated; a member that was away for longer takes a snapshot [default: 10000]
         #[arg(env = "STRAIGHTWAY_LOG_ENTRIES", value_name = "N")]
         log_entries: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.log_entries = parse_count(text)? as u64 },
-        /// Directory for records of purges, pulls and disks, and for the key, log and catalogue of a cluster member [default: beside the cache file, ending in .data]
+        /// Directory for records of purges, pulls and disks, and for the key, log and catalogue of a cluster member [default: beside the
+        /// cache file, ending in .data]
         #[arg(env = "STRAIGHTWAY_DATA_DIR", value_name = "DIR")]
         data_dir: Option<String>, Restart => node.data_dir = parse_path(text),
     }

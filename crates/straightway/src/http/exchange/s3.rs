@@ -35,8 +35,8 @@ impl Exchange {
         }
     }
 
-    /// Records the outcome `step_outcome` of one internal mirror request. An S3 request can make several of these, and the latest outcome normally
-    /// replaces the previous one. A hit is the exception: it replaces only a failure, so that it cannot hide a miss.
+    /// Records the outcome `step_outcome` of one internal mirror request. An S3 request can make several of these, and the latest outcome
+    /// normally replaces the previous one. A hit is the exception: it replaces only a failure, so that it cannot hide a miss.
     pub(crate) fn record_s3_step(&self, step_outcome: RouteOutcome) {
         let Some(s3_state) = &self.s3 else { return };
         let outcome = &mut s3_state.lock().outcome;

@@ -39,8 +39,8 @@ impl<'a> FileList<'a> {
 
     /// Returns the next page of files, or `None` at the end. The caller must drop the files before its next `await`.
     ///
-    /// If an earlier listing recorded a page's lowest and highest path, the page is fetched only if `wants(lowest, highest)` is true. The
-    /// first page is always fetched, to confirm that the mirror still serves the commit.
+    /// If an earlier listing recorded a page's lowest and highest path, the page is fetched only if `wants_range(lowest, highest)` is true.
+    /// The first page is always fetched, to confirm that the mirror still serves the commit.
     pub(super) async fn next_page(
         &mut self,
         wants_range: impl Fn(&str, &str) -> bool,

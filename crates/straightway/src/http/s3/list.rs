@@ -78,8 +78,8 @@ async fn page_across_models(
     page_from_folders(bucket, request, folders, requested_model).await
 }
 
-/// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `requested_model`, the model that the
-/// client explicitly requested, whose errors are returned.
+/// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `requested_model`, the model
+/// that the client explicitly requested, whose errors are returned.
 async fn page_from_folders(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,

@@ -86,7 +86,8 @@ impl Publisher {
         commit
     }
 
-    /// Gives a tag an index with these layers for amd64, and one more layer for arm64. Returns its digest, and the paths of a pull for amd64.
+    /// Gives a tag an index with these layers for amd64, and one more layer for arm64. Returns its digest, and the paths of a pull for
+    /// amd64.
     pub fn push_image(&self, name: &str, tag: &str, layers: &[&[u8]]) -> (String, Vec<String>) {
         let mut pull = Vec::new();
         let mut add = |action: &str, body: &[u8], is_pulled: bool| {

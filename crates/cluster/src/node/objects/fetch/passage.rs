@@ -32,9 +32,9 @@ const MAX_BYTES_PER_PERMIT: u64 = 4 << 20;
 
 pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
-/// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `permit`. `outcome_rx`
-/// watches a concurrent fetch of the same object, if any. Once that fetch has stored the object, the stream ends and the client reads the
-/// rest locally.
+/// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `permit`.
+/// `outcome_rx` watches a concurrent fetch of the same object, if any. Once that fetch has stored the object, the stream ends and the
+/// client reads the rest locally.
 pub(crate) fn spawn_pass_through(
     replicas: &Arc<Replicas>,
     entry: &Arc<ObjectEntry>,

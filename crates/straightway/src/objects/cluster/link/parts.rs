@@ -1,7 +1,7 @@
 //! Splits responses that do not fit into one cluster message. The responding member buffers the response until the caller has fetched all
 //! parts.
 //!
-//! Each part starts with two eight-byte integers: the response's ID (`number`) and its total length.
+//! Each part starts with two eight-byte integers: the response's ID (`response_id`) and its total length.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,8 +104,8 @@ fn encode_part(response_id: u64, response: &[u8], offset: usize) -> Bytes {
         .into()
 }
 
-/// Reassembles a multi-part response by fetching the parts after `first_part`. `send` delivers one message to the responding member and returns
-/// the reply.
+/// Reassembles a multi-part response by fetching the parts after `first_part`. `send` delivers one message to the responding member and
+/// returns the reply.
 pub(super) async fn reassemble<F>(
     first_part: Bytes,
     send: impl Fn(Bytes) -> F,

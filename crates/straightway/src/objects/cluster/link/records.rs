@@ -54,8 +54,8 @@ pub(super) async fn read(
     Ok(body)
 }
 
-/// Replaces the record `name`, or removes it if `new_record` is `None`, as a compare-and-swap. Returns `false` and leaves the record unchanged if
-/// its version (Raft log index) is not `expected_version`.
+/// Replaces the record `name`, or removes it if `new_record` is `None`, as a compare-and-swap. Returns `false` and leaves the record
+/// unchanged if its version (Raft log index) is not `expected_version`.
 pub(super) async fn write(
     cluster: &Cluster,
     storage: &Storage,
