@@ -68,7 +68,7 @@ impl RateLimiter {
     pub(crate) fn count_sent(&self, client: IpAddr, now_ns: u64, bytes: u64) {
         if let Some(limit) = &self.bandwidth_limit {
             self.allowances.with(client, |usage| {
-                usage.bytes_until_ns = limit.charge(usage.bytes_until_ns, now_ns, bytes)
+                usage.bytes_until_ns = limit.charge(usage.bytes_until_ns, now_ns, bytes);
             });
         }
     }

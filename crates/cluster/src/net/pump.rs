@@ -126,7 +126,7 @@ pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane)
                 continue;
             }
             Lost::NotDialled(loss_reason) => {
-                network.report_lost(&peer, lane, out_lane, &loss_reason)
+                network.report_lost(&peer, lane, out_lane, &loss_reason);
             }
         }
         tokio::select! {

@@ -70,7 +70,7 @@ fn log_presence_change(path: &Path, previous: Presence, current: Presence) {
     let path = path.display();
     match (loss_message(previous), loss_message(current)) {
         (previous, Some(loss_text)) if previous != Some(loss_text) => {
-            tracing::error!(%path, "{loss_text}")
+            tracing::error!(%path, "{loss_text}");
         }
         (Some(_), None) => tracing::info!(%path, "the cache file is back in its place"),
         _ => {}

@@ -212,7 +212,7 @@ impl ConfigFile {
                             Err(error) if is_member => Err(error),
                             result => Ok(result.err()),
                         }
-                    })
+                    });
                 }
             }
         }
@@ -367,7 +367,7 @@ fn read_tables<T>(
         match toml::Table::deserialize(entry.clone().into_deserializer()) {
             Ok(raw_table) => tables.push((entry.span(), raw_table, settings)),
             Err(error) => {
-                findings.add_error(&error.span().unwrap_or(entry.span()), error.message())
+                findings.add_error(&error.span().unwrap_or(entry.span()), error.message());
             }
         }
     }

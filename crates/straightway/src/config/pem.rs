@@ -174,7 +174,7 @@ fn split_blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
             blocks.extend(open_block.take().map(|block| truncated_error(&block)));
             match label.strip_suffix("-----") {
                 Some(label) => {
-                    open_block = Some(Block { begin_line: line, label, lines: Vec::new() })
+                    open_block = Some(Block { begin_line: line, label, lines: Vec::new() });
                 }
                 None => {
                     blocks.push(Err(error_at_line(line, "this line must end with five hyphens")));

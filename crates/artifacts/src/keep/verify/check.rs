@@ -59,7 +59,7 @@ impl Keeps {
         for (member, outcome) in members.into_iter().zip(outcomes) {
             match outcome {
                 Ok(damaged_count) => {
-                    check.damaged_members.extend((damaged_count > 0).then_some(member))
+                    check.damaged_members.extend((damaged_count > 0).then_some(member));
                 }
                 Err(error) => drop(check.failures.insert(member, error)),
             }

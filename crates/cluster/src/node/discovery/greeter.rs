@@ -117,7 +117,7 @@ impl Greeter {
             tokio::spawn(async move {
                 match greeter.answer(stream).await {
                     Ok(GreetingOutcome::Proved(announcement)) => {
-                        greeter.hint_addresses(&announcement)
+                        greeter.hint_addresses(&announcement);
                     }
                     Ok(GreetingOutcome::OtherSecret { .. }) => {
                         refusals.count(

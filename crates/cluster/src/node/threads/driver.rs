@@ -164,7 +164,7 @@ impl Driver {
             }
             DriverInput::Applied(member, index) => self.state.lease_table.applied(member, index),
             DriverInput::Release(index, reply_tx) => {
-                self.state.pending_releases.push((index, reply_tx))
+                self.state.pending_releases.push((index, reply_tx));
             }
             DriverInput::Members(change, reply_tx) => {
                 // Skip a change that would turn a voter back into a learner. It comes from a requester whose view of the membership is out

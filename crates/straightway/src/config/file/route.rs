@@ -472,7 +472,7 @@ pub(super) fn read_strings(
         match value.get_ref().as_str() {
             Some(text) => texts.push((text.to_owned(), value.span())),
             None => {
-                findings.add_error(&value.span(), "this takes text in quotes, or a list of texts")
+                findings.add_error(&value.span(), "this takes text in quotes, or a list of texts");
             }
         }
     }

@@ -52,7 +52,7 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
         let Some(tree_message) = read(exchange, &tree.key(prefix)).await? else { continue };
         match result::files_of_tree(&tree_message) {
             Some(tree_files) if files.len() + tree_files.len() <= MAX_OUTPUTS => {
-                files.extend(tree_files)
+                files.extend(tree_files);
             }
             _ => return Ok(true),
         }

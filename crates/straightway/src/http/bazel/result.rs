@@ -73,7 +73,7 @@ fn digest_in(message: &[u8], number: u64) -> Option<Option<OutputDigest>> {
     for field in Fields(message) {
         match field? {
             (field_number, Value::Bytes(digest)) if field_number == number => {
-                last_digest = Some(read_digest(digest)?)
+                last_digest = Some(read_digest(digest)?);
             }
             _ => {}
         }

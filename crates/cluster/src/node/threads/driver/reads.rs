@@ -91,7 +91,7 @@ impl Driver {
                     Wait::Released => reply(reply_tx, Ok(())),
                     // Keep the request queued. It is checked again after every tick, and whenever a member reports its applied index.
                     Wait::Until(_) | Wait::NotLeader => {
-                        self.state.pending_releases.push((index, reply_tx))
+                        self.state.pending_releases.push((index, reply_tx));
                     }
                 },
             }
