@@ -326,14 +326,7 @@ impl RemovalPlanner<'_> {
                 self.plan.objects += 1;
             }
         }
-        // Do not purge URLs that a remaining version needs. Versions of an image that share a layer use the same URL for it.
-        let needed: HashSet<_> =
-            to_retain.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
-        absent_keys.retain(|_, key| !needed.contains(&repository.path_of(key)));
-        for key in absent_keys.into_values() {
-            self.purges_for(repository, key, removes_repository)
-                .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
-        }
+        self.purge_absent_keys(repository, absent_keys, &to_retain, removes_repository);
         let first_pruned = to_remove
             .first()
             .filter(|_| self.pruned_revisions.is_some() && repository.preset.has_blobs());
@@ -359,6 +352,24 @@ impl RemovalPlanner<'_> {
         );
 
         self.plan.artifacts.extend(to_remove);
+    }
+
+    /// Plans the purge of `absent_keys`, the files of removed versions that were not found in any cache, by URL.
+    fn purge_absent_keys(
+        &mut self,
+        repository: &StoredRepository,
+        mut absent_keys: BTreeMap<&str, &StoredKey>,
+        to_retain: &[Artifact],
+        removes_repository: bool,
+    ) {
+        // Do not purge URLs that a remaining version needs. Versions of an image that share a layer use the same URL for it.
+        let needed: HashSet<_> =
+            to_retain.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
+        absent_keys.retain(|_, key| !needed.contains(&repository.path_of(key)));
+        for key in absent_keys.into_values() {
+            self.purges_for(repository, key, removes_repository)
+                .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
+        }
     }
 
     /// Plans the removal of versions from the ledger. `to_remove` lists the cached versions to remove, and `to_retain` those to retain. A

@@ -200,19 +200,25 @@ impl ConfigFile {
                     });
                 }
                 _ => {
-                    read_option(name, value, &mut options, findings, |mut options: ServeOptions| {
-                        options.settings()?;
-                        if options.cluster.is_some() || options.join.is_some() {
-                            return Ok(None);
-                        }
-                        // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an
-                        // error for a cluster member, but only a warning for a standalone node, which ignores it.
-                        options.cluster = Some("yes".to_owned());
-                        match options.settings() {
-                            Err(error) if is_member => Err(error),
-                            result => Ok(result.err()),
-                        }
-                    });
+                    read_option(
+                        name,
+                        value,
+                        &mut options,
+                        findings,
+                        |mut options: ServeOptions| {
+                            options.settings()?;
+                            if options.cluster.is_some() || options.join.is_some() {
+                                return Ok(None);
+                            }
+                            // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an
+                            // error for a cluster member, but only a warning for a standalone node, which ignores it.
+                            options.cluster = Some("yes".to_owned());
+                            match options.settings() {
+                                Err(error) if is_member => Err(error),
+                                result => Ok(result.err()),
+                            }
+                        },
+                    );
                 }
             }
         }

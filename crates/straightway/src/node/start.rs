@@ -26,7 +26,7 @@ use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::SavedTables;
 use crate::boxed;
-use crate::config::groups::{ListenerSettings, Settings};
+use crate::config::groups::Settings;
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::ConfigSources;
 use crate::feed::{Feed, FeedError};
@@ -126,9 +126,7 @@ impl Node {
         let renewable_cert = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
         let renewable_cert = renewable_cert.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
         let certificate = renewable_cert.as_deref().map(RenewableCertificate::served);
-        let acceptor = renewable_cert
-            .as_ref()
-            .map(|renewable_cert| renewable_cert.acceptor(listeners.http1_only));
+        let acceptor = renewable_cert.as_ref().map(|cert| cert.acceptor(listeners.http1_only));
         let acceptor = acceptor.transpose().map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let members_use_tls = settings.cluster.is_some() && is_encrypted;
@@ -143,14 +141,7 @@ impl Node {
         let data_addresses = data.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let plain_addresses = plain.iter().map(bound_address).collect::<Result<Vec<_>, _>>()?;
         let observer = ClusterObserver::new(feed.observer(), certificate.clone());
-        let storage = if settings.cluster.is_some() {
-            open_storage(&settings, observer.clone()).await?
-        } else {
-            let events = Arc::new(CacheEvents::new(feed.observer()));
-            let storage = open_storage(&settings, events).await?;
-            warn_of_member(&storage, &storage_settings.data_dir).await;
-            storage
-        };
+        let storage = open_observed_storage(&settings, &feed, &observer).await?;
         let ledger = open_ledger(&settings, &storage).await?;
         let joined_cluster = match &settings.cluster {
             Some(cluster) => {
@@ -167,13 +158,12 @@ impl Node {
         let (cluster_runtime, joined_cluster) = joined_cluster.unzip();
         let (cluster, membership) = joined_cluster.unzip();
         let workers = network_threads(listeners.workers);
-        let access = access_logger(&settings)?;
+        let access_logger = access_logger(&settings)?;
         let config_sources = sources.as_ref().map(|(sources, _)| sources);
         let (reload_handle, reload_requests) = ReloadHandle::new(config_sources.cloned());
-        let bound_data = data_addresses.clone();
-        let bound_plain = plain_addresses.clone();
-        let bound_listeners =
-            ListenerSettings { data: bound_data, plain_data: bound_plain, ..listeners.clone() };
+        let mut bound_listeners = listeners.clone();
+        bound_listeners.data.clone_from(&data_addresses);
+        bound_listeners.plain_data.clone_from(&plain_addresses);
         let addresses = NodeAddresses::new(config_sources, &bound_listeners, is_encrypted);
         let reloader = Reloader::new(sources, renewable_cert, bound_listeners, &settings);
         let url = url(&data_addresses, is_encrypted);
@@ -187,7 +177,7 @@ impl Node {
             certificate,
             cluster,
             feed,
-            access_logger: access,
+            access_logger,
             origin_tls,
             reload_handle,
             artifacts,
@@ -206,21 +196,15 @@ impl Node {
             plain: plain_addresses,
             workers,
             cache: state.storage.info(),
-            disk_count: state
-                .storage
-                .disk_reports()
-                .iter()
-                .filter(|disk| disk.fault.is_none())
-                .count(),
+            disk_count: working_disks(&state.storage),
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
         let listeners = data_listeners(data, plain, s3, is_encrypted);
-        let data = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
+        let data_server = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
-        let first_share =
-            OptionFuture::from(first_share.map(|first_share| first_share.copy(state.clone())));
-        let admin = AdminServer::start(&state, admin_listener, monitor);
+        let first_share = OptionFuture::from(first_share.map(|share| share.copy(state.clone())));
+        let admin_server = AdminServer::start(&state, admin_listener, monitor);
         boxed::spawn(reloader.run(Arc::downgrade(&state), reload_requests));
         let keep_task =
             boxed::spawn(future::join(state.artifacts.clone().maintain(), first_share).map(drop));
@@ -228,8 +212,8 @@ impl Node {
         Ok(Self {
             state,
             ready,
-            data_server: data,
-            admin_server: admin,
+            data_server,
+            admin_server,
             keep_task,
             saved_tables,
             cluster_runtime,
@@ -279,6 +263,24 @@ impl Node {
             .await
             .map_err(|source| NodeError::Cache { act: "closed", source })
     }
+}
+
+/// Opens the cache. A cluster member reports its changes to `cluster_observer`, and a single node straight to `feed`.
+async fn open_observed_storage(
+    settings: &Settings,
+    feed: &Feed,
+    cluster_observer: &Arc<ClusterObserver>,
+) -> Result<Storage, NodeError> {
+    if settings.cluster.is_some() {
+        return open_storage(settings, cluster_observer.clone()).await;
+    }
+    let storage = open_storage(settings, Arc::new(CacheEvents::new(feed.observer()))).await?;
+    warn_of_member(&storage, &settings.storage.data_dir).await;
+    Ok(storage)
+}
+
+fn working_disks(storage: &Storage) -> usize {
+    storage.disk_reports().iter().filter(|disk| disk.fault.is_none()).count()
 }
 
 async fn open_storage(
