@@ -200,25 +200,9 @@ impl ConfigFile {
                     });
                 }
                 _ => {
-                    read_option(
-                        name,
-                        value,
-                        &mut options,
-                        findings,
-                        |mut options: ServeOptions| {
-                            options.settings()?;
-                            if options.cluster.is_some() || options.join.is_some() {
-                                return Ok(None);
-                            }
-                            // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an
-                            // error for a cluster member, but only a warning for a standalone node, which ignores it.
-                            options.cluster = Some("yes".to_owned());
-                            match options.settings() {
-                                Err(error) if is_member => Err(error),
-                                result => Ok(result.err()),
-                            }
-                        },
-                    );
+                    read_option(name, value, &mut options, findings, |options| {
+                        check_serve_options(options, is_member)
+                    });
                 }
             }
         }
@@ -268,6 +252,24 @@ impl ConfigFile {
         }
         self.more_options.route = routes.into_iter().map(|(_, route)| route).collect();
         self.more_options.token = tokens.into_iter().map(|(_, token)| token).collect();
+    }
+}
+
+/// Validates the values in `options`. `Ok(Some(error))` is an error that counts only as a warning.
+fn check_serve_options(
+    mut options: ServeOptions,
+    is_member: bool,
+) -> Result<Option<ConfigError>, ConfigError> {
+    options.settings()?;
+    if options.cluster.is_some() || options.join.is_some() {
+        return Ok(None);
+    }
+    // Cluster options are only parsed when clustering is on, so turn it on to validate them. An invalid value is an
+    // error for a cluster member, but only a warning for a standalone node, which ignores it.
+    options.cluster = Some("yes".to_owned());
+    match options.settings() {
+        Err(error) if is_member => Err(error),
+        result => Ok(result.err()),
     }
 }
 
