@@ -80,8 +80,7 @@ impl Progress {
         self.recent_chunks.front().map_or(self.arrived_bytes, |(offset, _)| *offset)
     }
 
-    /// The bytes from offset `offset` to the end of the piece that contains it. `None` if that piece is
-    /// not in memory.
+    /// The bytes from `offset` to the end of the piece that contains it. `None` if that piece is not in memory.
     fn piece_at(&self, offset: u64) -> Option<Bytes> {
         let next_index = self.recent_chunks.partition_point(|(start, _)| *start <= offset);
         let (start, chunk) = self.recent_chunks.get(next_index.checked_sub(1)?)?;

@@ -18,8 +18,8 @@ pub trait Upstream<C = Bytes>: Send {
     /// If `false`, the download continues after a store error, at the pace of the slowest reader.
     const HAS_DIGEST: bool;
 
-    /// Returns the next chunk, which starts at offset `offset`, or `None` if the body is complete. If a
-    /// connection breaks, the implementation should resume on another one.
+    /// Returns the next chunk, which starts at `offset`, or `None` if the body is complete. If a connection breaks, the implementation
+    /// should resume on another one.
     fn next(&mut self, offset: u64) -> impl Future<Output = Result<Option<C>, Self::Error>> + Send;
 
     /// Whether the upstream has verified the digest of the complete body. If not, the store must

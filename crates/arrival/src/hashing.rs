@@ -33,7 +33,7 @@ pub struct BackgroundHasher<S> {
 }
 
 impl<S: Send + 'static> BackgroundHasher<S> {
-    /// Creates a hasher from the initial `state`. The function `update_fn` feeds bytes into that state.
+    /// Creates a hasher from the initial `state`. `update_fn` feeds bytes into that state.
     pub fn new(state: S, update_fn: fn(&mut S, &[u8])) -> Self {
         Self {
             state: Some(state),

@@ -25,7 +25,7 @@ pub enum Removal {
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
     /// Called after an object was stored, including when it replaced an object with the same key.
     fn stored(&self, key: &str, meta: &ObjectMeta);
-    /// Called after an object has left the cache, with the reason in `reason`.
+    /// Called after an object has left the cache. `reason` says why.
     fn removed(&self, key: &str, reason: Removal);
     /// Called once per purge, not once per purged object.
     fn purged(&self, purge: &Purge);

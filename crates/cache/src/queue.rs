@@ -146,8 +146,7 @@ impl<T> Receiver<T> {
         self.take(self.0.state.lock())
     }
 
-    /// Waits for a batch to build up: until the deadline `deadline`, an urgent item, or [`FULL_BATCH_ITEMS`] items. Requires a single
-    /// receiver.
+    /// Waits for a batch to build up: until `deadline`, an urgent item, or [`FULL_BATCH_ITEMS`] items. Requires a single receiver.
     pub(crate) fn wait_for_batch(&self, deadline: Instant) {
         let mut state = self.0.state.lock();
         state.awaits_batch = true;

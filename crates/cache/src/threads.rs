@@ -146,7 +146,7 @@ fn signal_stop(engine: &Engine) {
     engine.committer.journal.stop();
 }
 
-/// Spawns a named thread that runs `body` on `component`, the cache component that the thread works with.
+/// Spawns a named thread that runs `body` on the given `component` of the cache.
 fn spawn<Part: Send + Sync + 'static>(
     name: &str,
     component: &Arc<Part>,

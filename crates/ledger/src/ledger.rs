@@ -311,7 +311,7 @@ impl Ledger {
         commands::purged_items(&self.catalog, purges).collect()
     }
 
-    /// Returns the credential revocations that a ledger copy at the position `position` has not yet applied.
+    /// Returns the credential revocations that a ledger copy at `position` has not yet applied.
     pub fn revocations_unknown_to(&self, position: &Position) -> impl Iterator<Item = &Revocation> {
         self.content().revocations.unknown_to(position)
     }

@@ -181,12 +181,12 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Builds a 403 response with the message `message`, in a format that the service's clients display to users.
+    /// Builds a 403 response with `message`, in a format that the service's clients display to users.
     fn refusal(&self, _path: &str, message: &str) -> Response<String> {
         forbidden("text/plain; charset=utf-8", format!("{message}\n"))
     }
 
-    /// Builds a 404 response with the message `message`, in a format that the service's clients display to users.
+    /// Builds a 404 response with `message`, in a format that the service's clients display to users.
     fn absence(&self, path: &str, message: &str) -> Response<String> {
         let mut response = self.refusal(path, message);
         *response.status_mut() = StatusCode::NOT_FOUND;

@@ -55,7 +55,7 @@ impl RightSums {
         Self { range, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
     }
 
-    /// Encodes the slice checksums of the range `range` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
+    /// Encodes the slice checksums of `range` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
     /// `SLICE` is the slice length, and `GROUP` is the number of slices combined in each `SUM`.
     pub(crate) fn format(range: &Range<u64>, slice_len: u64, sums: &[u32]) -> Option<HeaderValue> {
         let slices_per_group = sums.len().div_ceil(MAX_SUMS_IN_FIELD).max(1);

@@ -57,7 +57,7 @@ pub struct NodeState {
     pub(crate) access_logger: AccessLogger,
     /// The origins allowed by CORS on the data and admin listeners, in addition to the node's own origin.
     cors_origins: ArcSwap<Vec<String>>,
-    /// Whether any CORS origins are configured in `cors_origins`. Checking this flag is cheaper than loading the list for each request.
+    /// Whether `cors_origins` has any entries. Checking this flag is cheaper than loading the list for each request.
     has_cors_origins: AtomicBool,
     limits: ArcSwap<ConnectionLimits>,
     /// Enforces the limit on open connections to the data listeners.

@@ -76,7 +76,7 @@ pub(crate) struct KeepRoom {
 }
 
 impl Opener {
-    /// Creates the cache builder for `disk`. `size_defaults` supplies the default size if `disk` specifies no size.
+    /// Creates the cache builder for `disk`. `size_defaults` applies if `disk` specifies no size.
     fn builder(
         &self,
         disk: &DiskSettings,
@@ -349,7 +349,7 @@ impl Storage {
         self.disk_watch.limit(STALL_TIMEOUT, renew).await.map(drop)
     }
 
-    /// Durably removes the object under `key` if the precondition `precondition` holds. Returns `false` if there was no object.
+    /// Durably removes the object under `key` if `precondition` holds. Returns `false` if there was no object.
     pub(crate) async fn remove_if(
         &self,
         key: &str,

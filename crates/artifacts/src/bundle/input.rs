@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 /// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
 const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 
-/// The incoming bytes of a bundle. `buffer` buffers the unconsumed rest of the last chunk.
+/// The incoming bytes of a bundle. `buffer` holds the unconsumed rest of the last chunk.
 pub(super) struct BundleInput<'a> {
     stream: TransferStream<'a>,
     buffer: Bytes,

@@ -216,8 +216,8 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
     Ok(selection)
 }
 
-/// Selects the kept versions that match `name`, which was parsed from the user's input `input`. Fails if nothing matches, unless the name
-/// selects a whole mirror kind such as `npm:`.
+/// Selects the kept versions that match `name`, which was parsed from the user's `input`. Fails if nothing matches, unless the name selects
+/// a whole mirror kind such as `npm:`.
 async fn choose_kept(
     artifacts: &Artifacts,
     request: &ExportRequest,

@@ -15,8 +15,8 @@ const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..40;
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
-    /// Parses the user's input `input` as an artifact name, or as a name prefix if `is_prefix` is set. An artifact name starts with the
-    /// kind of a configured mirror, such as `npm:`. Any other input is an ordinary object key, and yields `None`.
+    /// Parses the user's `input` as an artifact name, or as a name prefix if `is_prefix` is set. An artifact name starts with the kind of a
+    /// configured mirror, such as `npm:`. Any other input is an ordinary object key, and yields `None`.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
@@ -105,7 +105,7 @@ impl Artifacts {
         artifacts
     }
 
-    /// Finds the artifacts that match the user's input `input`. Also returns the members that did not respond.
+    /// Finds the artifacts that match the user's `input`. Also returns the members that did not respond.
     ///
     /// If no repository has exactly the typed name, the input is treated as a prefix. If the input names a repository but no version, the
     /// versions that satisfy `is_preferred` are returned, or all versions if none does.

@@ -69,7 +69,7 @@ impl UnmeasuredFile<'_> {
     }
 }
 
-/// Looks up how much of each file in `files` is stored.
+/// Looks up how much of each of the `files` is stored.
 pub(super) async fn measure(
     repository: &StoredRepository,
     batch: &ProbeBatch,

@@ -27,8 +27,8 @@ pub(super) struct RepositoryItems {
 }
 
 impl HeldItem {
-    /// Steps through the eviction-protected ledger items in the selection `selection`, in ID order. Returns the next item after the ID
-    /// `previous_id`, or the first item if `previous_id` is `None`.
+    /// Steps through the eviction-protected ledger items in `selection`, in ID order. Returns the next item after `previous_id`, or the
+    /// first item if `previous_id` is `None`.
     pub(super) fn next_after(
         ledger: &Ledger,
         selection: &ItemSelection,

@@ -62,9 +62,9 @@ pub(super) struct FollowerState {
     pub(super) age: CopyAge,
     entry_reader: EntryReader,
     /// The log index that a ledger downloaded from a peer must have reached for this member to catch up. The changes after this index are
-    /// buffered in `buffered_changes`, and can be replayed.
+    /// in `buffered_changes`, and can be replayed.
     pub(super) required_index: u64,
-    /// The buffered changes after the index `required_index`, as `(log index, change ID, change)`.
+    /// The buffered changes after `required_index`, as `(log index, change ID, change)`.
     buffered_changes: Vec<(u64, u64, Box<Change>)>,
     /// This member's last attempt to make its own copy the cluster's ledger.
     pub(super) founding: Option<FoundingAttempt>,

@@ -12,7 +12,7 @@ use super::found::{FoundKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
 
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
-/// between the `old_ledger` ledger and the `new_ledger` one.
+/// between `old_ledger` and `new_ledger`.
 pub(super) fn unpurged_between(old_ledger: &Ledger, new_ledger: &Ledger) -> SpareTest {
     // A ledger that was rebuilt after damage has no generation numbers to show which files were purged. Retain all files, because the cache
     // may have the only copy.

@@ -280,7 +280,7 @@ impl LedgerStore {
         self.write_head(head).await
     }
 
-    /// Replaces the whole persisted ledger with `snapshot`. `stored_size` is the ledger's `stored_size()`.
+    /// Replaces the whole persisted ledger with `snapshot`. `stored_size` comes from the ledger's method of that name.
     pub(super) async fn replace(
         &mut self,
         snapshot: Vec<u8>,

@@ -94,7 +94,7 @@ impl LockFormat {
     }
 }
 
-/// Whether `line` assigns a value to `key` with the separator `separator`, as in `version = 1`. False for the requirement `version==1`.
+/// Whether `line` assigns a value to `key` with `separator`, as in `version = 1`. False for the requirement `version==1`.
 fn assigns_key(line: &str, key: &str, separator: char) -> bool {
     let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
     let value = rest

@@ -86,7 +86,7 @@ impl NpmEntry {
     }
 }
 
-/// Splits `text` into a package name and the rest, at the first separator in `separators`. A leading `@scope/` is part of the name.
+/// Splits `text` into a package name and the rest, at the first of the `separators`. A leading `@scope/` is part of the name.
 pub(super) fn split_name<'a>(text: &'a str, separators: &[char]) -> (&'a str, &'a str) {
     let scope_end = text.find('/').filter(|_| text.starts_with('@')).unwrap_or_default();
     let separator = text.match_indices(separators).find(|(offset, _)| *offset > scope_end);

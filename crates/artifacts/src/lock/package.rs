@@ -87,7 +87,7 @@ impl Lock {
         ))
     }
 
-    /// Returns the hashes in `locked_hashes` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
+    /// Returns those `locked_hashes` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
     pub(super) fn supported_hashes(
         &mut self,
         name: &ArtifactName,

@@ -215,7 +215,7 @@ fn logical_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
     })
 }
 
-/// Splits `text` before the first word that starts with the character `first_char`.
+/// Splits `text` before the first word that starts with `first_char`.
 fn split_at_word(text: &str, first_char: char) -> (&str, &str) {
     let mut splits = text.match_indices(first_char).map(|(offset, _)| text.split_at(offset));
     splits

@@ -183,8 +183,8 @@ impl Placement {
             .map(|(_, voter)| voter)
     }
 
-    /// Returns the IDs of the voters assigned to store the whole range `range` of a file. Returns `None` if the key prefix `stem` is not in
-    /// this placement.
+    /// Returns the IDs of the voters assigned to store the whole `range` of a file. Returns `None` if the key prefix `stem` is not in this
+    /// placement.
     pub(crate) fn holders_of_range(&self, stem: &str, range: &Range<u64>) -> Option<Vec<u64>> {
         let extents = &self.stems.get(stem)?.extent_masks;
         let indices =

@@ -96,7 +96,7 @@ async fn resolve_commit(
     Ok(commit)
 }
 
-/// Fetches a repository's paginated file listing, starting at the path `page_path`, and returns all its files.
+/// Fetches a repository's paginated file listing, starting at `page_path`, and returns all its files.
 async fn fetch_entries(
     lister: &mut TargetLister<'_>,
     mut page_path: String,

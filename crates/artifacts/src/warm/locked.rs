@@ -14,7 +14,7 @@ pub(super) struct HashCheck<'a> {
 }
 
 impl<'a> HashCheck<'a> {
-    /// Creates a check against the `allowed_digests` digests. If `allowed_digests` is empty, every body passes.
+    /// Creates a check against the `allowed_digests`. If there are none, every body passes.
     pub(super) fn new(allowed_digests: &'a [Digest]) -> Self {
         let mut algorithms = HashSet::new();
         let one_per_algorithm =

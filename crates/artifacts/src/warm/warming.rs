@@ -438,7 +438,7 @@ impl<'a> Warming<'a> {
         self.capacity.check_total_fits(self.bytes_of(&storable_items), self.bytes_of(&kept_items))
     }
 
-    /// Sums the known sizes of the items at the indices `indices`. Items with the same digest count once.
+    /// Sums the known sizes of the items at `indices`. Items with the same digest count once.
     fn bytes_of(&self, indices: &[usize]) -> u64 {
         let mut digests = HashSet::new();
         let responses = indices.iter().map(|index| &self.items[*index].response);

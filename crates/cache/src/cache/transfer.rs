@@ -137,8 +137,7 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.object.slices().and_then(|slices| slices.slice(range)))
     }
 
-    /// Returns the next body range to send. It has at most `max_bytes` bytes, and stays within the current read window
-    /// ([`Object::window_at`]).
+    /// Returns the next body range to send. It has at most `max_bytes`, and stays within the current read window ([`Object::window_at`]).
     fn next_range(&self, max_bytes: u64) -> Range<u64> {
         self.sent..self.object.window_at(self.sent).end.min(self.sent + max_bytes)
     }

@@ -54,7 +54,7 @@ struct ExtentReader<'a> {
     reads: &'a ReadSide,
     version: Version,
     buffer: PooledBuffer,
-    /// The file offset of the buffered bytes in `buffer`, or `u64::MAX` before the first read.
+    /// The file offset of the bytes in `buffer`, or `u64::MAX` before the first read.
     buffer_offset: u64,
     _pin: PinGuard<'a>,
 }

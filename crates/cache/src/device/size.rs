@@ -20,7 +20,7 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     Ok(round_down_to_step((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
-/// Caps the desired size `desired_size`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
+/// Caps `desired_size`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
 pub(crate) fn clamp_to_max_size(desired_size: u64, layout: &FileLayout, path: &Path) -> u64 {
     let limit = round_down_to_step(layout.max_size());
     if desired_size > limit {

@@ -91,7 +91,7 @@ impl DiskWatch {
         Some(state.clock.read().saturating_sub(start_time))
     }
 
-    /// Makes this watch aggregate the per-disk watches in `disk_watches`. This watch must not track operations itself.
+    /// Makes this watch aggregate the `disk_watches`. This watch must not track operations itself.
     pub(crate) fn aggregate(&self, disk_watches: Vec<Self>) {
         self.0.lock().disk_watches = disk_watches;
     }

@@ -27,7 +27,7 @@ impl CopyAllowance {
     }
 
     /// Tries to take `bytes` from the token bucket, to save an object from eviction by copying. `object_bytes` is the object's full size,
-    /// and `use_count` is its use count (0 to 3). Returns whether the copy is allowed.
+    /// and `use_count` says how much it was used (0 to 3). Returns whether the copy is allowed.
     pub(super) fn try_spend(&mut self, bytes: u64, object_bytes: u64, use_count: u64) -> bool {
         // Reserve part of the bucket for hot objects. The lower an object's use count, the fuller the bucket must remain after its copy.
         let is_small = object_bytes < CHUNK_BYTES as u64;

@@ -16,7 +16,7 @@ pub(super) struct HeaderReader<'a> {
     eviction: &'a EvictionContext,
     segment: &'a Segment,
     buffer: Vec<u8>,
-    /// The file range for which the read buffer `buffer` was last filled.
+    /// The file range for which `buffer` was last filled.
     buffered_range: std::ops::Range<u64>,
 }
 

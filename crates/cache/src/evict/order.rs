@@ -61,7 +61,7 @@ const SPARSE_KEPT_PERMILLE: u64 = 125;
 const MAX_SPARSE_CANDIDATES: usize = 64;
 
 impl ReclaimOrder {
-    /// Inserts or updates the segment that starts at region `first_region`. Removes the segment if `standing` is `None`.
+    /// Inserts or updates the segment that starts at `first_region`. Removes the segment if `standing` is `None`.
     pub(super) fn set(&mut self, first_region: u32, standing: Option<SegmentStanding>) {
         if let Some(old) = self.standings.remove(&first_region) {
             if self.queues[usize::from(old.is_main)].remove(&(old.age, first_region)) {

@@ -56,7 +56,7 @@ pub enum Reason {
 const MIN_DEAD_FRACTION: (u64, u64) = (1, 4);
 
 /// Chooses up to `count` segments to free. Prefers segments without live objects, then one segment worth compacting, then the oldest
-/// segments. A segment is compacted only if its live objects fit into `free_bytes` bytes.
+/// segments. A segment is compacted only if its live objects fit into `free_bytes`.
 #[doc(hidden)]
 pub fn victims(
     segments: &[SegmentView],

@@ -453,7 +453,7 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
     Ok(())
 }
 
-/// Writes a small `body`, its checksum and `stamp` into the extent buffer `buffer`, at the offset given by `shape`.
+/// Writes a small `body`, its checksum and `stamp` into the extent's `buffer`, at the offset given by `shape`.
 pub(crate) fn put_body(buffer: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
     let start = shape.body_offset as usize;
     buffer[start..start + body.len()].copy_from_slice(body);

@@ -42,7 +42,7 @@ impl DividedBody {
             + large_extent_len(len - last_range.start)
     }
 
-    /// Returns the index of the part that contains offset `offset` of a `len`-byte body.
+    /// Returns the index of the part that contains the byte at `offset` of a `len`-byte body.
     pub(crate) fn part_at(self, offset: u64, len: u64) -> u64 {
         (offset / u64::from(self.part_bytes).max(1)).min(self.part_count(len) - 1)
     }

@@ -41,7 +41,7 @@ impl UseHistory {
         (packed_count & MAX_USE_COUNT).checked_shr(missed_halvings).unwrap_or(0)
     }
 
-    /// Adds to `use_count` a read of `bytes` bytes from a body piece of `len` bytes. Concurrent updates may be lost.
+    /// Adds to `use_count` a read of length `bytes` from a body piece of `len` bytes. Concurrent updates may be lost.
     pub(super) fn add(&self, use_count: &UseCount, bytes: usize, len: usize) {
         let increment = (bytes * ONE_READ as usize).div_ceil(len.max(1));
         let increment = u32::try_from(increment).unwrap_or(ONE_READ);

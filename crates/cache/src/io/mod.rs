@@ -35,8 +35,8 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
     /// The backend's name, as `--io` spells it.
     fn name(&self) -> &'static str;
 
-    /// Writes the buffers consecutively. Each buffer's address and length must be a multiple of 4096. The guard `guard` is dropped when the
-    /// write completes, even if the caller stops waiting.
+    /// Writes the buffers consecutively. Each buffer's address and length must be a multiple of 4096. The `guard` is dropped when the write
+    /// completes, even if the caller stops waiting.
     fn write(&self, buffers: Vec<Bytes>, offset: u64, guard: IoGuard) -> Completion<()>;
 
     /// Fills a buffer with exactly `len` bytes.

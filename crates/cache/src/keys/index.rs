@@ -137,7 +137,7 @@ impl KeyIndex {
         self.update_and_notify(|state| state.is_stopped = true);
     }
 
-    /// Waits for work, with `timeout` as the optional timeout. Returns `false` on shutdown.
+    /// Waits for work, for at most `timeout` if one is given. Returns `false` on shutdown.
     pub(super) fn wait_for_work(&self, timeout: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         while !state.has_work && !state.is_stopped {

@@ -46,7 +46,7 @@ pub(super) struct MergeCursor<'a> {
 }
 
 impl<'a> MergeCursor<'a> {
-    /// Creates a cursor over the on-disk `runs` and the memtables `memtables`, positioned at the first entry `>= from`.
+    /// Creates a cursor over the on-disk `runs` and the `memtables`, positioned at the first entry `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         runs: &[Arc<SortedRun>],

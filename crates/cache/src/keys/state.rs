@@ -112,7 +112,7 @@ impl KeyIndexState {
         self.has_work = true;
     }
 
-    /// Marks the sorted run with ID `id` as obsolete, to be deleted later. Returns `false` if no active run has that ID.
+    /// Marks the sorted run with this `id` as obsolete, to be deleted later. Returns `false` if no active run has that ID.
     pub(super) fn retire(&mut self, id: u32) -> bool {
         let Some(index) = self.runs.iter().position(|run| run.id == id) else { return false };
         let run = self.runs.remove(index);

@@ -105,9 +105,8 @@ impl Object {
         }
     }
 
-    /// Reads `file_range`, a range of the cache file, into memory on a blocking thread. If the range's owner is known, also verifies the
-    /// checksums again. The known owners are this object and any object that has handed out a slice through [`Self::bytes`] or
-    /// [`Self::slice`].
+    /// Reads `file_range` of the cache file into memory on a blocking thread. If the range's owner is known, also verifies the checksums
+    /// again. The known owners are this object and any object that has handed out a slice through [`Self::bytes`] or [`Self::slice`].
     ///
     /// # Errors
     /// As for [`Self::prepare`].
@@ -228,7 +227,7 @@ impl Object {
         result
     }
 
-    /// Returns a verified copy of the file range `file_range`, which must be within this object's body. Blocks.
+    /// Returns a verified copy of `file_range`, which must be within this object's body. Blocks.
     pub(crate) fn copy_file_range(&self, file_range: FileRange) -> Result<Bytes, CacheError> {
         let part = self.open_part_containing(file_range)?;
         let extent = part.as_ref().unwrap_or(self);

@@ -76,7 +76,7 @@ impl Following {
         }
     }
 
-    /// Waits for the body's bytes at offset `offset`, and returns up to `max_len` of them, or `None` at the end of the body. Unlike
+    /// Waits for the body's bytes at `offset`, and returns up to `max_len` of them, or `None` at the end of the body. Unlike
     /// [`Self::read`], never returns a slice of the mapped file. Use it when the process itself reads the bytes (for example, to encrypt
     /// them), or when a socket write must not wait for the disk.
     ///
@@ -100,7 +100,7 @@ impl Following {
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
     }
 
-    /// Returns up to `max_len` bytes at offset `offset`, if they are still in the RAM cache.
+    /// Returns up to `max_len` bytes at `offset`, if they are still in the RAM cache.
     fn read_from_frame(&self, offset: u64, max_len: usize) -> Option<Bytes> {
         let frames = self.reads.disk.frames();
         let window = frames.peek(WindowKey {

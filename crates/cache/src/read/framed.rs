@@ -239,7 +239,7 @@ impl Object {
         Ok(Some(space.filled()))
     }
 
-    /// Returns the [`BodyWindow`] that contains body offset `offset`.
+    /// Returns the [`BodyWindow`] that contains the body's byte at `offset`.
     fn window_containing(&self, layout: DividedBody, offset: u64) -> BodyWindow {
         let index = offset / FRAME_WINDOW_BYTES;
         let range = index * FRAME_WINDOW_BYTES..((index + 1) * FRAME_WINDOW_BYTES).min(self.len());

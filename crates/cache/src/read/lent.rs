@@ -10,7 +10,7 @@ use super::side::ReadSide;
 use crate::zero_copy::FileRange;
 
 impl ReadSide {
-    /// Finds the open object whose body contains the file range `range`. Tries `likely_owner` first, then the objects registered by
+    /// Finds the open object whose body contains this `range` of the file. Tries `likely_owner` first, then the objects registered by
     /// [`Object::lend`].
     pub(crate) fn owner_of(
         &self,

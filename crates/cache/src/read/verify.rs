@@ -44,7 +44,7 @@ impl PinnedExtent {
         }
     }
 
-    /// Translates the file range `file_range` to a body range. Returns `None` if `file_range` is not within this extent's body.
+    /// Translates `file_range` to a body range. Returns `None` if `file_range` is not within this extent's body.
     pub(super) fn to_body_range(&self, file_range: FileRange) -> Option<Range<u64>> {
         if self.description.annex.divided.is_some() {
             // This extent holds only metadata, because the body is stored in separate parts.
@@ -180,7 +180,7 @@ impl PinnedExtent {
         Ok(read_len == Some(buffer.len()))
     }
 
-    /// Loads the file range `file_range` into the page cache, without verifying it. Used for ranges outside this object's body.
+    /// Loads `file_range` into the page cache, without verifying it. Used for ranges outside this object's body.
     pub(super) fn page_in_unverified(&self, file_range: FileRange) -> Result<(), CacheError> {
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         let mut offset = file_range.offset;

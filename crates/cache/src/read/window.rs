@@ -41,8 +41,8 @@ impl Piece {
 }
 
 impl Object {
-    /// Reads `range` into the aligned buffer `buffer`, and verifies it. The range must start at a chunk boundary, and end at a chunk
-    /// boundary or the end of the body. Blocks.
+    /// Reads `range` into the aligned `buffer`, and verifies it. The range must start at a chunk boundary, and end at a chunk boundary or
+    /// the end of the body. Blocks.
     pub(super) fn read_window(
         &self,
         layout: DividedBody,
@@ -95,9 +95,9 @@ impl Object {
         self.pieces(layout, range).map(to_piece).collect()
     }
 
-    /// Completes and verifies the read of `piece`, a range within one body part. Whole disk blocks are already in `bytes`. The scratch
-    /// buffer `scratch` holds the part's header, its unaligned tail and its checksums. If the range includes the tail, this copies the tail
-    /// into `bytes`. Returns `false` if the part is damaged.
+    /// Completes and verifies the read of `piece`, a range within one body part. Whole disk blocks are already in `bytes`. The `scratch`
+    /// buffer holds the part's header, its unaligned tail and its checksums. If the range includes the tail, this copies the tail into
+    /// `bytes`. Returns `false` if the part is damaged.
     fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], scratch: &[u8]) -> bool {
         let (header, tail_and_trailer) = scratch.split_at(BLOCK);
         let (tail, trailer) = tail_and_trailer.split_at(piece.part_len - piece.aligned_len());
@@ -117,7 +117,7 @@ impl Object {
     }
 }
 
-/// Pairs each piece with its slice of the output buffer `buffer` and its slice of the scratch buffer `scratch`.
+/// Pairs each piece with its slice of the output `buffer` and its slice of `scratch`.
 fn split_buffers<'a>(
     pieces: &'a [Piece],
     mut buffer: &'a mut [u8],

@@ -20,7 +20,7 @@ struct SegmentHashes {
 const STALE_HASH_SLACK: usize = 16;
 
 impl SegmentContents {
-    /// Adds the key hash `hash` to a segment's list. `first_region` identifies the segment by its first region (allocation unit).
+    /// Adds a key's `hash` to a segment's list. The segment is identified by its `first_region` (allocation unit).
     pub(crate) fn add(&mut self, first_region: u32, hash: u64) {
         let hashes = &mut self.by_first_region.entry(first_region).or_default().hashes;
         if hashes.len() == hashes.capacity() {

@@ -90,7 +90,7 @@ impl PinTable {
         false
     }
 
-    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. `first_region` identifies the segment by its first region.
+    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. The segment is identified by its `first_region`.
     pub(crate) fn unpin(&self, first_region: u32) {
         self.words[first_region as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
     }

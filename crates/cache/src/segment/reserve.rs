@@ -168,7 +168,7 @@ impl SegmentAllocator {
         self.try_allocate_leaving(spare_regions(self.region_count), need)
     }
 
-    /// Creates a [`Lane`], which gives the body with ID `body_id` dedicated segments.
+    /// Creates a [`Lane`], which gives the body `body_id` dedicated segments.
     pub(crate) fn open_lane(self: &Arc<Self>, body_id: u64) -> Arc<Lane> {
         Arc::new(Lane { segments: self.clone(), body_id })
     }
@@ -236,7 +236,7 @@ impl SegmentAllocator {
         }
     }
 
-    /// Marks the segment that starts at region `first_region` as the newest, so that it is evicted last.
+    /// Marks the segment that starts at `first_region` as the newest, so that it is evicted last.
     pub(crate) fn mark_newest(&self, first_region: u32) {
         self.space.lock().map.mark_newest(first_region);
     }
@@ -331,7 +331,7 @@ impl SpaceDemand {
         self.has_waiters.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
 
-    /// Queues a request for space, with the timeout `timeout`. Returns `None` if the queue is full or stopped.
+    /// Queues a request for space, which waits for at most `timeout`. Returns `None` if the queue is full or stopped.
     pub(crate) fn enqueue(
         &self,
         timeout: Duration,

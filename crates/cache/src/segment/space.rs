@@ -296,7 +296,7 @@ impl SpaceMap {
         self.segments.insert(segment.first_region, segment);
     }
 
-    /// Removes the segment that starts at region `first_region`, and marks its regions as free.
+    /// Removes the segment that starts at `first_region`, and marks its regions as free.
     pub(crate) fn free(&mut self, first_region: u32) {
         self.close(first_region);
         self.contents.clear(first_region);
@@ -321,7 +321,7 @@ impl SpaceMap {
         self.ended_lanes.retain(|open_segment| *open_segment != first_region);
     }
 
-    /// Marks the segment that starts at region `first_region` as the newest, so that it is evicted last.
+    /// Marks the segment that starts at `first_region` as the newest, so that it is evicted last.
     pub(crate) fn mark_newest(&mut self, first_region: u32) {
         let eviction_order = self.next_eviction_order;
         self.next_eviction_order += 1;

@@ -65,7 +65,7 @@ impl Catalog {
         hash_key(&self.secret, key)
     }
 
-    /// Computes the index hash for part number `part` of the body with ID `body_id`.
+    /// Computes the index hash for the given `part` of the body `body_id`.
     pub(crate) fn part_hash(&self, body_id: u64, part: u64) -> u64 {
         hash_bytes(&self.secret, &part::key(body_id, part))
     }

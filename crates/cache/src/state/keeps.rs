@@ -368,7 +368,8 @@ impl KeepTable {
         stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 
-    /// Returns the largest size that any keep declares for the key prefix with hash `stem_hash`, or `None` if no keep lists that prefix.
+    /// Returns the largest size that any keep declares for the key prefix that hashes to `stem_hash`, or `None` if no keep lists that
+    /// prefix.
     pub(crate) fn declared_size(&self, stem_hash: u64) -> Option<u64> {
         max_value_for(&self.stem_bytes, stem_hash)
     }

@@ -239,7 +239,7 @@ impl PurgeRules {
         self.has_overdue() && self.overdue.read().covers_anywhere(hash)
     }
 
-    /// Whether a removal that is waiting to be retried applies to the object with key hash `hash` at location `location`.
+    /// Whether a removal that is waiting to be retried applies to the object at `location` whose key has this `hash`.
     pub(crate) fn is_removal_overdue_at(&self, hash: u64, location: Location) -> bool {
         self.has_overdue() && self.overdue.read().covers_key(hash, Some(location))
     }

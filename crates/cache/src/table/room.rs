@@ -152,7 +152,7 @@ impl IndexTable {
     }
 
     /// Finds a free slot in one of `buckets`. If both are full, frees a slot by moving as few entries as possible to their alternative
-    /// buckets (cuckoo hashing). No entry is moved into the bucket `excluded_bucket`.
+    /// buckets (cuckoo hashing). No entry is moved into `excluded_bucket`.
     fn find_free_slot(
         &self,
         buckets: [u64; 2],

@@ -242,7 +242,7 @@ impl PackBuffer {
         Ok(())
     }
 
-    /// Moves the buffer to file offset `offset`. Writes cover whole blocks, so the buffer must also hold the bytes from the start of the
+    /// Moves the buffer to `offset` in the file. Writes cover whole blocks, so the buffer must also hold the bytes from the start of the
     /// block up to `offset`. If `offset` directly follows the buffered data (`is_adjacent`), the buffer already has those bytes. Otherwise
     /// they are read from disk.
     fn start_at(&mut self, device: &dyn Device, offset: u64, is_adjacent: bool) -> io::Result<()> {

@@ -100,7 +100,7 @@ impl Catalogue {
         self.shared.state.read().index.memory()
     }
 
-    /// Returns the oldest entries, stopping when their total memory reaches `memory_bytes` bytes or their number reaches `limit`.
+    /// Returns the oldest entries, stopping when their total memory reaches `memory_bytes` or their number reaches `limit`.
     pub(crate) fn oldest(&self, memory_bytes: u64, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.oldest(memory_bytes).take(limit).cloned().collect()
     }

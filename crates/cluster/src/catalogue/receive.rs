@@ -123,7 +123,7 @@ impl SnapshotReader {
     }
 
     /// Parses the header, row or end marker at the start of `bytes` and returns its length. Returns `None` if more bytes are needed or the
-    /// snapshot has ended. A row's position is added to `rows`; `offset` is the offset of `bytes` in the receive buffer.
+    /// snapshot has ended. A row's position is added to `rows`; `offset` is the position of `bytes` in the receive buffer.
     fn parse_next(
         &mut self,
         bytes: &[u8],

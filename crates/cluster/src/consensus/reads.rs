@@ -33,7 +33,7 @@ impl PendingReads {
     }
 
     /// Completes the reads of the heartbeat round that `context` identifies, and of all earlier rounds, after a majority has confirmed
-    /// leadership. Appends each read to `completed_reads` with the read index `index`.
+    /// leadership. Appends each read to `completed_reads` with `index` as its read index.
     pub(super) fn confirm_round(
         &mut self,
         context: &[u8],

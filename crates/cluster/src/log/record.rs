@@ -124,7 +124,7 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Encodes the header of a record with `payload` at segment offset `offset`. Returns the header bytes and the record's checksum.
+    /// Encodes the header of a record with `payload` at `offset` in the segment. Returns the header bytes and the record's checksum.
     fn seal(&self, salt: u64, offset: u64, payload: &[&[u8]]) -> ([u8; RECORD_HEADER_BYTES], u32) {
         let len: usize = payload.iter().map(|part| part.len()).sum();
         let mut header = [0; RECORD_HEADER_BYTES];
@@ -172,7 +172,7 @@ fn record_checksum(
 #[derive(Debug, Default)]
 pub(super) struct EncodedBatch {
     pub(super) headers: Vec<u8>,
-    /// The offsets in the header buffer `headers` at which entry data is interleaved during the write.
+    /// The offsets in the `headers` buffer at which entry data is interleaved during the write.
     pub(super) data_offsets: Vec<usize>,
     /// The total size in bytes of the Raft entries' data. This data is not in `headers`. The vectored write takes it from the entries' own
     /// buffers, and puts it between the record headers.
@@ -303,8 +303,8 @@ pub(super) enum RecordContent {
     Truncate { from: u64 },
 }
 
-/// Reads the record at offset `offset` of `segment`, and verifies its checksum with the segment's `salt`. Returns `None` if no valid record
-/// starts there.
+/// Reads the record at `offset` of `segment`, and verifies its checksum with the segment's `salt`. Returns `None` if no valid record starts
+/// there.
 pub(super) fn read(segment: &[u8], offset: usize, salt: u64) -> Option<RecordView<'_>> {
     let (bytes, rest) = segment.get(offset..)?.split_first_chunk::<RECORD_HEADER_BYTES>()?;
     // Check the kind, salt tag and flags first, because they reject most garbage without computing a checksum.

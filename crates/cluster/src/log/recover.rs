@@ -31,10 +31,10 @@ pub(super) struct UsedSegment {
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
     pub(super) outline: LogOutline,
-    /// The segments that contain records, oldest first. Writing resumes in the last segment, at offset `write_offset`.
+    /// The segments that contain records, oldest first. Writing resumes in the last segment, at `write_offset`.
     pub(super) used_segments: Vec<UsedSegment>,
     pub(super) write_offset: u64,
-    /// Whether an incomplete batch left bytes after offset `write_offset`, which must be zeroed.
+    /// Whether an incomplete batch left bytes after `write_offset`, which must be zeroed.
     pub(super) has_torn_tail: bool,
     /// Segments after the last one with records.
     pub(super) unused_segments: Vec<SegmentHeader>,
@@ -105,7 +105,7 @@ struct Walk<'a> {
     volume: &'a dyn Volume,
     replay: Replay,
     used_segments: Vec<UsedSegment>,
-    /// The offset after the last complete batch in the last segment of `used_segments`.
+    /// The offset after the last complete batch in the last of the `used_segments`.
     write_offset: usize,
     last_checksum: u32,
     batch_number: u64,

@@ -32,7 +32,7 @@ pub(super) trait Volume: Send + Sync + Debug {
 
 /// A file of fixed length.
 pub(super) trait SegmentFile: Send + Debug {
-    /// Performs one vectored write at offset `offset`. Returns the number of bytes written, which may be fewer than `parts` holds.
+    /// Performs one vectored write at `offset`. Returns the number of bytes written, which may be fewer than `parts` holds.
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
     /// Makes everything written durable.
     fn sync_data(&self) -> io::Result<()>;
@@ -41,8 +41,8 @@ pub(super) trait SegmentFile: Send + Debug {
     fn forget(&self) {}
 }
 
-/// Writes all of `parts` at offset `offset`, and returns the number of write calls. On failure, returns the number of bytes already written
-/// with the error.
+/// Writes all of `parts` at `offset`, and returns the number of write calls. On failure, returns the number of bytes already written with
+/// the error.
 pub(super) fn write_all(
     file: &dyn SegmentFile,
     parts: &mut [IoSlice<'_>],

@@ -132,7 +132,7 @@ impl MeshPeer {
         self.keys.push(SealKeys::new(secret, local_id, self.id));
     }
 
-    /// Records that heartbeat `id` was sent at time `sent_at` and awaits a reply.
+    /// Records that heartbeat `id` awaits a reply, with `sent_at` as its send time.
     pub(super) fn record_probe(&mut self, id: u32, sent_at: BootTime, is_relayed: bool) {
         self.count_lost(self.next_probe);
         self.probes[self.next_probe] =

@@ -402,7 +402,7 @@ impl Mesh {
         true
     }
 
-    /// Recomputes the reachability of the peer at index `index`, and reports a change as an event.
+    /// Recomputes the reachability of the peer at `index`, and reports a change as an event.
     fn update_reachability(&mut self, index: usize, now: BootTime, out: &mut impl Out) {
         let reach = self.peers[index].reachability(now, self.awake_since, self.silence_timeout());
         let peer = &mut self.peers[index];

@@ -155,7 +155,7 @@ async fn serve_bulk(
 struct Pieces {
     stream: RecvStream,
     chunks: Vec<Bytes>,
-    /// The indexes of the chunks in `chunks` that have not been passed to the parser yet.
+    /// The indexes of the `chunks` that have not been passed to the parser yet.
     unparsed_range: Range<usize>,
 }
 

@@ -292,7 +292,7 @@ impl Network {
         Ok(connection)
     }
 
-    /// Waits up to ten seconds for a permit to start a transfer of kind `kind` with `peer`.
+    /// Waits up to ten seconds for a permit to start a transfer of this `kind` with `peer`.
     ///
     /// # Errors
     /// [`ClusterError::Busy`] when none is free for long; [`ClusterError::Unreachable`].

@@ -134,7 +134,7 @@ impl Peer {
         &self.inbound_budgets[usize::from(lane != Lane::Control)]
     }
 
-    /// Returns the semaphore that limits the concurrent transfers of kind `kind` that this node starts.
+    /// Returns the semaphore that limits the concurrent transfers of this `kind` that this node starts.
     pub(crate) fn transfer_permits(&self, kind: TransferSort) -> Arc<Semaphore> {
         Arc::clone(&self.outbound_transfers[kind as usize])
     }

@@ -95,7 +95,7 @@ impl Cluster {
         self.0.lease.gate.may_serve(boot_clock()).is_ok()
     }
 
-    /// Waits until this node has heard from a majority and can serve. Returns `false` if the timeout `timeout` expires first.
+    /// Waits until this node has heard from a majority and can serve. Returns `false` if `timeout` expires first.
     pub async fn ready(&self, timeout: Duration) -> bool {
         self.0.leader.read_barrier(timeout).await.is_ok()
     }

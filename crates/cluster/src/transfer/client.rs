@@ -63,8 +63,7 @@ impl Transfers {
         Ok(digest)
     }
 
-    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `kind` is the kind of transfer; each kind has its own
-    /// concurrency limit.
+    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. Each `kind` of transfer has its own concurrency limit.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] when the peer has not got it, [`ClusterError::Unreachable`], [`ClusterError::Timeout`].

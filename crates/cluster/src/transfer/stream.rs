@@ -65,7 +65,7 @@ impl TransferReceiver {
         }
     }
 
-    /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for the duration `timeout`.
+    /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for `timeout`.
     pub(crate) async fn next(&mut self, timeout: Duration) -> Result<TransferFrame, ClusterError> {
         loop {
             let Ok(frame) = tokio::time::timeout(timeout, self.read_frame()).await else {

@@ -12,7 +12,7 @@ pub(crate) struct Fact<T> {
     pub(crate) made_by: ChangeId,
 }
 
-/// The version vectors of the two ledgers in a merge: the local ledger (`local`) and the incoming ledger (`joiner`).
+/// The version vectors of the two ledgers in a merge: the `local` ledger and the incoming ledger (`joiner`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MergeSides<'a> {
     pub(crate) local: &'a Position,

@@ -34,7 +34,7 @@ pub(super) fn is_general_endpoint(path: &str) -> bool {
         || GENERAL_ENDPOINTS.split(' ').any(|endpoint| endpoint == first_segment)
 }
 
-/// Builds a 403 response with the message `message`, in a format that Git, Git LFS or the hub client displays.
+/// Builds a 403 response with `message`, in a format that Git, Git LFS or the hub client displays.
 pub(super) fn refusal(path: &str, message: &str) -> Response<String> {
     // Git, which requests `/info/refs`, displays only plain-text errors. Git LFS displays the JSON field `message`.
     let mut response = if path.ends_with("/info/refs") {

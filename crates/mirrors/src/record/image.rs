@@ -109,7 +109,7 @@ pub fn tags_in(list: &[u8]) -> Vec<String> {
     parse_array_field(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Builds an OCI referrers response by merging the registry's cached `lists` with the `recorded_referrers` descriptors.
+/// Builds an OCI referrers response by merging the registry's cached `lists` with the descriptors in `recorded_referrers`.
 pub fn referrer_list(
     lists: &[Vec<u8>],
     recorded_referrers: Vec<Value>,

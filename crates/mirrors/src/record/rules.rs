@@ -20,7 +20,7 @@ pub trait KindRules: Sync {
     /// Whether `record` may contain `file`. False if a client could mistake the file for part of another artifact.
     fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
 
-    /// Chooses the hash algorithm for a recorded file, given the algorithm `upstream_algorithm` by the upstream service.
+    /// Chooses the hash algorithm for a recorded file, given the one that the upstream service uses, if any.
     fn algorithm(&self, upstream_algorithm: Option<Algorithm>) -> Algorithm;
 
     /// Returns the mirror-relative path at which an import stores `file`.

@@ -52,7 +52,7 @@ impl TermLayout {
         len + chunks * HEADER_BYTES
     }
 
-    /// Streams the Xet reconstruction JSON, which tells a client which terms (parts of the file) to download for the range `range`.
+    /// Streams the Xet reconstruction JSON, which tells a client which terms (parts of the file) to download for `range`.
     ///
     /// Each term's hash is the caller-chosen prefix `hash_prefix` followed by the term's number. Clients may use the hash as a cache key.
     /// `url` returns a term's URL, which must not need JSON escaping.

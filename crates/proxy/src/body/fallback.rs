@@ -195,8 +195,8 @@ impl OriginFallback {
         self.send_request(self.request_headers(Way::Rest, range), first_hop).await
     }
 
-    /// Requests the range `range` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that
-    /// range of the same file version.
+    /// Requests `range` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that range of
+    /// the same file version.
     pub(crate) async fn ask_previous_owners(&self, range: &Range<u64>) -> Option<OriginResponse> {
         let pending_response = self.bodies.origins.ask_former_owners(&self.request, false, || {
             self.request.to_origin(Method::GET, self.request_headers(Way::Rest, range), no_body())
@@ -317,8 +317,8 @@ impl OriginFallback {
         is_same_version.then_some(range)
     }
 
-    /// Whether `headers`, the headers stored by another member, have the same origin `ETag` or length (the *witness*) as this body. Without
-    /// this check, a URL could claim another file's digest and so read that file's slices. Always true if either body was imported.
+    /// Whether the `headers` stored by another member have the same origin `ETag` or length (the *witness*) as this body. Without this
+    /// check, a URL could claim another file's digest and so read that file's slices. Always true if either body was imported.
     pub(crate) fn has_witness_in(&self, headers: &HeaderMap) -> bool {
         witnesses_agree(self.head.headers(), headers)
     }

@@ -22,8 +22,8 @@ const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
 /// Asks the member that owns the response to explain or check `request`, and parses the JSON reply.
 ///
-/// Fails if the owner does not respond within `reply_timeout` or requires a token. If the owner does not support the command `command`, the
-/// reply is parsed as `null`.
+/// Fails if the owner does not respond within `reply_timeout` or requires a token. If the owner does not support `command`, the reply is
+/// parsed as `null`.
 pub(super) async fn ask<T: DeserializeOwned>(
     origins: &OriginService,
     members: &Peers,

@@ -367,7 +367,7 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Adds the file's expected digest to the headers to be stored (`stored_headers`).
+    /// Adds the file's expected digest to `stored_headers`, before they are stored.
     ///
     /// `origin_digest` is the digest that the origin itself sent. `relayed_digest` is the digest that a redirect target sent. A relayed
     /// digest does not give the client access to a body that is already cached under that digest. Fails with 409 if the origin sent a
@@ -439,7 +439,7 @@ impl Ask<'_> {
 
     /// If an image tag now points to a new manifest, fetches that manifest before the cached tag is updated. A rate-limiting registry may
     /// answer the `HEAD` for the tag but refuse the `GET` for the manifest. The tag must then stay on the previous version, which can still
-    /// be served. `new_headers` holds the tag's new headers, and `cached_etag` its cached `ETag`.
+    /// be served. `new_headers` comes from the tag's new response, and `cached_etag` from its cached one.
     async fn fetch_moved_tag(
         &self,
         new_headers: &HeaderMap,

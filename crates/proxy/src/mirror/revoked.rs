@@ -39,8 +39,8 @@ pub(super) struct DeniedLogins {
 }
 
 impl DeniedLogins {
-    /// Records the service's response to a request that was sent at `sent_at`. Converts a 404 or 410 to a 403 if the request's credentials
-    /// turn out to be revoked.
+    /// Records the service's response to a request whose send time is `sent_at`. Converts a 404 or 410 to a 403 if the request's
+    /// credentials turn out to be revoked.
     pub(super) async fn detect_revocation(
         &self,
         cache: &HttpCache,

@@ -203,7 +203,7 @@ impl ProxyRequest {
         )
     }
 
-    /// Builds an internal request that a mirror sends through the cache while it serves this client. `path` is the resource's path on this
+    /// Builds an internal request that a mirror sends through the cache while it serves this client. `path` locates the resource on this
     /// node, and `origin` handles a cache miss.
     pub(crate) fn for_mirror(
         &self,

@@ -513,7 +513,7 @@ fn no_host() -> HeaderValue {
     HeaderValue::from_static("")
 }
 
-/// Appends a path, with its prefix `old_prefix` replaced by `new_prefix`.
+/// Appends a path, with its `old_prefix` replaced by `new_prefix`.
 fn push_with_new_prefix(out: &mut String, path: &str, old_prefix: &str, new_prefix: &str) {
     // Copy a target that is not a path, such as the `*` in `OPTIONS *`, unchanged.
     let Some(rest) = path.strip_prefix(old_prefix).filter(|_| path.starts_with('/')) else {

@@ -241,7 +241,7 @@ pub struct FieldChanges {
 }
 
 impl FieldChanges {
-    /// Applies these changes to the headers in `headers`.
+    /// Applies these changes to `headers`.
     pub fn apply(&self, headers: &mut HeaderMap) {
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
             headers.remove(name);

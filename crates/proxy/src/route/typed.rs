@@ -148,7 +148,7 @@ fn covers_routes(input: &str) -> bool {
     input.starts_with('/') || without_scheme(input).is_some()
 }
 
-/// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets the host `node_host`.
+/// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets `node_host`.
 fn split_host_and_target<'a>(input: &'a str, node_host: &'a str) -> (&'a str, String) {
     let (host, path) = match without_scheme(input) {
         Some(rest) => rest.split_once('/').unwrap_or((rest, "")),

@@ -132,7 +132,7 @@ impl Grant {
         Self::for_shared(stale, request, occasion, now())
     }
 
-    /// Permits serving `response` to the request that fetched or revalidated it. `origin_headers` holds the origin's response headers.
+    /// Permits serving `response` to the request that fetched or revalidated it. `origin_headers` comes from the origin's response.
     pub(crate) fn for_fetcher(response: CachedResponse, origin_headers: HeaderMap) -> Self {
         Self { response, fetcher_headers: Some(origin_headers) }
     }

@@ -227,7 +227,7 @@ impl ResponseStore {
     }
 }
 
-/// Whether the purge `purge` can match any cached origin response. Returns `false` if it can match only objects uploaded to the node.
+/// Whether `purge` can match any cached origin response. Returns `false` if it can match only objects uploaded to the node.
 pub fn may_cover_responses(purge: &Purge) -> bool {
     !narrow_to_responses(purge).is_empty()
 }

@@ -42,7 +42,7 @@ impl ResponseStore {
         }
     }
 
-    /// Merges the secrets in `secrets` into the cluster's shared list of key-hashing secrets, and saves the list if it changed.
+    /// Merges `secrets` into the cluster's shared list of key-hashing secrets, and saves the list if it changed.
     pub async fn add_secrets(&self, mut secrets: Vec<KeySecret>) {
         let path_guard = self.secrets.file.lock().await;
         let existing = self.shared_secrets();

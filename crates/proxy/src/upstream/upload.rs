@@ -64,7 +64,7 @@ impl UploadProgress {
         Self { last_chunk_at: Mutex::new(Some(now)) }
     }
 
-    /// Returns the time remaining until an upload that started at `started_at` counts as stalled, or `None` if it has stalled already.
+    /// Returns the time remaining until an upload running since `started_at` counts as stalled, or `None` if it has stalled already.
     fn time_until_stall(
         &self,
         started_at: Instant,

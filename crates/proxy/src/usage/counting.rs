@@ -187,7 +187,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// Adds `amount` to the blob with the ID `id`. `row` is the report row to use if no cached URL refers to the blob.
+    /// Adds `amount` to the blob with this `id`. The report counts it in `row` if no cached URL refers to the blob.
     fn add_blob(&mut self, id: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
         if let Some((sum, _)) = self.blobs.get_mut(&id) {
             *sum += amount;

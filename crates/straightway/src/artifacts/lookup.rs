@@ -10,8 +10,8 @@ use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Parses the user input `input` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object,
-/// which takes precedence. If `is_prefix` is true, `input` is matched as a prefix.
+/// Parses the user's `input` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object, which
+/// takes precedence. If `is_prefix` is true, `input` is matched as a prefix.
 pub(crate) async fn parse_name_unless_key(
     node: &NodeState,
     input: &str,

@@ -52,8 +52,8 @@ impl TokenChange {
     }
 }
 
-/// Returns an error message if the new `token` looks like a damaged copy of the `old_token` token. The token may be truncated, because its
-/// file is still being written. Or it may be two tokens on one line, because `>>` appended to a file that had no final newline.
+/// Returns an error message if the new `token` looks like a damaged copy of `old_token`. The token may be truncated, because its file is
+/// still being written. Or it may be two tokens on one line, because `>>` appended to a file that had no final newline.
 fn detect_damage(old_token: &str, token: &str) -> Option<&'static str> {
     if old_token.len() >= MIN_RANDOM_TOKEN_BYTES
         && token.len() < MIN_RANDOM_TOKEN_BYTES

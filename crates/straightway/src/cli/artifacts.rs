@@ -36,7 +36,7 @@ pub(super) fn has_kind(input: &str) -> bool {
     ArtifactName::beginning(input) != Err(NameError::NoKind)
 }
 
-/// Parses the user input `input` as an artifact name, or as a name prefix if `is_prefix` is true.
+/// Parses the user's `input` as an artifact name, or as a name prefix if `is_prefix` is true.
 ///
 /// Returns `None` if the input should be treated as an object key instead. That is the case if it names no mirror kind that the node has,
 /// if it matches a stored object's key, or if the node cannot be queried.
@@ -88,7 +88,7 @@ async fn is_object_key(admin: &Client, input: &str, is_prefix: bool) -> bool {
     })
 }
 
-/// Reports that the user input `input` matched nothing. Returns an error if the parsed `name` includes a repository, as in
+/// Reports that the user's `input` matched nothing. Returns an error if the parsed `name` includes a repository, as in
 /// `huggingface:ORG/MODEL`. Otherwise prints at most a notice.
 pub(super) fn report_no_match(
     global: &GlobalOptions,

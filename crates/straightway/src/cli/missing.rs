@@ -25,8 +25,8 @@ impl MissingMembers {
         self.0.values().collect()
     }
 
-    /// Prints a warning for each member that did not respond, saying that the responses cached on that member were skipped. `verb` is the
-    /// verb for the message, such as `"listed"` or `"counted"`.
+    /// Prints a warning for each member that did not respond, saying that the responses cached on that member were skipped. `verb` names
+    /// the skipped action, such as `"listed"` or `"counted"`.
     pub(super) fn warn(&self, verb: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
             let name = escape_controls(name);

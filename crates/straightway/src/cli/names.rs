@@ -120,7 +120,7 @@ fn is_temporary(status: StatusCode) -> bool {
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
 
-/// Returns the cache keys that the node's routes map the user input `input` to, followed by `input` itself.
+/// Returns the cache keys that the node's routes map the user's `input` to, followed by `input` itself.
 pub(super) async fn resolve_keys(
     global: &GlobalOptions,
     admin: &Client,
@@ -132,8 +132,8 @@ pub(super) async fn resolve_keys(
     Ok(keys)
 }
 
-/// Returns the cache key prefixes for the user input `input`: the input itself, and the prefixes that the node's routes map it to. The list
-/// is sorted, and omits any prefix that a shorter prefix covers.
+/// Returns the cache key prefixes for the user's `input`: the input itself, and the prefixes that the node's routes map it to. The list is
+/// sorted, and omits any prefix that a shorter prefix covers.
 pub(super) async fn resolve_prefixes(
     global: &GlobalOptions,
     admin: &Client,

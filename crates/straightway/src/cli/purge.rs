@@ -140,7 +140,7 @@ impl PurgeArgs {
 }
 
 /// Does a dry run of a purge, and returns the kept (eviction-protected) artifacts that it would delete. Uses `name` if given, and otherwise
-/// the purge requests in `requests`.
+/// the purge `requests`.
 async fn preview(
     client: &Client,
     name: Option<&ArtifactName>,

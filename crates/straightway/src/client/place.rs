@@ -51,7 +51,7 @@ impl FeedPosition {
         self.early_offsets = self.early_offsets.split_off(&next_offset);
     }
 
-    /// Moves the position to `offset` after the node has reported missed events. The offset can decrease if the feed has `has_restarted`.
+    /// Moves the position to `offset` after the node has reported missed events. The offset can decrease if the feed has restarted.
     pub(super) fn skip(&mut self, offset: u64, has_restarted: bool) {
         self.next_offset = Some(offset);
         self.early_offsets =

@@ -371,7 +371,7 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 
 /// The count and the running hash of the bytes downloaded so far.
 struct Received {
-    /// Number of bytes downloaded so far, including the `resumed_len` bytes.
+    /// Number of bytes downloaded so far, including `resumed_len`.
     downloaded_len: u64,
     /// Number of bytes reused from an earlier, interrupted download.
     resumed_len: u64,

@@ -46,7 +46,7 @@ pub(crate) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    /// Reads the configuration file at `explicit_path`. If that is `None`, reads the default file if it exists.
     pub(crate) fn read(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
         let path = explicit_path.unwrap_or(Path::new(DEFAULT_FILE)).to_path_buf();
         match std::fs::read(&path) {
@@ -70,7 +70,7 @@ impl ConfigFile {
         Err(ConfigError::File { path: self.path, message: messages.join("; ") })
     }
 
-    /// Drops the errors and warnings about the settings in `overrides`, which flags or environment variables override.
+    /// Drops the errors and warnings about `overrides`, the settings that flags or environment variables replace.
     pub(crate) fn drop_overridden_findings(&mut self, overrides: &toml::Table) {
         let is_overridden = |finding: &ConfigFinding| {
             finding.setting.as_ref().is_some_and(|name| overrides.contains_key(name))
@@ -274,14 +274,14 @@ fn check_serve_options(
 }
 
 impl ServeOptions {
-    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    /// Reads the configuration file at `explicit_path`. If that is `None`, reads the default file if it exists.
     pub fn from_file(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
         ConfigFile::read(explicit_path)?.ensure_usable().map(|file| file.options)
     }
 }
 
 impl MoreOptions {
-    /// Reads the configuration file `explicit_path`. If `explicit_path` is `None`, reads the default file if it exists.
+    /// Reads the configuration file at `explicit_path`. If that is `None`, reads the default file if it exists.
     pub fn from_file(explicit_path: Option<&Path>) -> Result<Self, ConfigError> {
         ConfigFile::read(explicit_path)?.ensure_usable().map(|file| file.more_options)
     }

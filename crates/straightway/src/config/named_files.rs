@@ -31,7 +31,7 @@ pub(crate) struct NamedFile {
 }
 
 impl NamedFile {
-    /// Lists the token, key and certificate files that the unparsed settings in `raw_settings` refer to, sorted and without duplicates.
+    /// Lists the token, key and certificate files that the unparsed `raw_settings` refer to, sorted and without duplicates.
     pub(crate) fn all(raw_settings: &toml::Table) -> Vec<Self> {
         let mut files = Self::from_table(None, raw_settings);
         for (setting, value) in raw_settings {

@@ -105,7 +105,7 @@ fn error_at_line(line: usize, message: &str) -> Error {
     Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {message}")))
 }
 
-/// Builds the error for a PEM file that lacks the expected item `expected`. `other_block` is another PEM block that was found, if any.
+/// Builds the error for a PEM file that lacks the `expected` item. `other_block` is another PEM block that was found, if any.
 fn missing_item_error(expected: &str, other_block: Option<&Block<'_>>) -> Error {
     match other_block {
         Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => {

@@ -157,7 +157,7 @@ pub(super) fn unquoted(text: &str) -> &str {
     inner.next().map_or(text, str::trim)
 }
 
-/// Strips the prefix `prefix` from `text`, ignoring case. Returns `None` if the prefix does not match.
+/// Strips `prefix` from `text`, ignoring case. Returns `None` if the prefix does not match.
 pub(super) fn strip_prefix_ignore_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
     let (candidate, rest) = text.split_at_checked(prefix.len())?;
     candidate.eq_ignore_ascii_case(prefix).then(|| rest.trim_start())

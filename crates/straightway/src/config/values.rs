@@ -67,7 +67,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Looks up `text` in `names`, ignoring case, hyphens and underscores. `description` describes the value in the error message.
+/// Looks up `text` in `names`, ignoring case, hyphens and underscores. `description` names the value in the error message.
 pub(super) fn parse_choice<T: Copy>(
     text: &str,
     description: &str,

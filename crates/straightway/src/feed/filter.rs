@@ -32,7 +32,7 @@ impl Default for Filter {
 }
 
 impl Filter {
-    /// Validates the subscription `subscription` and builds its event filter.
+    /// Validates `subscription` and builds its event filter.
     pub fn of(subscription: &Subscribe) -> Result<Self, BadFilter> {
         let mut kind_mask = 0;
         for name in &subscription.kinds {

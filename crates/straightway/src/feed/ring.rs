@@ -205,7 +205,7 @@ impl EventSlot {
         text.frame.slice(text.header_len..)
     }
 
-    /// Returns the event's WebSocket frame in the encoding `encoding`. Falls back to the uncompressed frame if no compressed frame is
+    /// Returns the event's WebSocket frame in the given `encoding`. Falls back to the uncompressed frame if no compressed frame is
     /// available.
     pub(crate) fn frame(
         &self,

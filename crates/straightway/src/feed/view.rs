@@ -76,7 +76,7 @@ pub(super) struct FilterTable {
 struct SharedFilter {
     filter: Filter,
     ref_count: usize,
-    /// The offset of the first event whose filter result is cached in `cached_results`.
+    /// The offset of the first event whose filter result is in `cached_results`.
     first_offset: u64,
     cached_results: VecDeque<bool>,
 }
@@ -144,7 +144,7 @@ impl FilterTable {
         }
     }
 
-    /// Drops the cached filter results for events before the offset `oldest_offset`.
+    /// Drops the cached filter results for events before `oldest_offset`.
     pub(super) fn forget_before(&mut self, oldest_offset: u64) {
         for entry in self.entries.values_mut().filter(|entry| !entry.cached_results.is_empty()) {
             while entry.first_offset < oldest_offset && entry.cached_results.pop_front().is_some() {

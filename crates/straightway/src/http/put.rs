@@ -74,7 +74,7 @@ async fn store(
     Ok(stored_response(was_replaced, &digest))
 }
 
-/// Streams the request body into `writer` and returns its SHA-256. Fails if the body does not match the `announced_digests` digests.
+/// Streams the request body into `writer` and returns its SHA-256. Fails if the body does not match the `announced_digests`.
 async fn receive_body(
     exchange: &Arc<Exchange>,
     upload: &mut Upload,

@@ -22,7 +22,7 @@ pub async fn run(settings: NodeSettings, on_ready: impl FnOnce(&Ready)) -> Resul
     run_with(settings, MoreSettings::default(), on_ready).await
 }
 
-/// Runs a node until SIGTERM or SIGINT. Unlike [`run`], also takes the additional settings in `extra_settings`.
+/// Runs a node until SIGTERM or SIGINT. Unlike [`run`], also takes `extra_settings`.
 pub async fn run_with(
     settings: NodeSettings,
     extra_settings: MoreSettings,

@@ -100,7 +100,7 @@ impl Node {
         Self::start_with(settings, MoreSettings::default()).await
     }
 
-    /// Opens the cache and starts serving. Unlike [`Self::start`], also takes the additional settings in `extra_settings`.
+    /// Opens the cache and starts serving. Unlike [`Self::start`], also takes `extra_settings`.
     pub async fn start_with(
         settings: NodeSettings,
         extra_settings: MoreSettings,

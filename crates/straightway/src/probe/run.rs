@@ -73,7 +73,7 @@ impl Report {
         RoundTrips::new(times_ns.collect())
     }
 
-    /// Sums a counter over all probe sizes. `counter` selects the counter, for example [`Tally::lost`].
+    /// Sums a `counter`, such as [`Tally::lost`], over all probe sizes.
     pub fn total(&self, counter: impl Fn(&Tally) -> u64) -> u64 {
         self.sizes.iter().map(|size| counter(&size.tally)).sum()
     }

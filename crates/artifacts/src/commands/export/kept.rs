@@ -23,9 +23,9 @@ pub(super) struct KeptSelection {
     pub(super) warnings: Vec<String>,
 }
 
-/// Finds all kept (eviction-protected) versions that match the user's input, `input`. `prefix` is the same input parsed as a name
-/// prefix. If the kept versions change while the cache is being scanned, the scan is repeated. Otherwise a newly kept version would be
-/// exported without its files.
+/// Finds all kept (eviction-protected) versions that match the user's `input`. `prefix` is the same input parsed as a name prefix. If the
+/// kept versions change while the cache is being scanned, the scan is repeated. Otherwise a newly kept version would be exported without
+/// its files.
 pub(super) async fn select(
     artifacts: &Artifacts,
     input: &str,
@@ -51,8 +51,8 @@ fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)
     held_items.map(|(id, item)| (id.clone(), item.files().count())).collect()
 }
 
-/// Searches the caches for the repositories that the user's input `input` names. Tries the exact name first. If nothing matches, tries
-/// `prefix`, the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
+/// Searches the caches for the repositories that the user's `input` names. Tries the exact name first. If nothing matches, tries `prefix`,
+/// the same input parsed as a prefix. Returns `(name used, all stored versions, members that did not respond)`.
 async fn scan(
     artifacts: &Artifacts,
     input: &str,

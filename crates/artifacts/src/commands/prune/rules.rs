@@ -115,7 +115,7 @@ impl PruneRules {
     }
 }
 
-/// Returns the sorted age keys of the versions that count towards `keep_last` when a version of priority `priority` is judged. Only
+/// Returns the sorted age keys of the versions that count towards `keep_last` when a version of the given `priority` is judged. Only
 /// versions of the same or a higher priority count. Incomplete versions count only if `priority` is `PartlyPulled`.
 fn competing_age_keys(priority: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let competitors = versions.iter().filter(|version| {

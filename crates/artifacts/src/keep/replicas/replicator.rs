@@ -269,8 +269,8 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Assigns each eviction-protected (kept or leased) file to the voters that should store it. `extra_files` lists extra files, which are
-    /// assigned after all others. The number of replicas is the highest `--copies` setting among the voters.
+    /// Assigns each eviction-protected (kept or leased) file to the voters that should store it. The `extra_files` are assigned after all
+    /// others. The number of replicas is the highest `--copies` setting among the voters.
     async fn compute_placement(&self, extra_files: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =

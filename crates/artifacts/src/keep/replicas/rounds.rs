@@ -154,7 +154,7 @@ impl Replicator {
         reports
     }
 
-    /// Starts the replication pass with the ID `pass_id` unless it has already started, and waits up to [`POLL_TIMEOUT`] for its report.
+    /// Starts the replication pass `pass_id` unless it has already started, and waits up to [`POLL_TIMEOUT`] for its report.
     /// Returns `None` if the pass is still running.
     pub(in crate::keep) async fn poll_pass(
         self: &Arc<Self>,

@@ -362,7 +362,7 @@ struct StemKeys {
 }
 
 impl StemKeys {
-    /// Creates an iterator that starts at the key `first_key`, or at `stem` if `first_key` is `None`.
+    /// Creates an iterator that starts at `first_key`, or at `stem` if `first_key` is `None`.
     fn new(stem: &str, first_key: Option<String>) -> Self {
         let first_key = first_key.unwrap_or_else(|| stem.to_owned());
         Self {

@@ -104,7 +104,7 @@ impl DurableState {
         parts.into_iter().filter_map(try_insert).collect()
     }
 
-    /// Counts a removal and reports it to the cache's event listener. The cause `cause` determines which counter and event apply, if any.
+    /// Counts a removal and reports it to the cache's event listener. The `cause` determines which counter and event apply, if any.
     /// `was_indexed` is true if the key was in the index.
     fn report_removal(&self, cause: RemovalCause, was_indexed: bool) {
         match cause {

@@ -151,7 +151,7 @@ impl Mount {
         Some(Self { version, cgroup, dir: root.join(dir.trim_start_matches('/')) })
     }
 
-    /// Returns the directory of the cgroup `cgroup`, or `None` if the cgroup is outside this mount or hidden by another mount.
+    /// Returns the directory of `cgroup`, or `None` if the cgroup is outside this mount or hidden by another mount.
     fn folder_of(&self, cgroup: &Path) -> Option<PathBuf> {
         let dir = self.dir.join(cgroup.strip_prefix(&self.cgroup).ok()?);
         dir.join("cgroup.procs").exists().then_some(dir)

@@ -74,7 +74,7 @@ pub(super) fn invalid(reason: &dyn fmt::Display) -> ClusterError {
     ClusterError::Invalid { what: "a request to join, or its answer", reason: reason.to_string() }
 }
 
-/// Sends the join request `join_request`. The response must carry the same request `id`.
+/// Sends `join_request`. The response must carry the same request `id`.
 pub(super) async fn send_request(
     stream: &mut SendStream,
     id: RequestId,
@@ -114,7 +114,7 @@ async fn write(
     write_message_zero_copy(stream, &message).await.map_err(|error| invalid(&error))
 }
 
-/// Receives a join request and its request ID. `read_timeout` is the timeout for each read from the stream.
+/// Receives a join request and its request ID. `read_timeout` limits each read from the stream.
 pub(super) async fn receive_request(
     stream: &mut RecvStream,
     read_timeout: Duration,

@@ -173,7 +173,7 @@ impl LeaderClient {
     }
 
     /// Makes the next local read linearizable: asks the leader for its read index, and waits until this node has applied the log up to that
-    /// index. Returns the index, or fails after the timeout `timeout`.
+    /// index. Returns the index, or fails after `timeout`.
     pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<u64, ClusterError> {
         let deadline = Instant::now() + timeout;
         loop {

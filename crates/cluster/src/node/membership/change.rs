@@ -135,7 +135,7 @@ impl Membership {
         Err(ClusterError::Config { what })
     }
 
-    /// Retries a membership change until it takes effect or the timeout `timeout` expires, even across leader changes.
+    /// Retries a membership change until it takes effect or `timeout` expires, even across leader changes.
     pub(crate) async fn change(
         &self,
         change: MembershipChange,

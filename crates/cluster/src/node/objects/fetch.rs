@@ -291,7 +291,7 @@ impl ObjectFetcher {
     }
 }
 
-/// The task that downloads one object. On drop, it unregisters from the `ObjectFetcher` and sends the outcome (`outcome`) to the readers.
+/// The task that downloads one object. On drop, it unregisters from the `ObjectFetcher` and sends the `outcome` to the readers.
 struct Fetch {
     fetcher: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,

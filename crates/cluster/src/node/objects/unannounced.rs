@@ -61,7 +61,7 @@ impl UnannouncedObjects {
         Self { leader, next_serial: AtomicU64::new(boot << 40), running_puts: Mutex::default() }
     }
 
-    /// Allocates an ID for a new object. `flags` are flags for the ID: 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
+    /// Allocates an ID for a new object. `flags` become part of the ID, and are 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
     pub(crate) fn allocate_id(self: &Arc<Self>, flags: u64) -> NewObject {
         let serial = self.next_serial.fetch_add(1, Ordering::Relaxed) | flags;
         let id = ObjectId { node: self.leader.id(), serial };

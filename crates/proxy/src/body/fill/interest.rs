@@ -38,8 +38,8 @@ pub(crate) struct FillEnrolment {
     pub(super) outlives_reader: bool,
 }
 
-/// Starts the shared download of a sliced body for the range `range`. `response`, if given, is the origin's first response and contains at
-/// least that range.
+/// Starts the shared download of a sliced body for `range`. `response`, if given, is the origin's first response and contains at least that
+/// range.
 ///
 /// The returned registration retains the first slices until the client has a reader. `transient` is set if the body is only shared among
 /// current readers and then discarded.

@@ -294,7 +294,7 @@ impl CheckedFile {
         Ok(verified_sums)
     }
 
-    /// Sends the verified block checksums `verified_sums` to all members, which compare them with the blocks already sent to clients.
+    /// Sends the checksums of verified blocks to all members, which compare them with the blocks already sent to clients.
     pub(super) async fn publish(&self, verified_sums: &[u64]) {
         let mut first_block = 0;
         for sums in verified_sums.chunks(MAX_SUMS_PER_CALL) {

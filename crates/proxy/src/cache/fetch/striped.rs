@@ -132,9 +132,8 @@ impl OriginFetch {
         .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
-    /// Spreads a body's slices across the members, and stores only its head here. `status` and `headers` are the status and headers of the
-    /// origin's response. Returns `None` if the members lack space or the origin fails the test range requests. The caller must then read
-    /// the body itself.
+    /// Spreads a body's slices across the members, and stores only its head here. `status` and `headers` come from the origin's response.
+    /// Returns `None` if the members lack space or the origin fails the test range requests. The caller must then read the body itself.
     pub(super) async fn stripe(
         &mut self,
         head: Stored,

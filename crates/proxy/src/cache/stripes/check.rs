@@ -285,7 +285,7 @@ impl CheckTask {
         let source = self.source.clone();
         let mut changes = self.progress.subscribe();
         let OriginFallback { request, head, .. } = &source.fallback;
-        // `poll_delays` holds the remaining poll delays. It is set while a new slice has not been checked.
+        // `poll_delays` holds the waits before the remaining polls. It is set while a new slice has not been checked.
         let mut poll_delays = None;
         let mut checks_requested = 0;
         while self.is_running {

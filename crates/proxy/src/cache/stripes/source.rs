@@ -100,8 +100,8 @@ impl StripeSource {
         result
     }
 
-    /// Opens the range `range` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to
-    /// this member in the background. Only a successful open counts towards popularity, so that a retried read does not count twice.
+    /// Opens a `range` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to this
+    /// member in the background. Only a successful open counts towards popularity, so that a retried read does not count twice.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,
@@ -249,7 +249,7 @@ impl StripeSource {
         ProxyResponse::pass_through(&self.cache.bodies, request, response, result)
     }
 
-    /// Returns the body of `response` if it contains exactly the range `range` of the expected version.
+    /// Returns the body of `response` if it contains exactly `range` of the expected version.
     fn extract_matching_body(
         &self,
         response: Option<ProxyResponse>,

@@ -14,7 +14,7 @@ pub enum Holder {
 /// Chooses the cluster members that store each imported file, based on free space. A file's default owner is chosen by its key alone, and
 /// may be too small or too full.
 pub trait ImportPlacement: Debug + Send + Sync {
-    /// Returns the reachable members that should each store all of the byte range `range` of a file. `stem` is the file's cache key prefix.
+    /// Returns the reachable members that should each store the whole byte `range` of a file. `stem` is the file's cache key prefix.
     /// `None` means that the file goes to its default owner, the member chosen by the key alone.
     fn holders(&self, stem: &str, range: Range<u64>) -> Option<Vec<Holder>>;
 }

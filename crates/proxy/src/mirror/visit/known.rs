@@ -337,7 +337,7 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// Converts `generated_response`, which was generated from a file list or artifact record, into a client response marked as stale.
+/// Converts `generated_response`, which was built from a file list or artifact record, into a client response marked as stale.
 pub(in crate::mirror) fn to_stale_response(
     request: &ProxyRequest,
     generated_response: Response<impl Into<Bytes>>,

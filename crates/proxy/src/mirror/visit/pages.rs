@@ -64,7 +64,7 @@ impl MirrorVisit<'_> {
         Some(self.respond_with(response??))
     }
 
-    /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` holds that page's headers. Returns
+    /// Adds kept (eviction-protected) files that are missing from the service's package page. `headers` belongs to that page. Returns
     /// `None` if nothing was added.
     pub(super) async fn with_kept_versions(&self, headers: &HeaderMap) -> Option<ProxyResponse> {
         let reader = self.reader();
@@ -113,7 +113,7 @@ impl MirrorVisit<'_> {
         Some(response)
     }
 
-    /// Whether the package page with the headers `headers` already lists every kept file, according to an earlier call of
+    /// Whether the package page with these `headers` already lists every kept file, according to an earlier call of
     /// [`Self::with_kept_versions`].
     pub(super) async fn lists_kept_files(&self, headers: &HeaderMap) -> bool {
         let reader = self.reader();
@@ -202,7 +202,7 @@ impl MirrorVisit<'_> {
         read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
     }
 
-    /// Adds the files of the records in `records_to_add` to `page`, if they are cached and this client may read them.
+    /// Adds the files of `records_to_add` to `page`, if they are cached and this client may read them.
     async fn add_records(
         &self,
         page: &mut Page,
@@ -334,7 +334,7 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// Returns a key that changes whenever the service's page (identified by its headers, `headers`) or the artifact records change.
+/// Returns a key that changes whenever the service's page (identified by its `headers`) or the artifact records change.
 fn page_version<'a>(
     records: &'a RecordReader<'_>,
     request: &ProxyRequest,

@@ -482,7 +482,7 @@ impl Drop for ReadingTask {
     }
 }
 
-/// Reads up to `max_bytes` bytes from `body`, and fails if the body has ended. `buffer` buffers the rest of the last chunk between calls.
+/// Reads up to `max_bytes` from `body`, and fails if the body has ended. `buffer` holds the rest of the last chunk between calls.
 pub(super) async fn read_up_to(
     body: &mut Delivery,
     buffer: &mut Bytes,

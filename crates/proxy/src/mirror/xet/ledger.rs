@@ -82,7 +82,7 @@ pub(super) struct SavedLedger {
 }
 
 impl SavedLedger {
-    /// Whether the saved state includes the ledger ID `ledger_id` and at least `term_count` checksums.
+    /// Whether the saved state includes `ledger_id` and at least `term_count` checksums.
     pub(super) fn covers(&self, ledger_id: u64, term_count: u64) -> bool {
         self.numbers.contains(&ledger_id) && term_count <= self.chain.len() as u64
     }

@@ -354,7 +354,7 @@ impl XetService {
     }
 }
 
-/// Returns a cluster-wide ID for the file version whose `ETag` is `etag`. The ID is a hash, because an origin's `ETag` can have any length.
+/// Returns a cluster-wide ID for the file version with this `etag`. The ID is a hash, because an origin's `ETag` can have any length.
 fn file_id(route: &Route, etag: &str) -> String {
     hash([0; 16], &[route_name(route).as_bytes(), etag.as_bytes()])
 }

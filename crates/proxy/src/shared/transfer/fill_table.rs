@@ -158,16 +158,15 @@ impl Drop for FillAnnouncement<'_> {
 }
 
 impl FillTable {
-    /// Makes readers wait for the download of the body with the ID `body_id`. Call this before storing the response headers, and drop the
-    /// guard once the download has started. Otherwise a client could find the headers and request slices that the origin is already
-    /// sending.
+    /// Makes readers wait for the download of the body `body_id`. Call this before storing the response headers, and drop the guard once
+    /// the download has started. Otherwise a client could find the headers and request slices that the origin is already sending.
     pub(crate) fn announce(&self, body_id: u64) -> FillAnnouncement<'_> {
         let (sender, receiver) = watch::channel(());
         self.pending_fills.lock().insert(body_id, receiver);
         FillAnnouncement { table: self, body_id, _sender: sender }
     }
 
-    /// Returns the running download of the body with the ID `body_id`. If the download is about to start, waits for it.
+    /// Returns the running download of the body `body_id`. If the download is about to start, waits for it.
     pub(crate) async fn find(&self, body_id: u64) -> Option<Arc<SliceFill>> {
         let start_signal = self.pending_fills.lock().get(&body_id).cloned();
         if let Some(mut start_signal) = start_signal {

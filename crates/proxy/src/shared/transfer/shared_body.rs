@@ -29,7 +29,7 @@ pub(crate) struct SharedBody {
 }
 
 impl SharedBody {
-    /// Creates the shared handle for a body that is being written to the cache under the key `cache_key`.
+    /// Creates the shared handle for a body that is being written to the cache under `cache_key`.
     pub(crate) fn new(
         head: Arc<Stored>,
         len: Option<u64>,
@@ -73,7 +73,7 @@ impl SharedBody {
         self.arrival.arrived()
     }
 
-    /// Whether offset `offset` is so far beyond the received bytes that a separate request would be faster than waiting.
+    /// Whether `offset` is so far beyond the received bytes that a separate request would be faster than waiting.
     pub(crate) fn is_far_ahead(&self, offset: u64) -> bool {
         offset > self.received_bytes().saturating_add(FAR_AHEAD_BYTES)
     }

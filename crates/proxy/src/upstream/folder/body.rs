@@ -34,8 +34,8 @@ struct FileCursor {
 }
 
 impl FileBody {
-    /// Creates a body for the range `range` of `file`. Reads the first chunk immediately, because the calling thread is allowed to block
-    /// and most files fit into one chunk.
+    /// Creates a body for a `range` of `file`. Reads the first chunk immediately, because the calling thread is allowed to block and most
+    /// files fit into one chunk.
     pub(super) fn new(mut file: File, version: FileVersion, range: Range<u64>) -> io::Result<Self> {
         file.seek(SeekFrom::Start(range.start))?;
         let cursor = FileCursor { file, version };

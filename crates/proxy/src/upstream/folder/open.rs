@@ -84,8 +84,8 @@ fn means_missing(error: &io::Error) -> bool {
         )
 }
 
-/// Opens `relative_path`, a symlink-free path relative to `folder`. If a symlink has since been inserted into the path, the file counts as
-/// missing.
+/// Opens `relative_path`, which starts at `folder` and has no symlinks. If a symlink has since been inserted into the path, the file counts
+/// as missing.
 fn open_below(folder: &Path, relative_path: &Path) -> io::Result<File> {
     crate::sys::open_beneath(folder, relative_path)?
         .map_or_else(|| open_checked(folder, relative_path), Ok)

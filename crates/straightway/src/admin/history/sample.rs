@@ -68,7 +68,7 @@ impl Default for CounterValues {
 }
 
 impl CounterValues {
-    /// Reads the counter values from the snapshot `snapshot`.
+    /// Reads the counter values from `snapshot`.
     pub(super) fn from_snapshot(snapshot: &StatsSnapshot) -> Self {
         let mut origin_latency = [0; ORIGIN_BOUNDS_US.len() + 1];
         for origin in &snapshot.routes.served.origins {

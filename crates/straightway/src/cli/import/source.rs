@@ -62,7 +62,7 @@ impl BundleSource {
         }
     }
 
-    /// Sends the bundle to the channel `sender`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
+    /// Sends the bundle through `sender`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
     pub(super) fn send(self, sender: &Sender<Bytes>) -> Result<(), SourceError> {
         match self {
             Self::Stream(path, mut input) => {

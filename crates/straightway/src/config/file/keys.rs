@@ -42,7 +42,7 @@ const KEY_SYNONYMS: &[(&str, &[&str])] = &[
     ("stall_timeout", &["between_bytes_timeout"]),
 ];
 
-/// Builds the error message for an unknown configuration key, suggesting a similar `known_keys` key if possible.
+/// Builds the error message for an unknown configuration key, suggesting a similar one from `known_keys` if possible.
 pub(super) fn unknown_key_message(key: &str, known_keys: &[&str]) -> String {
     let normalized_key = key.to_ascii_lowercase().replace('-', "_");
     let synonym = KEY_SYNONYMS
@@ -61,7 +61,7 @@ pub(super) fn unknown_key_message(key: &str, known_keys: &[&str]) -> String {
     }
 }
 
-/// Finds the `known_keys` key that is most similar to `input`, if it is close enough to suggest a typo.
+/// Finds the entry of `known_keys` that is most similar to `input`, if it is close enough to suggest a typo.
 fn closest_match<'a>(input: &str, known_keys: &[&'a str]) -> Option<&'a str> {
     let distance = |name: &str| strsim::osa_distance(input, name);
     let nearest = known_keys.iter().copied().min_by_key(|name| distance(name))?;

@@ -120,7 +120,7 @@ impl Place {
         Ok(Self { node_url, path_prefix: format!("{path}/") })
     }
 
-    /// Looks up the `requested_object` object and builds its entry in the batch response.
+    /// Looks up `requested_object` and builds its entry in the batch response.
     async fn find(
         &self,
         exchange: &Exchange,

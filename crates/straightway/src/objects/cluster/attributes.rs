@@ -12,7 +12,7 @@ use crate::clock::now_ms;
 use crate::objects::fields::StoredFields;
 use crate::storage::Storage;
 
-/// Returns the attributes (encoded headers) of a cluster object. `local_copy` is the local copy, if any.
+/// Returns the attributes (encoded headers) of a cluster object. `local_copy` is `None` if this member has no copy.
 ///
 /// A copy stored by an earlier release lacks attributes. They are then fetched from other members and added to the copy. If no member has
 /// them, the result is empty. If a member does not respond, the result is only `Cache-Control: no-cache`.

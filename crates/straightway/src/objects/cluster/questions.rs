@@ -26,8 +26,8 @@ pub(crate) enum MemberQuestion {
     Count { covered: CountScope, cursor: u64 },
 }
 
-/// Sends `request` to all members concurrently, including this node, with the timeout `timeout`. Returns the responses, and the members
-/// that failed to respond.
+/// Sends `request` to all members concurrently, including this node, and waits up to `timeout`. Returns the responses, and the members that
+/// failed to respond.
 pub(crate) async fn ask_all<A: DeserializeOwned>(
     cluster: &Cluster,
     request: &MemberQuestion,
@@ -46,7 +46,7 @@ pub(crate) async fn ask_all<A: DeserializeOwned>(
     (responses, missing_members)
 }
 
-/// Sends `request` to `member`, which may be this node, with the timeout `timeout`.
+/// Sends `request` to `member`, which may be this node, and waits up to `timeout`.
 pub(crate) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
     member: &Member,
