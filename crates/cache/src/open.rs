@@ -236,8 +236,10 @@ fn geometry_error(error: &FormatError) -> CacheError {
     }
 }
 
-/// Tests whether direct I/O and `sendfile` work safely on this file, by writing at the file offset `scratch_offset`. Disables direct I/O if
-/// it fails. In `is_portable` mode, skips the test and reports nothing as safe.
+/// Tests two properties that sending without copies relies on: reads see the bytes of direct writes, and overwriting the file does not
+/// change bytes that `sendfile` has already queued. The test overwrites the scratch area at `scratch_offset`. After an I/O error with
+/// `O_DIRECT`, it switches `file` to buffered writes and tries again. If `is_portable` is set or the test cannot run, both properties are
+/// reported as absent.
 fn probe(
     file: &mut CacheFile,
     buffers: &LargeBufferPool,

@@ -151,13 +151,14 @@ pub struct Addition {
     pub takes_over: Option<ItemId>,
 }
 
-/// A condition for applying a [`Command::Add`]: a ledger item, or its hold (eviction protection), must still exist.
+/// A condition that must be true when a [`Command::Add`] is applied, or else the command is rejected. It keeps a renewal from recreating an
+/// item or hold that another command has removed in the meantime.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Precondition {
-    /// The ledger has this item.
+    /// The item (an artifact version or a group of paths) with this ID must still be in the ledger.
     Item(ItemId),
-    /// The given owner has a hold on the given item.
+    /// The owner, such as a lock file, must still have a hold on the item, which protects the item from eviction.
     Hold(ItemId, Owner),
 }
 

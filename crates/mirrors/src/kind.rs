@@ -22,7 +22,8 @@ pub enum ArtifactShape {
     Model,
     /// OCI manifests that refer to blobs by digest. Bundles carry the manifests unchanged, and the artifact record is derived from them.
     Image,
-    /// Files that a [`PackagePage`](crate::record::PackagePage) links to.
+    /// A release of a PyPI or npm package. It consists of files, such as wheels or a tarball, that clients find through the package's
+    /// [index page](crate::record::PackagePage).
     Package,
 }
 

@@ -14,7 +14,9 @@ pub struct PathTies {
 /// Extra processing for a path, beyond keeping the cached response consistent with its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeDuty {
-    /// When this index changes, also refresh the cached [files that it lists](crate::Preset::members).
+    /// The path is an index whose [listed files](crate::Preset::members) change along with it, as APT's `Packages` files do with
+    /// `InRelease`. When the index changes, the node refreshes its cached copies of those files. *Members* means these files, not the nodes
+    /// of a cluster.
     RenewMembers,
     /// The path is the checksum file of an index document. The node [computes](crate::Preset::checksum) the checksum from the version of
     /// the index that the client received, so that the two match.

@@ -190,7 +190,8 @@ impl NodeState {
         proxy.set_routes(routes, tls);
     }
 
-    /// Updates which protocols (such as Bazel or `--web`) are enabled for uploaded objects.
+    /// Applies the `web` and `protocol` settings of the node and its routes. They decide, by key, whether the node serves uploaded objects
+    /// as a web server does, and whether it follows the rules of a build tool's remote cache (Bazel or Nx).
     pub(crate) fn set_protocols(&self, routing: &RoutingSettings) {
         let protocols = ProtocolTable::new(routing).map(Arc::new);
         let has_protocols = protocols.is_some();

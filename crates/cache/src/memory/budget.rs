@@ -57,9 +57,11 @@ struct State {
     is_stopped: bool,
 }
 
-/// The memory available to frames (the RAM cache) under the machine's and the visible cgroups' limits, in bytes.
+/// How far the RAM cache may grow, according to the last measurement of the machine's memory and of the cgroup limits that the process can
+/// read.
 #[derive(Debug, Clone, Copy)]
 struct Estimate {
+    /// The largest total size of the RAM cache in bytes, including the memory that it already uses.
     ceiling: u64,
     /// Bytes that may be allocated before available memory must be measured again.
     slack: u64,

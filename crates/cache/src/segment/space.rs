@@ -37,12 +37,12 @@ pub(crate) enum SegmentClass {
 const CLASS_COUNT: usize = 6;
 
 impl SegmentClass {
-    /// The segment classes, indexed by their on-disk code. Omits `SmallKept` and `LargeKept`, which use the codes of `SmallMain` and
-    /// `LargeMain`.
+    /// The four classes that the file format distinguishes. A class's position in this array is the byte that stands for it on disk.
+    /// `SmallKept` and `LargeKept` exist only in memory, and are written as `SmallMain` and `LargeMain`.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
-    /// The kind as a byte on disk.
+    /// Returns the byte that stands for this class on disk.
     pub(crate) fn code(self) -> u8 {
         (if self.is_kept() { self.to_main() } else { self }) as u8
     }

@@ -107,9 +107,10 @@ pub(super) struct ServedIndex {
     /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
     validator_hash: Option<u64>,
     last_served: Mutex<Instant>,
-    /// The hash of this index's key in `VersionTables::validators`, used to mark that entry as recently used.
+    /// The hash that locates this index's entry in `VersionTables::validators`. That table drops unused entries first, so the entry is
+    /// marked as used whenever the index is served again.
     validator_entry: u64,
-    /// The hashes of this index's keys in `VersionTables::families`, used to mark those entries as recently used.
+    /// The hashes that locate this index's entries in `VersionTables::families`, which are marked as used for the same reason.
     family_entries: Box<[u64]>,
 }
 

@@ -18,10 +18,14 @@ const MAX_SUMS_PER_PAGE: usize = 2048;
 /// concurrently.
 const MAX_LEDGER_IDS: usize = 64;
 
+/// One member's checksums of a file's terms, and the downloads that rely on them. Unrelated to the ledger of artifacts.
 #[derive(Debug, Default)]
 pub(super) struct TermLedger {
+    /// Increases each time the checksums are discarded as wrong. In a merge, the higher round replaces the lower one.
     pub(super) round: u64,
+    /// The active ledger IDs. A download may continue only if its URL has one of them.
     pub(super) ids: BTreeSet<u64>,
+    /// The tokens whose downloads have been checksummed from the first byte, and may therefore request terms in mid-file.
     pub(super) tokens: CoveredTokens,
     /// The ledger IDs restored from disk. Downloads cannot use them until the other members confirm them, because the saved ledger may lack
     /// the checksums of ranges that those members sent.
@@ -44,40 +48,53 @@ pub(super) struct TermLedger {
 /// but wasteful.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum ReaderClaim {
+    /// The member has made no bid, or has withdrawn it.
     #[default]
     None,
     /// The member bids to read and verify the file. Holds a random number, and the highest number wins.
     Candidate(u64),
+    /// The member is already reading the file, which outranks every candidate.
     Reading,
 }
 
 /// A message for synchronizing a [`TermLedger`] between members. It carries the ledger's state and one batch of its checksums.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LedgerPage {
+    /// The sender's round. A receiver in a later round ignores the page.
     round: u64,
+    /// The sender's active ledger IDs. The receiver adopts them only from the last page, when it has all of the sender's checksums.
     numbers: BTreeSet<u64>,
     /// The ledger IDs that the sender restored from disk. Earlier releases omit this field.
     #[serde(default)]
     dormant: BTreeSet<u64>,
+    /// The download tokens that the sender accepts. They are adopted together with `numbers`.
     #[serde(default)]
     tokens: CoveredTokens,
     /// The total number of checksums that the sender has.
     known: usize,
+    /// The index of the term with which `chain` begins.
     from: usize,
+    /// A run of the sender's chained checksums. Unless `from` is 0, the receiver must already have the first one, to compare the chains.
     chain: Vec<u64>,
+    /// The index of the highest term that a client has requested, as far as the sender knows.
     wanted: u64,
+    /// The sender's bid to read and verify the file.
     claim: ReaderClaim,
 }
 
 /// The on-disk form of a [`TermLedger`], which lets downloads continue after a restart.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SavedLedger {
+    /// The round to which the saved IDs and checksums belong.
     pub(super) round: u64,
+    /// The ledger IDs that were active. They are restored as dormant.
     pub(super) numbers: BTreeSet<u64>,
+    /// The download tokens that were accepted. They are restored as dormant.
     #[serde(default)]
     pub(super) tokens: CoveredTokens,
     /// The IDs of the other members that were reachable when this state was saved.
     pub(super) members: Vec<u64>,
+    /// The chained checksums, one per term from the start of the file.
     chain: Vec<u64>,
 }
 
