@@ -174,7 +174,7 @@ impl ImageKeys<'_> {
             .records
             .get(&**digest)
             .into_iter()
-            .flat_map(|recorded_files| recorded_files.chosen_files());
+            .flat_map(|record| record.chosen_files());
         let recorded_digests: BTreeSet<_> =
             recorded_files.map(|file| file.digest.to_string()).collect();
         let mut pending = vec![(digest, true)];

@@ -45,7 +45,7 @@ fn size_tier(size: RunSize) -> u32 {
     (size.names() / base_size).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |tier| tier + 1)
 }
 
-/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of `object_count`. Replacing an
+/// Whether most tag entries in a merged run must be obsolete, judging by the run's size and the number of objects. Replacing an
 /// object leaves its old tag entries behind. A merge cannot detect them, because only the object's header lists its current tags.
 pub(super) fn has_stale_tags(size: RunSize, object_count: u64) -> bool {
     size.names() > 2 * MAX_NAMES_PER_OBJECT * object_count + TOLERATED_STALE_NAMES

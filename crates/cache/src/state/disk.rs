@@ -109,7 +109,7 @@ impl Disk {
         }
     }
 
-    /// Acquires a large buffer if the `remaining` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body
+    /// Acquires a large buffer if the `remaining` bytes of a body would fill it. Returns `None` otherwise, so that a short body
     /// does not waste memory.
     pub(crate) fn long_buffer(&self, remaining: u64) -> Result<Option<PooledBuffer>, BufferError> {
         if remaining < LONG_BUFFER_BYTES as u64 {

@@ -152,7 +152,7 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Lets a request with few `path_count` trade `permit`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns
+/// Lets a request with few paths trade `permit`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns
 /// the permit to hold. A request can spend hours replicating files. Holding `permit` that long could block other `warm` runs, which need
 /// [`BODY_PERMITS`] to renew their leases.
 fn swap_permit_if_short(

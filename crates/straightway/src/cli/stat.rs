@@ -78,7 +78,7 @@ impl StatArgs {
     }
 }
 
-/// Returns an error with the node's problems if its health is `failing_reasons`. A `degraded` node passes, because it still serves clients
+/// Returns an error with the node's problems if its health is `failing`. A `degraded` node passes, because it still serves clients
 /// and a restart would not help.
 fn check_health(statistics: &Value) -> Result<(), Failure> {
     let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();

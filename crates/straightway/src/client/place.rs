@@ -32,7 +32,7 @@ impl FeedPosition {
         }
     }
 
-    /// Records that the event at `offset` was received, and returns `false` if it is a duplicate. An `is_urgent` event can arrive out of
+    /// Records that the event at `offset` was received, and returns `false` if it is a duplicate. An urgent event can arrive out of
     /// order, so it does not advance the position.
     pub(super) fn record_event(&mut self, offset: u64, is_urgent: bool) -> bool {
         let is_duplicate = self.next_offset.is_some_and(|next_offset| offset < next_offset)
