@@ -109,7 +109,7 @@ async fn parts_of_uncommitted_bodies_are_removed_after_a_crash() {
         cache.remove(&format!("k{key}")).await.expect("removed");
     }
     // A copy of the current file. The journal may or may not have removed the parts of removed objects.
-    let image = std::fs::read(scratch.path()).expect("read");
+    let image = scratch.crash_image();
     let after = Scratch::new();
     std::fs::write(after.path(), image).expect("written");
     let cache = after.cache(64 * MIB).await;

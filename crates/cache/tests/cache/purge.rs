@@ -63,7 +63,7 @@ async fn each_scope_purges_only_matching_objects() {
 /// Opens a copy of the file of a running cache, as after a crash.
 async fn crash(scratch: &Scratch, cache: RawDiskCache, size: usize) -> RawDiskCache {
     let copy = scratch.path().with_extension("crashed");
-    std::fs::copy(scratch.path(), &copy).expect("copied");
+    std::fs::write(&copy, scratch.crash_image()).expect("copied");
     drop(cache);
     std::fs::rename(&copy, scratch.path()).expect("renamed");
     scratch.cache(size).await
