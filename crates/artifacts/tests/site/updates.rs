@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use straightway_artifacts::commands::ExportRequest;
+use straightway_testing::rounds;
 
 use crate::node::commands::Outcome;
 use crate::run::OVERTAKING_LIMIT;
@@ -81,7 +82,8 @@ fn an_old_version_stays_removed_wherever_rm_overtakes_an_update() {
     let update = Command::UpdateKept(new);
     for members in [1, 3] {
         let site = Site::start(offline_site(members)).expect("a site");
-        for events in 1..MAX_EVENTS {
+        // The update chooses its versions and takes its lease within the first events, so each of those is tried.
+        for events in (1..10).chain((10..MAX_EVENTS).step_by(rounds(16, 1))) {
             site.import(old);
             site.import(new);
             let bundle = bundles::for_command(update);
