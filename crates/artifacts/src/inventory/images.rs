@@ -170,11 +170,8 @@ impl ImageKeys<'_> {
         }
         let keys_of = |reference: &String| self.references.get(reference).into_iter().flatten();
         artifact.keys.extend(tag.into_iter().flat_map(keys_of).map(|key| key.key.clone()));
-        let recorded_files = self
-            .records
-            .get(&**digest)
-            .into_iter()
-            .flat_map(|record| record.chosen_files());
+        let recorded_files =
+            self.records.get(&**digest).into_iter().flat_map(|record| record.chosen_files());
         let recorded_digests: BTreeSet<_> =
             recorded_files.map(|file| file.digest.to_string()).collect();
         let mut pending = vec![(digest, true)];
