@@ -100,7 +100,7 @@ impl ObjectIter {
             // Return without advancing, so that the next call looks up the location again. The object may have moved during the prefetch.
             return (None, false);
         }
-        let header = match pin(&self.reads, location) {
+        let header = match pin_latest(&self.reads, hash, location) {
             Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
                 Some(description) => Ok(Some(description)),
                 None => self.reads.load_header(version).await,
@@ -206,6 +206,18 @@ fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'
     Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, first_region)))
 }
 
+/// Pins the object with key hash `hash`, at `location` or wherever eviction has moved it since the lookup.
+fn pin_latest(
+    reads: &Arc<ReadSide>,
+    hash: u64,
+    location: Location,
+) -> Option<(Version, PinGuard<'_>)> {
+    pin(reads, location).or_else(|| {
+        let (new_location, (first_region, seq)) = reads.catalog.find_and_pin(hash)?;
+        Some((Version { unit: new_location.unit(), seq }, PinGuard::new(reads, first_region)))
+    })
+}
+
 /// Pins the object data at `location`, so that its header can be read from disk. Returns `None` if the header is already cached in memory,
 /// or if the data is gone.
 fn pin_if_uncached(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
@@ -216,6 +228,23 @@ fn pin_if_uncached(reads: &Arc<ReadSide>, location: Location) -> Option<(Version
 mod tests {
     use super::*;
     use crate::RawDiskCache;
+
+    #[tokio::test]
+    async fn an_object_that_moved_after_its_lookup_is_pinned_at_its_new_location() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        cache.store("moved", "body".into()).await.expect("stored");
+        let reads = &cache.engine().reads;
+        let (hash, location) = cache.iter().peek().expect("an entry");
+        let version = pin(reads, location).expect("pinned").0;
+        // A location in a segment that does not exist, as after eviction has freed it.
+        let freed_location = Location::new(version.unit + 1, version.seq + 100, 1);
+        assert!(pin(reads, freed_location).is_none());
+        assert_eq!(pin_latest(reads, hash, freed_location).expect("followed").0, version);
+        assert!(cache.remove("moved").await.expect("removed"));
+        assert!(pin_latest(reads, hash, freed_location).is_none());
+    }
 
     #[tokio::test]
     async fn descriptions_of_a_list_are_read_together() {
