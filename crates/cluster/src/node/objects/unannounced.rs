@@ -81,11 +81,13 @@ impl UnannouncedObjects {
             by_node.entry(object.node).or_default().push(object);
         }
         let mut abandoned = Vec::new();
+        let mut unknown_nodes = HashSet::new();
         for (node, objects) in by_node {
             if node == self.leader.id() {
                 let running_puts = self.running_puts.lock();
                 abandoned.extend(objects.into_iter().filter(|id| !running_puts.contains(id)));
             } else if catalogue.member(node).is_none() {
+                unknown_nodes.insert(node);
                 abandoned.extend(objects);
             } else {
                 for batch in objects.chunks(MAX_IDS) {
@@ -106,7 +108,10 @@ impl UnannouncedObjects {
         if abandoned.is_empty() || self.leader.read_barrier(PUT_QUERY_TIMEOUT).await.is_err() {
             return Vec::new();
         }
-        abandoned.retain(|id| catalogue.by_object(*id).is_none());
+        // Catching up may also show that an unknown node has joined. It was not asked, so its puts may still be running.
+        let has_joined =
+            |node: RaftId| unknown_nodes.contains(&node) && catalogue.member(node).is_some();
+        abandoned.retain(|id| catalogue.by_object(*id).is_none() && !has_joined(id.node));
         abandoned
     }
 

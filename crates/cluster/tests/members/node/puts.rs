@@ -1,4 +1,5 @@
 //! When a put returns, and with which result.
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -126,6 +127,24 @@ async fn bytes_of_a_put_under_way_are_not_removed_by_other_members() {
     for node in nodes {
         node.cluster.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bytes_of_a_member_that_becomes_known_during_the_search_are_not_abandoned() {
+    let first = start(Start::First).await;
+    assert!(first.cluster.ready(PATIENCE).await);
+    let id = ObjectId { node: first.cluster.id() + 1, serial: 1 };
+    // Hold a search at its read barrier. Raft's thread can answer within the first poll, so this may take several attempts.
+    let held_search = (0..10_000).find_map(|_| {
+        let mut search = Box::pin(first.cluster.abandoned([id]));
+        let poll = search.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        poll.is_pending().then_some(search)
+    });
+    let ticket = first.cluster.ticket(PATIENCE, JoinRole::Voter).await.expect("a ticket");
+    let second = start(Start::Join(Box::new(ticket))).await;
+    assert_eq!(second.cluster.id(), id.node);
+    assert!(first.cluster.ready(PATIENCE).await);
+    assert!(held_search.expect("a search waits").await.is_empty(), "the member was not asked");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
