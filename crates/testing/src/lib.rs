@@ -11,6 +11,7 @@
 )]
 mod allocations;
 mod bodies;
+mod crash;
 #[cfg(unix)]
 mod disk;
 pub mod http;
@@ -31,6 +32,7 @@ mod waiting;
 
 pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
 pub use bodies::DescribedBody;
+pub use crash::crash_image;
 #[cfg(unix)]
 pub use disk::Disk;
 #[cfg(feature = "servers")]

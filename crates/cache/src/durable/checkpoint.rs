@@ -215,7 +215,7 @@ fn usize_of(count: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use straightway_testing::wait_until;
+    use straightway_testing::{crash_image, wait_until};
 
     use super::*;
     use crate::RawDiskCache;
@@ -253,7 +253,8 @@ mod tests {
         wait_until("nothing to save", || save().is_none());
         assert!(cache.touch("hot").await.expect("looked up"));
         assert!(save().is_some());
-        std::fs::copy(dir.path().join("before"), dir.path().join("after")).expect("copied");
+        let image = crash_image(&dir.path().join("before"));
+        std::fs::write(dir.path().join("after"), image).expect("copied");
         let cache = open("after").await.expect("opens");
         let catalog = &cache.engine().catalog;
         assert_eq!(catalog.index.find(catalog.hash("hot")).map(Location::freq), Some(1));

@@ -124,7 +124,7 @@ impl EvictionContext {
 mod tests {
     use std::time::Duration;
 
-    use straightway_testing::wait_until;
+    use straightway_testing::{crash_image, wait_until};
 
     use super::*;
     use crate::RawDiskCache;
@@ -167,7 +167,8 @@ mod tests {
         if after_checkpoint {
             crate::durable::checkpoint::write(&engine.durable).expect("written");
         }
-        std::fs::copy(dir.path().join("before"), dir.path().join("after")).expect("copied");
+        let image = crash_image(&dir.path().join("before"));
+        std::fs::write(dir.path().join("after"), image).expect("copied");
         drop(claim);
         let cache = open("after").await;
         let description = cache.engine().reads.peek("whole").await.expect("read").expect("stored");

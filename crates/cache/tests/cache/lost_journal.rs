@@ -2,6 +2,8 @@
 //! objects, or start empty, but it never returns an older version or a removed object.
 use std::collections::BTreeMap;
 
+use straightway_testing::crash_image;
+
 use crate::support::{KIB, MIB, Scratch, body};
 
 const BLOCK: usize = 4096;
@@ -59,7 +61,7 @@ async fn a_displaced_version_does_not_come_back_after_its_key_was_stored_again()
         cache.store(&format!("k{key}"), body(1000 + key, 2 * KIB)).await.expect("stored again");
         // A block that is only needed to record how far the earlier ones were flushed.
         cache.store("next", body(key, KIB)).await.expect("stored");
-        let mut lost = scratch.crash_image();
+        let mut lost = crash_image(&scratch.path());
         let blocks = journal_blocks(&lost);
         let first_lost = flushed(&lost, &blocks) + 1;
         assert!(first_lost > 1, "something was flushed");
@@ -93,7 +95,7 @@ async fn a_lost_block_costs_objects_and_never_brings_back_older_ones() {
     }
     cache.store("last", body(500, 3 * KIB)).await.expect("stored");
     // As the file is now, without the checkpoint that closing would write.
-    let image = scratch.crash_image();
+    let image = crash_image(&scratch.path());
     cache.close().await.expect("closed");
     drop(cache);
     let blocks = journal_blocks(&image);

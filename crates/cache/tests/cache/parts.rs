@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use straightway_cache::{CacheError, ManualClock, Purge, RawDiskCache, StoreOptions};
+use straightway_testing::crash_image;
 
 use crate::support::{KIB, MIB, PATIENCE, Scratch, body, nothing_is_pinned};
 
@@ -109,7 +110,7 @@ async fn parts_of_uncommitted_bodies_are_removed_after_a_crash() {
         cache.remove(&format!("k{key}")).await.expect("removed");
     }
     // A copy of the current file. The journal may or may not have removed the parts of removed objects.
-    let image = scratch.crash_image();
+    let image = crash_image(&scratch.path());
     let after = Scratch::new();
     std::fs::write(after.path(), image).expect("written");
     let cache = after.cache(64 * MIB).await;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use straightway_cache::{
     CacheError, ObjectMeta, Observer, Purge, RawDiskCache, Removal, StoreOptions,
 };
+use straightway_testing::crash_image;
 
 use crate::support::{KIB, MIB, PATIENCE, Scratch, body};
 
@@ -63,7 +64,7 @@ async fn each_scope_purges_only_matching_objects() {
 /// Opens a copy of the file of a running cache, as after a crash.
 async fn crash(scratch: &Scratch, cache: RawDiskCache, size: usize) -> RawDiskCache {
     let copy = scratch.path().with_extension("crashed");
-    std::fs::write(&copy, scratch.crash_image()).expect("copied");
+    std::fs::write(&copy, crash_image(&scratch.path())).expect("copied");
     drop(cache);
     std::fs::rename(&copy, scratch.path()).expect("renamed");
     scratch.cache(size).await

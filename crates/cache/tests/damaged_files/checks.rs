@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use straightway_cache::{CacheBuilder, IoMode, Purge, RawDiskCache, StoreOptions, fsck};
-use straightway_testing::random_bytes;
+use straightway_testing::{crash_image, random_bytes};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -151,7 +151,7 @@ async fn fill(path: PathBuf) -> Vec<u8> {
     store(&cache, &OBJECTS[4..]).await;
     cache.remove("d/6").await.expect("removed");
     cache.purge(Purge::Tag("other".into())).await.expect("purged");
-    std::fs::read(&path).expect("read")
+    crash_image(&path)
 }
 
 /// The metadata block or header of an extent that begins here, if there is one.

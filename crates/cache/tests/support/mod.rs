@@ -32,23 +32,6 @@ impl Scratch {
         self.dir.path().join("test.cache")
     }
 
-    /// The file of a running cache as it was at one instant, which is what a killed process leaves.
-    ///
-    /// One read is not enough, because the cache's threads write meanwhile. It can see both checkpoints half written, although they
-    /// never are at the same time. Two equal reads show the file as it was between them.
-    pub fn crash_image(&self) -> Vec<u8> {
-        let deadline = Instant::now() + PATIENCE;
-        let mut previous = std::fs::read(self.path()).expect("read");
-        loop {
-            let image = std::fs::read(self.path()).expect("read");
-            if image == previous {
-                return image;
-            }
-            assert!(Instant::now() < deadline, "the cache never stops writing");
-            previous = image;
-        }
-    }
-
     /// Stores wait up to [`PATIENCE`] for space, because freeing space needs a flush, and a shorter limit would assert the speed of the
     /// disk. A store that never gets space still fails. Tests of the limit itself set their own `pin_wait`.
     pub fn builder(&self, size: usize) -> CacheBuilder {

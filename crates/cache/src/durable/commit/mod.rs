@@ -443,7 +443,8 @@ mod tests {
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
         device.fail_writes(0..0);
         assert!(cache.remove("key").await.expect("removed"));
-        std::fs::copy(dir.path().join("cache"), dir.path().join("killed")).expect("copied");
+        let image = straightway_testing::crash_image(&dir.path().join("cache"));
+        std::fs::write(dir.path().join("killed"), image).expect("copied");
         cache.close().await.expect("closed");
         // Both keep the file locked.
         drop((cache, device));
