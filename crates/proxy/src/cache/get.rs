@@ -66,6 +66,9 @@ impl HttpCache {
         if request.stripe_role.is_control() {
             return Ok(self.answer_call(request).await);
         }
+        if Self::is_for_delegate(request) {
+            return self.answer_as_delegate(request).await;
+        }
         let mut candidate = self.look_up(request, true).await;
 
         let mut decision = self.decide(request, &candidate);

@@ -11,6 +11,7 @@ use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
+use crate::shared::transfer::delegates::DelegatePlan;
 use crate::shared::transfer::range_ledgers::RangeLedgers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::responses::ResponseStore;
@@ -24,6 +25,8 @@ pub(crate) struct HttpCache {
     pub(crate) origins: Arc<OriginService>,
     pub(super) relay_heat: RelayHeat,
     pub(super) stripe_checks: StripeChecks,
+    /// The plans of the unverified striped bodies that clients have recently read here, by cache key.
+    pub(super) delegate_plans: BoundedTable<Arc<DelegatePlan>, 256>,
     pub(crate) range_ledgers: RangeLedgers,
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
     /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
@@ -44,6 +47,7 @@ impl HttpCache {
         Self {
             relay_heat,
             stripe_checks: StripeChecks::default(),
+            delegate_plans: BoundedTable::default(),
             range_ledgers: RangeLedgers::default(),
             block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),

@@ -175,6 +175,18 @@ impl OriginService {
         .await
     }
 
+    /// Asks one member for a cached response, with `directive` as `Cache-Control`.
+    pub(crate) async fn ask_member(
+        &self,
+        request: &ProxyRequest,
+        member: u64,
+        directive: HeaderValue,
+    ) -> Option<OriginResponse> {
+        let (_, route) = self.members.as_ref()?.name_and_route(member, &request.route.settings)?;
+        let outgoing = request.to_member(&request.as_outgoing());
+        self.find_stored_on_members(request, vec![((member, route), outgoing)], directive).await
+    }
+
     /// Requests a fresh cached response from the members that owned the cache key before this member joined or returned. `outgoing` builds
     /// the request as it would be sent to the origin. If `accepts_head_only` is set and the body is split across members, only the headers
     /// are returned.

@@ -325,9 +325,14 @@ impl ProxyRequest {
     /// Returns the key that selects the cluster member for this request. For a single slice, the key includes the slice index.
     pub(crate) fn owner_key(&self) -> Cow<'_, str> {
         match self.stripe_role {
-            StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement_key()).into(),
+            StripeRole::Slice { index, .. } => self.slice_owner_key(index).into(),
             _ => self.placement_key().into(),
         }
+    }
+
+    /// Returns the key that selects the owner of the slice `index`.
+    pub(crate) fn slice_owner_key(&self, index: u64) -> String {
+        format!("{}#{index:x}", self.placement_key())
     }
 
     /// The URL for the log: without the query, which may hold a signature.

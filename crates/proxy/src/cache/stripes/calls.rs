@@ -228,7 +228,10 @@ impl HttpCache {
         body: SlicedBody,
     ) -> Result<CallAnswer, StoreError> {
         let store = &self.store;
-        drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
+        // A delegate's copy ends just after the owner's slice. If the digest check missed it, the body would be read and hashed again.
+        let include_arriving = call.is_warming()
+            || call.stripe_role == StripeRole::Checksums && self.is_recent_delegate(call);
+        drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, include_arriving)).await);
         let held_slices = store.held_slices(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held_slices);

@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!   reader --> source --> the owner of a slice: cache/get.rs --> body/fill
+//!      |          +----> delegate: a member that passes on a cold slice for an owner with too many
 //!      +-----> calls  --> all members: which slices they have; remove them
 //!      +-----> verified --> calls: the checksums that stand in for the digest
 //!      +-----> check  --> source, calls: verifies a complete body, and has each member store the verdict
@@ -18,6 +19,7 @@
 //! member. For a kept body, the members with replicas are asked before a slice's owner may fetch the slice.
 mod calls;
 mod check;
+mod delegate;
 pub(super) mod reader;
 mod source;
 mod verified;

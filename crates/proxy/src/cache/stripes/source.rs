@@ -23,7 +23,7 @@ use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 
 /// The `Cache-Control` request value that accepts a cached slice of any age. This is safe because the response's freshness has already been
 /// checked, and each slice must have the same version as that response.
-const ACCEPT_ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
+pub(super) const ACCEPT_ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
 pub(super) const ONLY_IF_CACHED_ANY_AGE: HeaderValue =
     HeaderValue::from_static("only-if-cached, max-stale=2147483647");
 const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
@@ -76,21 +76,16 @@ impl StripeSource {
     /// Opens the range `range`, which must lie within one slice. `counts_as_hit` says whether the read counts as a cache hit. Pass `false`
     /// if the slice was only just prefetched for this reader.
     pub(super) async fn open(
-        &self,
+        self: &Arc<Self>,
         range: &Range<u64>,
         counts_as_hit: bool,
     ) -> Result<Delivery, SliceRefusal> {
-        let request = self.request(
-            range,
-            counts_as_hit,
-            if self.is_read_only { ONLY_IF_CACHED_ANY_AGE } else { ACCEPT_ANY_AGE },
-        );
+        let request = self.request(range, counts_as_hit, self.read_directive());
         if request.needs_verified {
             return Box::pin(self.open_if_verified(request, range)).await;
         }
         let is_hot = self.is_hot(&request, range) && !self.is_read_only;
-        let mut result =
-            self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, range);
+        let mut result = self.open_once(request, range, is_hot).await;
         // Retry with `no-cache`, because the slice's owner may still have an earlier version cached.
         if matches!(result, Err(SliceRefusal::Outdated)) && !self.is_read_only {
             let request = self.request(range, counts_as_hit, NO_CACHE);
@@ -100,17 +95,30 @@ impl StripeSource {
         result
     }
 
+    pub(super) fn read_directive(&self) -> HeaderValue {
+        if self.is_read_only { ONLY_IF_CACHED_ANY_AGE } else { ACCEPT_ANY_AGE }
+    }
+
+    async fn open_once(
+        self: &Arc<Self>,
+        request: Arc<ProxyRequest>,
+        range: &Range<u64>,
+        is_hot: bool,
+    ) -> Result<Delivery, SliceRefusal> {
+        if !is_hot && let Some(slice) = Box::pin(self.open_at_delegate(&request, range)).await {
+            return Ok(slice);
+        }
+        self.extract_matching_body(self.send_and_record_miss(request, is_hot).await, range)
+    }
+
     /// Opens a `range` of a slice, but only if the slice has passed the digest check. If the slice is popular, also copies it to this
     /// member in the background. Only a successful open counts towards popularity, so that a retried read does not count twice.
     async fn open_if_verified(
-        &self,
+        self: &Arc<Self>,
         request: Arc<ProxyRequest>,
         range: &Range<u64>,
     ) -> Result<Delivery, SliceRefusal> {
-        let slice = self.extract_matching_body(
-            self.send_and_record_miss(request.clone(), false).await,
-            range,
-        )?;
+        let slice = self.open_once(request.clone(), range, false).await?;
         if self.is_hot(&request, range)
             && !self.should_read_locally(&request, false).await
             && self.should_read_locally(&request, true).await
@@ -138,7 +146,7 @@ impl StripeSource {
         .ok()
     }
 
-    fn request(
+    pub(super) fn request(
         &self,
         range: &Range<u64>,
         counts_as_hit: bool,
@@ -177,7 +185,7 @@ impl StripeSource {
         is_hot
     }
 
-    async fn send_and_record_miss(
+    pub(super) async fn send_and_record_miss(
         &self,
         request: Arc<ProxyRequest>,
         is_hot: bool,
@@ -225,12 +233,11 @@ impl StripeSource {
     /// Whether to read the slice on this member. Two conditions must hold. First, the response's headers are stored here, because members
     /// that fetch headers from each other could deadlock. Second, the slice is stored here or is popular enough for a local copy
     /// (`is_hot`). A slice that is still being replicated does not count as stored, because readers cannot share that transfer.
-    async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
+    pub(super) async fn should_read_locally(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe_role else { return false };
-        let store = self.cache.store.uncounted();
-        let response = self.cache.look_up_in(&store, request, false).await.response;
-        response.and_then(|response| response.entry()?.sliced_body()).is_some_and(|body| {
-            self.fallback.is_version_of(&body) && (is_hot || store.has_slice(&body, index))
+        self.cache.local_sliced_body(request).await.is_some_and(|body| {
+            self.fallback.is_version_of(&body)
+                && (is_hot || self.cache.store.has_slice(&body, index))
         })
     }
 
@@ -239,18 +246,14 @@ impl StripeSource {
         request: &Arc<ProxyRequest>,
         response: OriginResponse,
     ) -> ProxyResponse {
-        let owner_status = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
-        let is_hit = owner_status
-            .and_then(|status| status.to_str().ok())
-            .is_some_and(|status| status.contains("; hit"));
-        let served = if is_hit { Served::Hit } else { Served::Miss };
+        let served = if is_hit_at_sender(&response) { Served::Hit } else { Served::Miss };
         let status = CacheStatus::forwarded(Forward::UriMiss);
         let result = CacheResult::new(status, served, Reason::OtherMember);
         ProxyResponse::pass_through(&self.cache.bodies, request, response, result)
     }
 
     /// Returns the body of `response` if it contains exactly `range` of the expected version.
-    fn extract_matching_body(
+    pub(super) fn extract_matching_body(
         &self,
         response: Option<ProxyResponse>,
         range: &Range<u64>,
@@ -276,6 +279,12 @@ impl StripeSource {
             _ => Err(SliceRefusal::Unavailable),
         }
     }
+}
+
+/// Whether the member that sent `response` had the bytes stored.
+pub(super) fn is_hit_at_sender(response: &OriginResponse) -> bool {
+    let status = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
+    status.and_then(|status| status.to_str().ok()).is_some_and(|status| status.contains("; hit"))
 }
 
 /// Builds the headers for a slice request from the client's headers. Drops the range, conditions and cache directives, which were already

@@ -1,4 +1,5 @@
 //! Clients that put a file together from ranges, on one node and across members. They repeat a range that fails, and check no digest.
+mod fleet;
 mod site;
 
 use std::ops::Range;

@@ -1,4 +1,5 @@
 //! [`Site`]: a hub with one file, and the proxies of its mirror. Their clock moves only while the threads of the caches rest.
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::ops::Range;
@@ -11,7 +12,7 @@ use data_encoding::HEXLOWER;
 use futures_util::future::BoxFuture;
 use futures_util::stream::once;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::request::Parts;
 use http::{Extensions, Method, Request, Response, StatusCode};
 use http_body::Frame;
@@ -44,7 +45,7 @@ pub(super) const LEN: usize = 2_200_000;
 /// The offset of the byte that a faulty hub changes.
 pub(super) const WRONG_AT: usize = 1_600_000;
 
-type Body = UnsyncBoxBody<Bytes, ProxyError>;
+pub(super) type Body = UnsyncBoxBody<Bytes, ProxyError>;
 
 /// Which responses with that byte are wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,18 @@ pub(super) enum Fault {
     Once,
     Always,
     ShortRanges,
+}
+
+/// What a member does when it is asked as the delegate of a slice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DelegateTrouble {
+    OlderRelease,
+    NotFound,
+    Silence,
+    /// Freezes in the middle of the body.
+    Stall,
+    /// Breaks off in the middle of the body.
+    Cut,
 }
 
 #[derive(Debug)]
@@ -72,6 +85,12 @@ pub(super) struct Site {
     pub(super) frozen: Mutex<Option<u64>>,
     /// The bytes of the hub's bodies.
     pub(super) sent: Mutex<usize>,
+    /// The bytes of the ranges that each member has sent to the others.
+    pub(super) passed_on: Mutex<BTreeMap<usize, u64>>,
+    /// The owners of the first slices. The other slices go round the members.
+    pub(super) owners: Mutex<Vec<usize>>,
+    pub(super) delegate_trouble: Mutex<Option<DelegateTrouble>>,
+    pub(super) delegate_requests: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
     folder: PathBuf,
     digest: String,
@@ -80,7 +99,7 @@ pub(super) struct Site {
     proxies: Mutex<Vec<Arc<Proxy>>>,
 }
 
-/// The cluster, for the member with this ID. Slices go round the members.
+/// The cluster, for the member with this ID.
 #[derive(Debug)]
 struct View(Arc<Site>, u64);
 
@@ -133,6 +152,10 @@ impl Site {
             lost_calls: watch::Sender::new(0),
             frozen: Mutex::default(),
             sent: Mutex::default(),
+            passed_on: Mutex::default(),
+            owners: Mutex::default(),
+            delegate_trouble: Mutex::default(),
+            delegate_requests: Mutex::default(),
             disks,
             folder: folder.to_owned(),
             route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
@@ -223,6 +246,44 @@ impl Site {
         head.map(|()| StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
     }
 
+    async fn answer_as_member(&self, at: usize, mut parts: Parts) -> Response<Body> {
+        let directives = parts.headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok());
+        let directives = directives.unwrap_or_default().to_owned();
+        let is_for_delegate = directives.contains("straightway-delegate");
+        *self.delegate_requests.lock() += usize::from(is_for_delegate);
+        let trouble = self.delegate_trouble.lock().filter(|_| is_for_delegate);
+        if trouble == Some(DelegateTrouble::OlderRelease) {
+            let unknown = directives.replace("delegate", "unknown");
+            parts.headers.insert(CACHE_CONTROL, unknown.try_into().expect("a field value"));
+        }
+        let (mut head, mut body) = self.answer(at, parts, false).await.into_parts();
+        if head.status != StatusCode::PARTIAL_CONTENT {
+            return Response::from_parts(head, body);
+        }
+        let len: u64 =
+            head.headers[CONTENT_LENGTH].to_str().expect("text").parse().expect("a length");
+        *self.passed_on.lock().entry(at).or_default() += len;
+        match trouble {
+            None | Some(DelegateTrouble::OlderRelease) => {}
+            Some(DelegateTrouble::NotFound) => head.status = StatusCode::NOT_FOUND,
+            Some(DelegateTrouble::Silence) => pending::<()>().await,
+            Some(DelegateTrouble::Stall | DelegateTrouble::Cut) => {
+                let bytes = body.collect().await.unwrap_or_default().to_bytes();
+                let half = Frame::data(bytes.slice(..bytes.len() / 2));
+                let rest = async move {
+                    // The server sends the first half only once the body has no more bytes ready.
+                    tokio::task::yield_now().await;
+                    if trouble == Some(DelegateTrouble::Stall) {
+                        pending::<()>().await;
+                    }
+                    Err(ProxyError::NotStored)
+                };
+                body = StreamBody::new(once(ready(Ok(half))).chain(once(rest))).boxed_unsync();
+            }
+        }
+        Response::from_parts(head, body)
+    }
+
     fn answer_as_hub(&self, request: &Parts) -> Response<Body> {
         let tag = format!("\"{}\"", self.digest);
         let mut head = Response::builder()
@@ -300,7 +361,7 @@ impl Site {
     ) -> Result<Response<Body>, Infallible> {
         let parts = request.into_parts().0;
         Ok(match member {
-            Some(at) => self.answer(at, parts, false).await,
+            Some(at) => self.answer_as_member(at, parts).await,
             None => self.answer_as_hub(&parts),
         })
     }
@@ -328,6 +389,7 @@ impl Membership for View {
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
         let index = usize::from_str_radix(key.rsplit('#').next()?, 16).unwrap_or(0);
+        let index = self.0.owners.lock().get(index).copied().unwrap_or(index);
         Some(self.0.members[index % self.0.members.len()].clone())
             .filter(|member| member.id != self.1)
     }

@@ -1,0 +1,112 @@
+//! [`DelegatePlan`]: evens out how many slices of a striped body each member sends to the others.
+//!
+//! Hashing gives some members far more slices of a short body than others. An owner's last slices beyond a cap each get a *delegate*, a
+//! member with few slices that passes them on. The last ones are chosen because all readers have usually begun by then.
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+
+/// With fewer members, a delegate would save its owner at most one transfer.
+pub(crate) const MIN_MEMBERS: usize = 4;
+
+/// One member's plan for a body that its clients have recently read while the body was unverified.
+#[derive(Debug)]
+pub(crate) struct DelegatePlan {
+    /// The ID of the delegate, by slice index. `None` stands for this member.
+    pub(crate) delegates: BTreeMap<u64, Option<u64>>,
+    /// The index of the first slice that this member owns.
+    pub(crate) first_owned_slice: Option<u64>,
+    /// Whether another member has asked this one as a delegate, which shows that a copy would have several readers.
+    pub(crate) has_remote_reader: AtomicBool,
+}
+
+impl DelegatePlan {
+    /// Plans from the ID of each slice's owner, which is `None` for this member. Ties go to the member whose first slice comes first, so
+    /// all members agree without knowing their own IDs. Only owners become delegates, because a member gets the head with its own slices.
+    pub(crate) fn new(owners: &[Option<u64>]) -> Self {
+        let mut shares: Vec<(Option<u64>, Vec<u64>)> = Vec::new();
+        for (index, owner) in (0..).zip(owners) {
+            match shares.iter_mut().find(|(member, _)| member == owner) {
+                Some((_, slices)) => slices.push(index),
+                None => shares.push((*owner, vec![index])),
+            }
+        }
+        let cap = max_share(owners.len(), shares.len());
+        let surplus: Vec<u64> =
+            shares.iter().flat_map(|(_, slices)| slices.iter().skip(cap)).copied().collect();
+        let mut delegates = BTreeMap::new();
+        for index in surplus {
+            if let Some((member, slices)) = shares.iter_mut().min_by_key(|(_, slices)| slices.len())
+            {
+                slices.push(index);
+                delegates.insert(index, *member);
+            }
+        }
+        let first_owned_slice = owners.iter().position(Option::is_none).map(|index| index as u64);
+        Self { delegates, first_owned_slice, has_remote_reader: false.into() }
+    }
+}
+
+/// The most slices that one member passes on. It is a quarter above the mean, because each delegated slice costs the space of a copy.
+fn max_share(slice_count: usize, owner_count: usize) -> usize {
+    if owner_count < MIN_MEMBERS {
+        return slice_count;
+    }
+    slice_count.div_ceil(owner_count).max(slice_count * 5 / (owner_count * 4))
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_testing::Random;
+
+    use super::*;
+
+    /// The member that passes on each slice, as the member `viewer` sees it.
+    fn senders(owners: &[u64], viewer: u64) -> Vec<u64> {
+        let view: Vec<_> = owners.iter().map(|id| (*id != viewer).then_some(*id)).collect();
+        let mut senders = owners.to_vec();
+        for (index, delegate) in DelegatePlan::new(&view).delegates {
+            senders[usize::try_from(index).unwrap()] = delegate.unwrap_or(viewer);
+        }
+        senders
+    }
+
+    #[test]
+    fn the_last_slices_of_a_large_share_go_to_the_least_loaded_owners() {
+        let ids = |names: &str| names.bytes().map(u64::from).collect::<Vec<_>>();
+        for (owners, expected) in [
+            ("", ""),
+            ("aaaaaabc", "aaaaaabc"),
+            ("abcdabcd", "abcdabcd"),
+            ("aaaaadcb", "aadcbdcb"),
+            ("abbcdaaa", "abbcdacd"),
+            ("aaaaaabbbbccccdd", "aaaaadbbbbccccdd"),
+        ] {
+            assert_eq!(senders(&ids(owners), b'a'.into()), ids(expected), "{owners}");
+        }
+        assert_eq!([8, 7].map(|owner_count| max_share(32, owner_count)), [5, 5]);
+    }
+
+    #[test]
+    fn all_members_agree_on_a_plan_within_the_cap() {
+        for seed in 0..500 {
+            let mut random = Random::new(seed);
+            let members = 1 + random.below(12);
+            let owners: Vec<_> = (0..random.below(80)).map(|_| random.below(members)).collect();
+            let owner_count = (0..members).filter(|member| owners.contains(member)).count();
+            let cap = max_share(owners.len(), owner_count);
+            let planned = senders(&owners, 0);
+            let share = |ids: &[u64], member: u64| ids.iter().filter(|id| **id == member).count();
+            for member in 0..members {
+                assert_eq!(senders(&owners, member), planned, "seed {seed}");
+                assert!(share(&planned, member) <= cap, "seed {seed}");
+            }
+            // No member both gives and takes, so copies cannot wait for each other.
+            for (owner, sender) in
+                owners.iter().zip(&planned).filter(|(owner, sender)| owner != sender)
+            {
+                assert!(share(&owners, *owner) > cap, "seed {seed}");
+                assert!((1..cap).contains(&share(&owners, *sender)), "seed {seed}");
+            }
+        }
+    }
+}

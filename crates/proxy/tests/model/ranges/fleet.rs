@@ -1,0 +1,153 @@
+//! A client at each member reads one cold file, of which one member owns far more than its share.
+use std::ops::Range;
+
+use futures_util::future::join_all;
+use http::Response;
+use http_body_util::BodyExt as _;
+use straightway_testing::Random;
+
+use super::finish_checks;
+use super::site::{Body, DelegateTrouble, Fault, LEN, Site};
+
+const SLICE: usize = 64 << 10;
+/// The owner of each slice. The surplus of member 0 includes the last slice and the wrong byte. Member 7 has to pass on slices before any
+/// range has reached its own.
+const OWNERS: [usize; 34] = [
+    0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 6, 1, 2, 3, 4, 5, 6, 1, 2, 3, 4, 5, 0, 0, 0, 6, 1, 2, 3, 4, 5, 6,
+    7, 0,
+];
+const WAYS: [Way; 3] = [Way::Whole, Way::Ranges, Way::S3Ranges];
+const TROUBLES: [DelegateTrouble; 5] = [
+    DelegateTrouble::OlderRelease,
+    DelegateTrouble::NotFound,
+    DelegateTrouble::Silence,
+    DelegateTrouble::Stall,
+    DelegateTrouble::Cut,
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Whole,
+    Ranges,
+    S3Ranges,
+}
+
+/// Reads the file at each of `members`, in step. Returns how many clients have completed it, and asserts that their bytes are right.
+async fn complete_reads(site: &Site, members: Range<usize>, way: Way) -> usize {
+    let step = match way {
+        Way::Whole => LEN,
+        Way::Ranges => SLICE,
+        // A member reads whole blocks of 256 KiB for an S3 client, so shorter ranges would move the same bytes several times.
+        Way::S3Ranges => 4 * SLICE,
+    };
+    let mut files = vec![Vec::new(); members.len()];
+    for start in (0..LEN).step_by(step) {
+        let range = (way != Way::Whole).then_some(start..LEN.min(start + step));
+        let requests = members.clone().map(|at| site.get(at, range.as_ref(), way == Way::S3Ranges));
+        let responses = join_all(requests).await;
+        join_all(files.iter_mut().zip(responses).map(|(file, response)| append(file, response)))
+            .await;
+    }
+    files.retain(|file| file.len() == LEN);
+    assert!(files.iter().all(|file| *file == site.file), "{way:?}");
+    files.len()
+}
+
+async fn append(file: &mut Vec<u8>, response: Response<Body>) {
+    if response.status().is_success()
+        && let Ok(body) = response.collect().await
+    {
+        file.extend_from_slice(&body.to_bytes());
+    }
+}
+
+async fn stored_bytes(site: &Site) -> usize {
+    join_all(site.disks.iter().map(|(cache, slices)| slices.stored_bytes(cache))).await.iter().sum()
+}
+
+fn assert_fetched_once(site: &Site) {
+    let sent = *site.sent.lock();
+    assert!(sent < LEN + SLICE / 2, "{sent}");
+}
+
+#[test]
+fn no_member_passes_on_more_than_one_and_a_half_copies() {
+    for way in WAYS {
+        Site::run(8, SLICE as u64, async |site| {
+            *site.owners.lock() = OWNERS.to_vec();
+            assert_eq!(complete_reads(site, 0..8, way).await, 8, "{way:?}");
+            finish_checks(site).await;
+            let passed_on = site.passed_on.lock().clone();
+            assert!(
+                passed_on.values().all(|bytes| *bytes <= LEN as u64 * 3 / 2),
+                "{way:?} {passed_on:?}"
+            );
+            assert_fetched_once(site);
+            if way != Way::Whole {
+                assert_eq!(site.hashed_files(), 1, "{way:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_lone_reader_and_readers_of_a_verified_file_cause_no_copy() {
+    Site::run(8, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        for members in [7..8, 0..8] {
+            assert_eq!(complete_reads(site, members.clone(), Way::Whole).await, members.len());
+            finish_checks(site).await;
+            assert_eq!(stored_bytes(site).await, LEN);
+            assert_eq!(site.hashed_files(), 1);
+        }
+    });
+}
+
+#[test]
+fn the_owner_stands_in_for_a_delegate_that_fails() {
+    for trouble in TROUBLES {
+        Site::run(8, SLICE as u64, async |site| {
+            *site.owners.lock() = OWNERS.to_vec();
+            *site.delegate_trouble.lock() = Some(trouble);
+            assert_eq!(complete_reads(site, 6..8, Way::Whole).await, 2, "{trouble:?}");
+            assert!(*site.delegate_requests.lock() > 0);
+            assert_fetched_once(site);
+        });
+    }
+}
+
+#[test]
+fn a_wrong_byte_in_a_delegated_slice_completes_no_download() {
+    for way in [Way::Whole, Way::S3Ranges] {
+        Site::run(8, SLICE as u64, async |site| {
+            *site.owners.lock() = OWNERS.to_vec();
+            *site.fault.lock() = Fault::Always;
+            assert_eq!(complete_reads(site, 5..8, way).await, 0, "{way:?}");
+            assert!(*site.delegate_requests.lock() > 0);
+        });
+    }
+}
+
+#[test]
+fn seeded_fleets_complete_only_right_files() {
+    for seed in 0..straightway_testing::rounds(3, 60) {
+        println!("seed {seed}");
+        let mut random = Random::new(seed);
+        Site::run(5, SLICE as u64, async |site| {
+            let skewed = (10..OWNERS.len()).map(|_| random.one_of(&[0, 0, 0, 0, 0, 1, 1, 2, 3, 4]));
+            *site.owners.lock() =
+                [0, 0, 0, 0, 0, 0, 1, 2, 3, 4].into_iter().chain(skewed).collect();
+            *site.delegate_trouble.lock() = random.one_in(2).then(|| random.one_of(&TROUBLES));
+            let way = random.one_of(&WAYS);
+            // A client that reads plain ranges checks the digest itself.
+            let is_faulty = way != Way::Ranges && random.one_in(3);
+            *site.fault.lock() = if is_faulty { Fault::Once } else { Fault::Never };
+            let completed = complete_reads(site, 0..5, way).await;
+            assert!(*site.delegate_requests.lock() > 0);
+            if !is_faulty {
+                assert_eq!(completed, 5);
+                assert_fetched_once(site);
+            }
+        });
+    }
+}
