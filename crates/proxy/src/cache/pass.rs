@@ -30,7 +30,9 @@ impl HttpCache {
         extensions: Extensions,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            if request.route.settings.cache && request.directives().only_if_cached {
+            if request.is_delegated
+                || request.route.settings.cache && request.directives().only_if_cached
+            {
                 return Err(ProxyError::NotStored);
             }
             let mut outgoing =

@@ -64,6 +64,7 @@ pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
 
 /// A request that has been matched to a route.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ProxyRequest {
     pub(crate) route: Arc<Route>,
     pub(crate) target: Target,
@@ -88,6 +89,8 @@ pub struct ProxyRequest {
     /// Whether this range request can skip hashing the body. Set if the request is part of a download during which a cluster member reads
     /// and verifies the whole body anyway.
     pub(crate) can_skip_hashing: bool,
+    /// Whether this request reads a delegate's copy of a slice. It fails instead of bypassing the cache, because the owner has the bytes.
+    pub(crate) is_delegated: bool,
     /// The mirror that handles a cache miss for this request. If `None`, a miss goes directly to the route's origins.
     origin: Option<Arc<dyn StepOrigin>>,
     /// Where the origin has last redirected this request.
@@ -162,6 +165,7 @@ impl ProxyRequest {
             stripe_role: stripe_role.flatten().unwrap_or_default(),
             needs_verified: false,
             can_skip_hashing: false,
+            is_delegated: false,
             origin: None,
             last_redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
@@ -239,6 +243,7 @@ impl ProxyRequest {
             stripe_role: StripeRole::None,
             needs_verified: false,
             can_skip_hashing: false,
+            is_delegated: false,
             origin: self.origin.clone(),
             last_redirect: LastRedirect::default(),
             upstream: OnceLock::new(),

@@ -275,7 +275,11 @@ impl DeliveryReader {
 
     /// Switches the reader to a new origin response at the current offset. Keeps the current source if that fails.
     async fn resume(&mut self, on_outage: OnOutage) -> Result<(), OriginError> {
-        if self.fallback.request.needs_verified || self.promised_verified && !self.has_digest {
+        let request = &self.fallback.request;
+        if request.needs_verified
+            || request.is_delegated
+            || self.promised_verified && !self.has_digest
+        {
             return Err(OriginError::Replaced);
         }
         let fallback = self.fallback.clone();

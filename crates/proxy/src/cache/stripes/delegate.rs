@@ -139,13 +139,14 @@ impl StripeSource {
     async fn copy_as_delegate(
         &self,
         plan: &DelegatePlan,
-        request: &Arc<ProxyRequest>,
+        request: &ProxyRequest,
         range: &Range<u64>,
     ) -> Option<(Delivery, bool)> {
         if !self.cache.prepare_copy(plan, request).await {
             return None;
         }
-        let response = Box::pin(self.cache.get(request, Extensions::new)).await;
+        let request = Arc::new(as_local_request(request));
+        let response = Box::pin(self.cache.get(&request, Extensions::new)).await;
         let response = response.ok_or_log("a delegated slice cannot be copied")?;
         let is_hit = response.result.served.is_from_cache();
         Some((self.extract_matching_body(Some(response), range).ok()?, is_hit))
@@ -210,9 +211,12 @@ impl HttpCache {
             && self.prepare_copy(&plan, request).await
     }
 
-    /// Returns whether this member has the head of the body, and the body is unverified. Without a head, a slice request would go to the
-    /// origin, so the member first gets the head by prefetching a slice that it owns.
+    /// Returns whether this member can store slices, has the head of the body, and the body is unverified. Without a head, a slice request
+    /// would go to the origin, so the member first gets the head by prefetching a slice that it owns.
     async fn prepare_copy(self: &Arc<Self>, plan: &DelegatePlan, request: &ProxyRequest) -> bool {
+        if self.store.is_stalled() {
+            return false;
+        }
         if let Some(body) = self.local_sliced_body(request).await {
             return !has_passed_check(&body);
         }
@@ -224,7 +228,10 @@ impl HttpCache {
         if self.origins.has_other_owner(&prefetch) {
             return false;
         }
-        drop(Box::pin(self.get(&Arc::new(prefetch), Extensions::new)).await);
+        let fetch_head = async move {
+            drop(Box::pin(self.get(&Arc::new(prefetch), Extensions::new)).await);
+        };
+        plan.head_fetch.get_or_init(|| fetch_head).await;
         self.local_sliced_body(request).await.is_some()
     }
 
@@ -254,12 +261,13 @@ fn has_passed_check(body: &SlicedBody) -> bool {
     body.head.headers().contains_key(VERIFIED_HEADER)
 }
 
-/// Returns a slice request as a reader on this member would make it, with the same credentials.
+/// Returns the request with which this member reads a slice as its delegate, with the same credentials.
 fn as_local_request(request: &ProxyRequest) -> ProxyRequest {
     let mut headers = request.headers.clone();
     headers.insert(CACHE_CONTROL, ACCEPT_ANY_AGE);
     let mut local_request = request.subrequest(Method::GET, headers);
     local_request.stripe_role = request.stripe_role;
     local_request.client.is_member = false;
+    local_request.is_delegated = true;
     local_request
 }

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
+use tokio::sync::OnceCell;
+
 /// With fewer members, a delegate would save its owner at most one transfer.
 pub(crate) const MIN_MEMBERS: usize = 4;
 
@@ -17,6 +19,8 @@ pub(crate) struct DelegatePlan {
     pub(crate) first_owned_slice: Option<u64>,
     /// Whether another member has asked this one as a delegate, which shows that a copy would have several readers.
     pub(crate) has_remote_reader: AtomicBool,
+    /// The one attempt to get the head. A member that cannot store it would otherwise ask the origin for each reader.
+    pub(crate) head_fetch: OnceCell<()>,
 }
 
 impl DelegatePlan {
@@ -42,7 +46,12 @@ impl DelegatePlan {
             }
         }
         let first_owned_slice = owners.iter().position(Option::is_none).map(|index| index as u64);
-        Self { delegates, first_owned_slice, has_remote_reader: false.into() }
+        Self {
+            delegates,
+            first_owned_slice,
+            has_remote_reader: false.into(),
+            head_fetch: OnceCell::new(),
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use http::Response;
 use http_body_util::BodyExt as _;
 use straightway_testing::Random;
 
-use super::finish_checks;
 use super::site::{Body, DelegateTrouble, Fault, LEN, Site};
+use super::{finish_checks, settle};
 
 const SLICE: usize = 64 << 10;
 /// The owner of each slice. The surplus of member 0 includes the last slice and the wrong byte. Member 7 has to pass on slices before any
@@ -16,6 +16,8 @@ const OWNERS: [usize; 34] = [
     0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 6, 1, 2, 3, 4, 5, 6, 1, 2, 3, 4, 5, 0, 0, 0, 6, 1, 2, 3, 4, 5, 6,
     7, 0,
 ];
+/// A slice of member 0 whose delegate is member 7.
+const DELEGATED_SLICE: usize = 22;
 const WAYS: [Way; 3] = [Way::Whole, Way::Ranges, Way::S3Ranges];
 const TROUBLES: [DelegateTrouble; 5] = [
     DelegateTrouble::OlderRelease,
@@ -59,6 +61,13 @@ async fn append(file: &mut Vec<u8>, response: Response<Body>) {
     {
         file.extend_from_slice(&body.to_bytes());
     }
+}
+
+async fn read_slice(site: &Site, at: usize, index: usize) {
+    let range = index * SLICE..LEN.min((index + 1) * SLICE);
+    let mut bytes = Vec::new();
+    append(&mut bytes, site.get(at, Some(&range), false).await).await;
+    assert!(bytes == site.file[range], "slice {index} at member {at}");
 }
 
 async fn stored_bytes(site: &Site) -> usize {
@@ -150,4 +159,21 @@ fn seeded_fleets_complete_only_right_files() {
             }
         });
     }
+}
+
+#[test]
+fn a_delegate_that_cannot_store_does_not_ask_the_origin() {
+    Site::run(8, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        *site.uncopyable_slice.lock() = Some(DELEGATED_SLICE);
+        for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (7, 32)] {
+            read_slice(site, at, index).await;
+        }
+        settle(site).await;
+        let sent = *site.sent.lock();
+        for at in 5..8 {
+            read_slice(site, at, DELEGATED_SLICE).await;
+        }
+        assert_eq!(*site.sent.lock(), sent);
+    });
 }

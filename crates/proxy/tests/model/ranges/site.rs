@@ -91,6 +91,8 @@ pub(super) struct Site {
     pub(super) owners: Mutex<Vec<usize>>,
     pub(super) delegate_trouble: Mutex<Option<DelegateTrouble>>,
     pub(super) delegate_requests: Mutex<usize>,
+    /// No member can store a copy of this slice.
+    pub(super) uncopyable_slice: Mutex<Option<usize>>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
     folder: PathBuf,
     digest: String,
@@ -156,6 +158,7 @@ impl Site {
             owners: Mutex::default(),
             delegate_trouble: Mutex::default(),
             delegate_requests: Mutex::default(),
+            uncopyable_slice: Mutex::default(),
             disks,
             folder: folder.to_owned(),
             route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
@@ -256,6 +259,10 @@ impl Site {
             let unknown = directives.replace("delegate", "unknown");
             parts.headers.insert(CACHE_CONTROL, unknown.try_into().expect("a field value"));
         }
+        let role = parts.headers.get("x-forwarded-stripe").and_then(|value| value.to_str().ok());
+        let role = role.unwrap_or_default().to_owned();
+        let slice = role.split_once('=').and_then(|(_, index)| index.parse::<usize>().ok());
+        let is_owner = slice.is_some_and(|index| self.owners.lock().get(index) == Some(&at));
         let (mut head, mut body) = self.answer(at, parts, false).await.into_parts();
         if head.status != StatusCode::PARTIAL_CONTENT {
             return Response::from_parts(head, body);
@@ -263,6 +270,9 @@ impl Site {
         let len: u64 =
             head.headers[CONTENT_LENGTH].to_str().expect("text").parse().expect("a length");
         *self.passed_on.lock().entry(at).or_default() += len;
+        if is_owner && slice == *self.uncopyable_slice.lock() {
+            head.headers.insert(CACHE_CONTROL, "no-store".try_into().expect("a field value"));
+        }
         match trouble {
             None | Some(DelegateTrouble::OlderRelease) => {}
             Some(DelegateTrouble::NotFound) => head.status = StatusCode::NOT_FOUND,
