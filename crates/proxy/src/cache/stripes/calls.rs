@@ -39,6 +39,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member waits for slices that are being stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a delegate waits for its copies to arrive. It is short because a client's last range waits only briefly for the verdict.
+const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// Maximum number of slice checksums per reply, since each may need a disk read. Slices that were stored in the same millisecond are always
@@ -229,9 +231,10 @@ impl HttpCache {
     ) -> Result<CallAnswer, StoreError> {
         let store = &self.store;
         // A delegate's copy ends just after the owner's slice. If the digest check missed it, the body would be read and hashed again.
-        let include_arriving = call.is_warming()
-            || call.stripe_role == StripeRole::Checksums && self.is_recent_delegate(call);
-        drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, include_arriving)).await);
+        if call.stripe_role == StripeRole::Checksums && self.is_recent_delegate(call) {
+            drop(timeout(COPY_TIMEOUT, self.wait_for_slice_requests(&body)).await);
+        }
+        drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
         let held_slices = store.held_slices(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held_slices);
@@ -311,6 +314,12 @@ impl HttpCache {
             tokio::task::yield_now().await;
         }
         Some(checksum.take())
+    }
+
+    /// Waits until each requested slice has been received or has failed.
+    async fn wait_for_slice_requests(&self, body: &SlicedBody) {
+        let Some(fill) = self.bodies.fills.find(body.slices.body_id).await else { return };
+        fill.wait_until(|state| (state.schedule.running_requests() == 0).then_some(())).await;
     }
 
     /// Waits until all fully received slices are stored. If `include_arriving` is true, also waits for slices still being received.

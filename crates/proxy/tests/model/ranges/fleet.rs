@@ -1,7 +1,7 @@
 //! A client at each member reads one cold file, of which one member owns far more than its share.
 use std::ops::Range;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use http::Response;
 use http_body_util::BodyExt as _;
 use straightway_testing::Random;
@@ -175,5 +175,27 @@ fn a_delegate_that_cannot_store_does_not_ask_the_origin() {
             read_slice(site, at, DELEGATED_SLICE).await;
         }
         assert_eq!(*site.sent.lock(), sent);
+    });
+}
+
+#[test]
+fn the_check_covers_a_copy_that_is_only_requested() {
+    Site::run(8, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        for index in (0..OWNERS.len()).filter(|index| *index != DELEGATED_SLICE) {
+            read_slice(site, 7, index).await;
+        }
+        *site.late_slice.lock() = Some(DELEGATED_SLICE);
+        let read_at_owner = async {
+            while site.late_slice.lock().is_some() {
+                tokio::task::yield_now().await;
+            }
+            read_slice(site, 0, DELEGATED_SLICE).await;
+            // This range wakes the paused check of member 7.
+            read_slice(site, 7, 32).await;
+        };
+        Box::pin(join(read_slice(site, 6, DELEGATED_SLICE), read_at_owner)).await;
+        finish_checks(site).await;
+        assert_eq!(site.hashed_files(), 1);
     });
 }

@@ -93,6 +93,8 @@ pub(super) struct Site {
     pub(super) delegate_requests: Mutex<usize>,
     /// No member can store a copy of this slice.
     pub(super) uncopyable_slice: Mutex<Option<usize>>,
+    /// The owner's next answer with this slice comes half a second late.
+    pub(super) late_slice: Mutex<Option<usize>>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
     folder: PathBuf,
     digest: String,
@@ -159,6 +161,7 @@ impl Site {
             delegate_trouble: Mutex::default(),
             delegate_requests: Mutex::default(),
             uncopyable_slice: Mutex::default(),
+            late_slice: Mutex::default(),
             disks,
             folder: folder.to_owned(),
             route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
@@ -272,6 +275,12 @@ impl Site {
         *self.passed_on.lock().entry(at).or_default() += len;
         if is_owner && slice == *self.uncopyable_slice.lock() {
             head.headers.insert(CACHE_CONTROL, "no-store".try_into().expect("a field value"));
+        }
+        let is_late =
+            is_owner && self.late_slice.lock().take_if(|late| Some(*late) == slice).is_some();
+        if is_late {
+            // Pause: it models a slow link on the clock of the test.
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         match trouble {
             None | Some(DelegateTrouble::OlderRelease) => {}
