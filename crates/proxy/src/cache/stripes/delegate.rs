@@ -49,6 +49,10 @@ impl StripeSource {
         request: &Arc<ProxyRequest>,
         range: &Range<u64>,
     ) -> Option<Delivery> {
+        // A copy may be older than the owner's slice, which would then pass the check without being hashed.
+        if self.is_digest_check {
+            return None;
+        }
         let slice_len = self.stripes.slice_len;
         let plan = self.delegate_plan(request).await?;
         let delegate = *plan.delegates.get(&(range.start / slice_len))?;
@@ -57,10 +61,8 @@ impl StripeSource {
         {
             return None;
         }
-        // A digest check lists the unverified slices before it reads, so a copy that it caused would need a second check.
-        let may_copy = !self.is_read_only
-            && !self.is_digest_check
-            && range.end - range.start > SHORT_RANGE_BYTES.min(slice_len / 2);
+        let may_copy =
+            !self.is_read_only && range.end - range.start > SHORT_RANGE_BYTES.min(slice_len / 2);
         let (slice, is_hit) = match delegate {
             Some(member) => self.ask_delegate(member, request, range, may_copy).await?,
             None if may_copy && plan.has_remote_reader.load(Relaxed) => {

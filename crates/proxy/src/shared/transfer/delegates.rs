@@ -2,6 +2,7 @@
 //!
 //! Hashing gives some members far more slices of a short body than others. An owner's last slices beyond a cap each get a *delegate*, a
 //! member with few slices that passes them on. The last ones are chosen because all readers have usually begun by then.
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 
@@ -24,7 +25,7 @@ pub(crate) struct DelegatePlan {
 }
 
 impl DelegatePlan {
-    /// Plans from the ID of each slice's owner, which is `None` for this member. Ties go to the member whose first slice comes first, so
+    /// Plans from the ID of each slice's owner, which is `None` for this member. Ties depend only on the order and size of the shares, so
     /// all members agree without knowing their own IDs. Only owners become delegates, because a member gets the head with its own slices.
     pub(crate) fn new(owners: &[Option<u64>]) -> Self {
         let mut shares: Vec<(Option<u64>, Vec<u64>)> = Vec::new();
@@ -35,8 +36,16 @@ impl DelegatePlan {
             }
         }
         let cap = max_share(owners.len(), shares.len());
-        let surplus: Vec<u64> =
-            shares.iter().flat_map(|(_, slices)| slices.iter().skip(cap)).copied().collect();
+        // An owner also sends each surplus slice to its delegate and to the digest check. The largest owners therefore give up one more
+        // slice, as far as rounding leaves room at the others.
+        let spare_slots = cap * shares.len() - owners.len();
+        shares.sort_by_key(|(_, slices)| Reverse(slices.len()));
+        let mut surplus: Vec<u64> = Vec::new();
+        for (rank, (_, slices)) in shares.iter().enumerate() {
+            if slices.len() > cap {
+                surplus.extend_from_slice(&slices[cap - usize::from(rank < spare_slots)..]);
+            }
+        }
         let mut delegates = BTreeMap::new();
         for index in surplus {
             if let Some((member, slices)) = shares.iter_mut().min_by_key(|(_, slices)| slices.len())
@@ -55,12 +64,12 @@ impl DelegatePlan {
     }
 }
 
-/// The most slices that one member passes on. It is a quarter above the mean, because each delegated slice costs the space of a copy.
+/// The most slices that one member passes on.
 fn max_share(slice_count: usize, owner_count: usize) -> usize {
     if owner_count < MIN_MEMBERS {
         return slice_count;
     }
-    slice_count.div_ceil(owner_count).max(slice_count * 5 / (owner_count * 4))
+    slice_count.div_ceil(owner_count)
 }
 
 #[cfg(test)]
@@ -88,11 +97,23 @@ mod tests {
             ("abcdabcd", "abcdabcd"),
             ("aaaaadcb", "aadcbdcb"),
             ("abbcdaaa", "abbcdacd"),
-            ("aaaaaabbbbccccdd", "aaaaadbbbbccccdd"),
+            ("aaaaaabbbbccccdd", "aaaaddbbbbccccdd"),
         ] {
             assert_eq!(senders(&ids(owners), b'a'.into()), ids(expected), "{owners}");
         }
-        assert_eq!([8, 7].map(|owner_count| max_share(32, owner_count)), [5, 5]);
+    }
+
+    #[test]
+    fn an_owner_of_up_to_11_of_32_slices_sends_at_most_46() {
+        for other_owners in [6, 7] {
+            for share in 4..=11 {
+                let mut owners = vec![0; share];
+                owners.extend((1..=other_owners).cycle().take(32 - share));
+                let served = senders(&owners, 0).iter().filter(|id| **id == 0).count();
+                let transfers = 7 * served + share.saturating_sub(served) + share;
+                assert!(transfers <= 46, "{owners:?}");
+            }
+        }
     }
 
     #[test]

@@ -199,3 +199,14 @@ fn the_check_covers_a_copy_that_is_only_requested() {
         assert_eq!(site.hashed_files(), 1);
     });
 }
+
+#[test]
+fn the_check_asks_no_delegate() {
+    Site::run(8, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        assert_eq!(complete_reads(site, 6..7, Way::Ranges).await, 1);
+        finish_checks(site).await;
+        assert_eq!(site.hashed_files(), 1);
+        assert_eq!(*site.copy_lookups.lock(), 0);
+    });
+}

@@ -95,6 +95,8 @@ pub(super) struct Site {
     pub(super) uncopyable_slice: Mutex<Option<usize>>,
     /// The owner's next answer with this slice comes half a second late.
     pub(super) late_slice: Mutex<Option<usize>>,
+    /// The internal reads of a slice that the asked member does not own and may not copy.
+    pub(super) copy_lookups: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
     folder: PathBuf,
     digest: String,
@@ -162,6 +164,7 @@ impl Site {
             delegate_requests: Mutex::default(),
             uncopyable_slice: Mutex::default(),
             late_slice: Mutex::default(),
+            copy_lookups: Mutex::default(),
             disks,
             folder: folder.to_owned(),
             route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
@@ -266,6 +269,8 @@ impl Site {
         let role = role.unwrap_or_default().to_owned();
         let slice = role.split_once('=').and_then(|(_, index)| index.parse::<usize>().ok());
         let is_owner = slice.is_some_and(|index| self.owners.lock().get(index) == Some(&at));
+        *self.copy_lookups.lock() +=
+            usize::from(role.starts_with("fill=") && !is_owner && !is_for_delegate);
         let (mut head, mut body) = self.answer(at, parts, false).await.into_parts();
         if head.status != StatusCode::PARTIAL_CONTENT {
             return Response::from_parts(head, body);
