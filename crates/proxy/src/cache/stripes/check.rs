@@ -117,6 +117,7 @@ impl ReaderCheck {
             return None;
         }
         let read = VerifiedRead::begin(&self.source).await?;
+        self.source.is_known_verified.store(true, Relaxed);
         self.hasher = None;
         self.progress.send_modify(|state| state.whole_readers -= 1);
         Some(read)
@@ -274,6 +275,7 @@ impl CheckTask {
             fallback,
             takes_mapped: false,
             is_digest_check: true,
+            is_known_verified: false.into(),
             has_fetched: false.into(),
             has_copied: false.into(),
             ..*reader_source

@@ -78,13 +78,14 @@ impl StripeSource {
     /// Returns the body's plan, if it has one. Makes or renews the plan while the body is unverified.
     async fn delegate_plan(&self, request: &ProxyRequest) -> Option<Arc<DelegatePlan>> {
         let cache = &self.cache;
+        if request.needs_verified || self.is_known_verified.load(Relaxed) {
+            return cache
+                .plan_younger_than(request, PLAN_LIFETIME)
+                .filter(|_| self.may_use_delegates(request));
+        }
         let members = cache.origins.members_for(request)?;
         let slice_count = self.stripes.len.div_ceil(self.stripes.slice_len);
-        if slice_count > MAX_PLANNED_SLICES
-            || !self.fallback.head.headers().contains_key(DIGEST_HEADER)
-            || request.is_warming()
-            || cache.bodies.may_ask_holders(request)
-        {
+        if slice_count > MAX_PLANNED_SLICES || !self.may_use_delegates(request) {
             return None;
         }
         if let Some(plan) = cache.plan_younger_than(request, PLAN_RENEWAL_INTERVAL) {
@@ -102,6 +103,12 @@ impl StripeSource {
         let plan = Arc::new(DelegatePlan::new(&owners));
         cache.delegate_plans.insert(request.key(), plan.clone());
         Some(plan)
+    }
+
+    fn may_use_delegates(&self, request: &ProxyRequest) -> bool {
+        self.fallback.head.headers().contains_key(DIGEST_HEADER)
+            && !request.is_warming()
+            && !self.cache.bodies.may_ask_holders(request)
     }
 
     /// Returns the bytes of `range` from another member, and whether they were a hit there.

@@ -113,6 +113,7 @@ impl StripeReader {
             is_read_only,
             takes_mapped,
             is_digest_check: false,
+            is_known_verified: false.into(),
             has_fetched: false.into(),
             has_copied: false.into(),
         });

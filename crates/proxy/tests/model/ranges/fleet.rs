@@ -210,3 +210,15 @@ fn the_check_asks_no_delegate() {
         assert_eq!(*site.copy_lookups.lock(), 0);
     });
 }
+
+#[test]
+fn a_member_without_slices_asks_no_delegate_for_a_verified_file() {
+    Site::run(9, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        assert_eq!(complete_reads(site, 7..8, Way::Whole).await, 1);
+        finish_checks(site).await;
+        *site.delegate_requests.lock() = 0;
+        assert_eq!(complete_reads(site, 8..9, Way::Whole).await, 1);
+        assert_eq!(*site.delegate_requests.lock(), 0);
+    });
+}
