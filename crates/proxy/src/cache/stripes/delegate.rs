@@ -101,6 +101,9 @@ impl StripeSource {
             .map(|index| members.owner_id(&request.slice_owner_key(index)))
             .collect();
         let plan = Arc::new(DelegatePlan::new(&owners));
+        if let Some(previous) = cache.plan_younger_than(request, PLAN_LIFETIME) {
+            plan.has_remote_reader.store(previous.has_remote_reader.load(Relaxed), Relaxed);
+        }
         cache.delegate_plans.insert(request.key(), plan.clone());
         Some(plan)
     }

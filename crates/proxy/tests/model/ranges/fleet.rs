@@ -1,5 +1,6 @@
 //! A client at each member reads one cold file, of which one member owns far more than its share.
 use std::ops::Range;
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use http::Response;
@@ -220,5 +221,20 @@ fn a_member_without_slices_asks_no_delegate_for_a_verified_file() {
         *site.delegate_requests.lock() = 0;
         assert_eq!(complete_reads(site, 8..9, Way::Whole).await, 1);
         assert_eq!(*site.delegate_requests.lock(), 0);
+    });
+}
+
+#[test]
+fn a_renewed_plan_remembers_the_other_readers() {
+    Site::run(8, SLICE as u64, async |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        read_slice(site, 7, 0).await;
+        read_slice(site, 6, DELEGATED_SLICE).await;
+        // Pause: it moves the clock of the test past the renewal.
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        read_slice(site, 7, DELEGATED_SLICE + 1).await;
+        settle(site).await;
+        let (cache, slices) = &site.disks[7];
+        assert!(slices.lose(cache, 1 << (DELEGATED_SLICE + 1)).await, "the delegate has no copy");
     });
 }
