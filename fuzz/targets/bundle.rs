@@ -2,13 +2,15 @@
 #![no_main]
 use libfuzzer_sys::fuzz_target;
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImageParts, ImportMode, LayoutWriter, LeftOut, MAX_DOCUMENT_BYTES,
+    AbsentBlobs, BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImageParts,
+    ImportMode, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
-use straightway_mirrors::record::{ArtifactRecord, PageEdit, RecordKind};
+use straightway_mirrors::record::{ArtifactRecord, PageMergeMode, RecordKind};
 
 fn read(mut archive: &[u8]) -> Result<Option<BundleContents>, BundleError> {
     let mut reader = BundleReader::new(ImportMode::Artifacts);
-    let mut take = |len: u64| archive.split_off(..len.min(archive.len() as u64) as usize).unwrap().to_vec();
+    let mut take =
+        |len: u64| archive.split_off(..len.min(archive.len() as u64) as usize).unwrap().to_vec();
     loop {
         assert!(reader.wanted() as u64 <= MAX_DOCUMENT_BYTES);
         match reader.feed(take(reader.wanted() as u64))? {
@@ -24,12 +26,18 @@ fn around(document: &[u8]) -> Result<BundleContents, BundleError> {
     let mut layout = LayoutWriter::default();
     if let Ok(mut artifact) = serde_json::from_slice::<ArtifactRecord>(document) {
         for file in &mut artifact.files {
-            file.blob = Some(BundleBlob::of(file.name.as_bytes()).hex).filter(|_| file.size % 2 == 0);
+            file.blob =
+                Some(BundleBlob::of(file.name.as_bytes()).hex).filter(|_| file.size % 2 == 0);
         }
         layout.add_artifact(artifact)?;
     } else {
         let root = layout.add_document(document.to_vec());
-        layout.add_image("a/b:1".into(), ImageParts::read(&root.hex, document)?.media_type, &root, &LeftOut::default());
+        layout.add_image(
+            "a/b:1".into(),
+            ImageParts::read(&root.hex, document)?.media_type,
+            &root,
+            &AbsentBlobs::default(),
+        );
     }
     layout.finish()
 }
@@ -40,13 +48,20 @@ fn check(artifact: &ArtifactRecord, page: &[u8]) {
         assert!(format!("/{path}").parse::<http::Uri>().is_ok());
         assert!(!path.contains(['?', '#']) && !path.starts_with("-/"), "{path}");
         assert!(path.split('/').all(|segment| !matches!(segment, "" | "." | "..")), "{path}");
-        assert!(artifact.kind == RecordKind::PyPi || path.starts_with(&format!("{}/", artifact.repository)));
+        assert!(
+            artifact.kind == RecordKind::PyPi
+                || path.starts_with(&format!("{}/", artifact.repository))
+        );
     }
     let rules = artifact.kind.rules();
-    let Some(mut made) = rules.list_path(artifact).and_then(|path| rules.page(&artifact.repository, &path)) else { return };
+    let Some(mut made) =
+        rules.list_path(artifact).and_then(|path| rules.page(&artifact.repository, &path))
+    else {
+        return;
+    };
     made.read(page, "/");
     for file in &artifact.files {
-        made.add(artifact, file, artifact.path_of(file), &["latest"], PageEdit::Overrule);
+        made.add(artifact, file, artifact.path_of(file), &["latest"], PageMergeMode::Override);
     }
     assert!(serde_json::from_str::<serde_json::Value>(made.write("+json").unwrap().body()).is_ok());
 }

@@ -24,7 +24,7 @@ fn filtered(
 ) -> Option<Vec<u8>> {
     // The entries of a list keep their Xet hash above this size.
     let xet_from = (rewrite == HIDE_XET).then_some(9);
-    let rewriter = Rewriter::new(rewrite, media_type, Box::new(map)).sparing_above(xet_from);
+    let rewriter = Rewriter::new(rewrite, media_type, Box::new(map)).skip_files_above(xet_from);
     let mut filter = DocumentFilter::new(is_gzip, Some(rewriter));
     let mut out = Vec::new();
     for mut piece in bytes.chunks(step) {

@@ -7,8 +7,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
-    Client, Entry, GitPost, HubRepository, HubRequest, LfsBatch, LfsLinks, LfsObject, ListSearch,
-    ListedFile, Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
+    Client, GitPost, HubRepository, HubRequest, IndexEntry, LfsBatch, LfsBatchResponse, LfsObject,
+    ListedFile, ListingScanner, Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
 };
 
 const HEADERS: [&str; 8] = [
@@ -26,8 +26,8 @@ const ORIGINS: [Origin<'_>; 2] = [
     Origin { host: "index.example", path: "/a/+simple/" },
 ];
 
-fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> Entry {
-    let mut entry = Entry::default();
+fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> IndexEntry {
+    let mut entry = IndexEntry::default();
     for mut lookup in preset.lookups(path, &format!("/{path}")) {
         document.chunks(step).for_each(|piece| lookup.search.feed(piece));
         lookup.search.finish(&mut entry);
@@ -40,11 +40,11 @@ fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
     let request = request.clone().with_body(document).unwrap_or(request);
     let repository = &request.repository;
     let commit = "0".repeat(40);
-    drop(ListedFile::all_in(document));
+    drop(ListedFile::parse_page(document));
     HubRepository::commit_in(document, &request.revision);
     let list = format!("{}/tree/{commit}?", repository.api_path());
     assert!(repository.next_page(&commit, head).is_none_or(|next| next.starts_with(&list)));
-    let mut search = ListSearch::new(&request, &commit);
+    let mut search = ListingScanner::new(&request, &commit);
     if search.feed(document).is_ok() {
         let answer = search.finish().into_body();
         assert!(answer.is_empty() || serde_json::from_str::<Value>(&answer).is_ok());
@@ -91,18 +91,18 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
         assert_eq!(GitPost::of(&LfsBatch::path(repository)), Some(GitPost::Batch(repository)));
     }
     let object = LfsObject::of(client.path);
-    let links = LfsLinks::of(document);
+    let links = LfsBatchResponse::of(document);
     if let Some(((_, object), links)) = object.as_ref().zip(links.as_ref())
         && let Err(status) = links.link(&object.oid)
     {
         assert!(status.as_u16() >= 400);
     }
-    let of_path = object.map(|(_, object)| LfsBatch::of_object(object));
-    for batch in of_path.into_iter().chain(LfsBatch::of_download(document)) {
+    let of_path = object.map(|(_, object)| LfsBatch::for_object(object));
+    for batch in of_path.into_iter().chain(LfsBatch::parse_download(document)) {
         // The service must not read an upload in the batch that the node sends on.
-        assert!(LfsBatch::of_download(batch.to_json().as_bytes()).is_some());
+        assert!(LfsBatch::parse_download(batch.to_json().as_bytes()).is_some());
         let login = client.authorization.and_then(|value| value.to_str().ok());
-        let answer = batch.answer(links.as_ref(), false, ("a/b", login));
+        let answer = batch.build_response(links.as_ref(), false, ("a/b", login));
         let answer: Value = serde_json::from_str(&answer).unwrap();
         let objects = answer["objects"].as_array().unwrap();
         assert_eq!(objects.len(), batch.count());
@@ -113,15 +113,15 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
             hrefs
                 .all(|href| LfsObject::of(href).is_some_and(|(repository, _)| repository == "a/b"))
         );
-        let answer = batch.answer(links.as_ref(), true, (client.target, login));
+        let answer = batch.build_response(links.as_ref(), true, (client.target, login));
         assert!(serde_json::from_str::<Value>(&answer).is_ok());
     }
 }
 
 /// Searches the document as each kind of index that a client may have got.
-fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [Entry; 3] {
+fn search_in(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> [IndexEntry; 3] {
     ["InRelease", "Packages", "Packages.gz"].map(|index| {
-        let mut entry = Entry::default();
+        let mut entry = IndexEntry::default();
         if let Some(mut search) = preset.search_in(index, path, &format!("/{path}")) {
             document.chunks(step).for_each(|piece| search.feed(piece));
             search.finish(&mut entry);

@@ -61,7 +61,8 @@ impl Write for Wire<'_> {
 }
 
 fn theirs(bytes: &[u8]) -> Vec<Seen> {
-    let config = WebSocketConfig::default().max_message_size(Some(LIMIT)).max_frame_size(Some(LIMIT));
+    let config =
+        WebSocketConfig::default().max_message_size(Some(LIMIT)).max_frame_size(Some(LIMIT));
     let mut socket = WebSocket::from_raw_socket(Wire(bytes), TheirRole::Server, Some(config));
     let mut seen = Vec::new();
     while let Ok(message) = socket.read() {

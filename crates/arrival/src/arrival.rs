@@ -44,31 +44,31 @@ struct Progress {
     /// The newest pieces of the body, each with its offset.
     recent_chunks: VecDeque<(u64, Bytes)>,
     arrived_bytes: u64,
-    end: Option<End>,
+    end: Option<BodyEnd>,
     /// Whether the store has the body.
     is_stored: bool,
     /// Whether the store stopped accepting the body before all of it was written.
     has_store_failed: bool,
     /// Read access to the part of the body that is already in the store.
     partial_copy: Option<Arc<dyn Written>>,
-    readers: BTreeMap<u64, Waiting>,
+    readers: BTreeMap<u64, ReaderState>,
     next_reader_id: u64,
-    /// The number of live [`KeptBytes`] guards. While there are any, buffered bytes are not trimmed from memory as they reach the store.
+    /// The number of live [`MemoryRetentionGuard`] guards. While there are any, buffered bytes are not trimmed from memory as they reach the store.
     guard_count: usize,
 }
 
 /// How the body ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    Whole,
-    Broken,
+enum BodyEnd {
+    Complete,
+    Failed,
     /// The transfer stopped early, so readers must get the remaining bytes from another source.
-    Left,
+    Abandoned,
 }
 
 /// A reader's offset and waker, which the writer uses to apply backpressure and to announce new bytes.
 #[derive(Debug, Default)]
-struct Waiting {
+struct ReaderState {
     offset: u64,
     waker: Option<Waker>,
     /// Whether the download no longer waits for this slow reader. Set by [`Reader::overtake`].
@@ -125,7 +125,7 @@ impl Progress {
     /// Whether the body was stored. `None` until that is known.
     fn outcome(&self) -> Option<bool> {
         let has_stopped =
-            self.has_store_failed || matches!(self.end, Some(End::Broken | End::Left));
+            self.has_store_failed || matches!(self.end, Some(BodyEnd::Failed | BodyEnd::Abandoned));
         (self.is_stored || has_stopped).then_some(self.is_stored)
     }
 }
@@ -181,7 +181,7 @@ impl Arrival {
         let mut progress = self.progress.lock();
         let id = progress.next_reader_id;
         progress.next_reader_id += 1;
-        progress.readers.insert(id, Waiting { offset: start, ..Waiting::default() });
+        progress.readers.insert(id, ReaderState { offset: start, ..ReaderState::default() });
         drop(progress);
         Reader {
             arrival: self.clone(),
@@ -195,18 +195,19 @@ impl Arrival {
 
     /// Returns the whole body if it is complete and buffered as a single chunk, so that the caller needs no [`Reader`].
     #[doc(hidden)]
-    pub fn whole(&self) -> Option<Bytes> {
+    pub fn complete_body(&self) -> Option<Bytes> {
         let progress = self.progress.lock();
-        let is_single_chunk = progress.end == Some(End::Whole) && progress.recent_chunks.len() == 1;
+        let is_single_chunk =
+            progress.end == Some(BodyEnd::Complete) && progress.recent_chunks.len() == 1;
         progress.piece_at(0).filter(|_| is_single_chunk)
     }
 
     /// Returns a guard that keeps the buffered bytes and all future bytes in memory, for a reader that is created later. The caller must
     /// limit the body's length, because this buffer is unbounded.
     #[doc(hidden)]
-    pub fn keep(self: &Arc<Self>) -> KeptBytes {
+    pub fn keep(self: &Arc<Self>) -> MemoryRetentionGuard {
         self.progress.lock().guard_count += 1;
-        KeptBytes(self.clone())
+        MemoryRetentionGuard(self.clone())
     }
 
     /// Passes the next bytes to the readers.
@@ -256,10 +257,10 @@ impl Arrival {
         if let Some(last_chunk) = last_chunk {
             self.publish(last_chunk);
         }
-        self.end(End::Whole);
+        self.end(BodyEnd::Complete);
     }
 
-    fn end(&self, end: End) {
+    fn end(&self, end: BodyEnd) {
         let mut progress = self.progress.lock();
         progress.end.get_or_insert(end);
         wake(progress);
@@ -280,17 +281,17 @@ impl Arrival {
 /// neither the upstream nor the readers.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct KeptBytes(Arc<Arrival>);
+pub struct MemoryRetentionGuard(Arc<Arrival>);
 
-impl KeptBytes {
+impl MemoryRetentionGuard {
     /// Whether the body is complete, and all of it is in memory.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_fully_buffered(&self) -> bool {
         let progress = self.0.progress.lock();
-        progress.end == Some(End::Whole) && progress.start() == 0
+        progress.end == Some(BodyEnd::Complete) && progress.start() == 0
     }
 }
 
-impl Drop for KeptBytes {
+impl Drop for MemoryRetentionGuard {
     fn drop(&mut self) {
         let mut progress = self.0.progress.lock();
         progress.guard_count -= 1;
@@ -325,13 +326,13 @@ impl Publisher {
     /// `is_stored` says whether the store already has the body.
     pub fn leave(&self, is_stored: bool) {
         self.0.progress.lock().is_stored |= is_stored;
-        self.0.end(End::Left);
+        self.0.end(BodyEnd::Abandoned);
     }
 }
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        self.0.end(End::Broken);
+        self.0.end(BodyEnd::Failed);
     }
 }
 
@@ -397,7 +398,7 @@ impl Reader {
     pub fn stay(&mut self) -> bool {
         let progress = self.arrival.progress.lock();
         self.may_use_partial_copy =
-            progress.end.map_or(progress.has_store_failed, |end| end == End::Whole);
+            progress.end.map_or(progress.has_store_failed, |end| end == BodyEnd::Complete);
         self.may_use_partial_copy
     }
 
@@ -464,9 +465,9 @@ impl Reader {
                 drop(progress);
                 Poll::Ready(self.take(chunk))
             }
-            (None, Some(End::Whole)) => Poll::Ready(Next::End),
-            (None, Some(End::Broken)) => Poll::Ready(Next::Broken),
-            (None, Some(End::Left)) => Poll::Ready(Next::Elsewhere),
+            (None, Some(BodyEnd::Complete)) => Poll::Ready(Next::End),
+            (None, Some(BodyEnd::Failed)) => Poll::Ready(Next::Broken),
+            (None, Some(BodyEnd::Abandoned)) => Poll::Ready(Next::Elsewhere),
             (None, None) => Poll::Pending,
         }
     }

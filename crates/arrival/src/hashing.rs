@@ -8,7 +8,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Number of bytes that a background thread hashes in one batch. For shorter input, switching threads would cost more than hashing.
 const BATCH_BYTES: usize = 256 * 1024;
-const LONG_BATCH_BYTES: usize = 2 << 20;
+const LARGE_BATCH_BYTES: usize = 2 << 20;
 /// Each chunk counts as at least this many bytes towards the batch size, because even a tiny chunk may keep a whole read buffer allocated.
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
@@ -49,19 +49,19 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     /// Raises the batch size to 2 MiB, which means fewer thread switches but more memory per hasher. Use this only where the number of
     /// hashers does not grow with the number of clients.
     #[must_use]
-    pub fn in_long_batches(self) -> Self {
-        Self { max_batch_bytes: LONG_BATCH_BYTES, ..self }
+    pub fn with_large_batches(self) -> Self {
+        Self { max_batch_bytes: LARGE_BATCH_BYTES, ..self }
     }
 
     /// Adds the next chunk to the hash. Waits if a batch is full while the previous one is being
     /// hashed.
     pub async fn update(&mut self, chunk: Bytes) -> io::Result<()> {
         self.push(chunk);
-        self.make_room().await
+        self.flush_if_full().await
     }
 
     /// Adds a chunk without waiting, so that a cancellation cannot lose it. Call
-    /// [`Self::make_room`] afterwards.
+    /// [`Self::flush_if_full`] afterwards.
     pub fn push(&mut self, chunk: Bytes) {
         self.total_bytes = self.total_bytes.saturating_add(chunk.len());
         if let Some(state) = self.state.as_mut().filter(|_| self.total_bytes <= BATCH_BYTES) {
@@ -74,7 +74,7 @@ impl<S: Send + 'static> BackgroundHasher<S> {
 
     /// Starts to hash the batch if it is full, after waiting for the previous batch. This is
     /// cancel-safe.
-    pub async fn make_room(&mut self) -> io::Result<()> {
+    pub async fn flush_if_full(&mut self) -> io::Result<()> {
         if self.batch_bytes >= self.max_batch_bytes { self.spawn_batch().await } else { Ok(()) }
     }
 

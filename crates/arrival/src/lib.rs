@@ -16,7 +16,7 @@ mod arrival;
 mod fill;
 mod hashing;
 
-pub use arrival::{Arrival, Copying, KeptBytes, Next, Publisher, Reader, Written};
+pub use arrival::{Arrival, Copying, MemoryRetentionGuard, Next, Publisher, Reader, Written};
 pub use fill::{Sink, Unfilled, Upstream, fill};
 #[doc(hidden)]
 pub use hashing::BackgroundHasher;

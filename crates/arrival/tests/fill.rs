@@ -228,10 +228,10 @@ async fn kept_bytes_stay_in_memory_after_the_store_until_they_are_released() {
         sender.send(Ok(chunk(number))).await.expect("queued");
     }
     drop(sender);
-    assert!(!kept.is_whole());
+    assert!(!kept.is_fully_buffered());
     let store = Memory::with_room(usize::MAX);
     fill(&publisher, &mut Scripted::<false>(upstream), store.clone()).await.expect("stored");
-    assert!(kept.is_whole());
+    assert!(kept.is_fully_buffered());
     let (found, end) = read(&mut publisher.arrival().reader(0, None), usize::MAX).await;
     assert!(found == *store.bytes.lock() && matches!(end, Some(Next::End)));
     drop(kept);
@@ -251,7 +251,7 @@ async fn only_a_complete_body_in_one_piece_needs_no_reader() {
         drop(sender);
         let store = Memory::with_room(usize::MAX);
         drop(fill(&publisher, &mut Scripted::<false>(receiver), store).await);
-        publisher.arrival().whole()
+        publisher.arrival().complete_body()
     };
     assert_eq!(whole(&[Ok(chunk(1))]).await, Some(chunk(1)));
     assert_eq!(whole(&[Ok(chunk(1)), Ok(chunk(2))]).await, None);

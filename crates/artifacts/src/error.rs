@@ -22,7 +22,7 @@ pub enum KeepError {
     Conflict(String),
     /// The files do not fit. Status 507. The message suggests a sufficient `--size`.
     #[error("{0}")]
-    NoRoom(String),
+    NoSpace(String),
     /// The cache of this node has failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
@@ -34,7 +34,7 @@ pub enum KeepError {
     Busy(&'static str),
     /// A member or a disk that the command needs does not answer. Status 503.
     #[error("{0}")]
-    MemberAway(String),
+    MemberUnreachable(String),
     /// The caches cannot be listed. Status 503.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
@@ -43,7 +43,7 @@ pub enum KeepError {
     Transfer(#[from] TransferError),
     /// A soft purge has taken effect but could not be persisted, so a restart would undo it.
     #[error("a restart would undo the soft purge, because it cannot be recorded")]
-    Unrecorded(#[source] std::io::Error),
+    SoftPurgeNotPersisted(#[source] std::io::Error),
     /// The ledger has rejected a change. Status 507 if a ledger limit would be exceeded, and 409 otherwise.
     #[error(transparent)]
     Ledger(#[from] LedgerError),
@@ -55,7 +55,7 @@ pub enum KeepError {
     #[error(
         "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, see docs/guides/disks.md#start-empty"
     )]
-    LedgerAtStake,
+    LedgerMissing,
 }
 
 impl From<LogError> for KeepError {
@@ -72,22 +72,22 @@ impl KeepError {
     pub(crate) const STOPPING: Self = Self::Busy("the node is stopping");
 
     /// Whether the caches or the ledger are too full for the command.
-    pub fn is_lack_of_room(&self) -> bool {
-        matches!(self, Self::NoRoom(_) | Self::Ledger(LedgerError::Limit { .. }))
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::NoSpace(_) | Self::Ledger(LedgerError::Limit { .. }))
     }
 
     /// Builds the error for a file that the command has stored, but that no member has any more.
     pub(crate) fn file_is_gone(path: &str) -> Self {
-        Self::MemberAway(format!(
+        Self::MemberUnreachable(format!(
             "nothing new is kept, because {} was stored and is gone; check the disks and the members, and repeat the command",
             straightway_proxy::redacted(path)
         ))
     }
 
-    /// Prefixes a [`Self::NoRoom`] message with `prefix`, which says what succeeded despite the error. Returns other errors unchanged.
+    /// Prefixes a [`Self::NoSpace`] message with `prefix`, which says what succeeded despite the error. Returns other errors unchanged.
     pub(crate) fn prefixed_with(self, prefix: &str) -> Self {
         match self {
-            Self::NoRoom(reason) => Self::NoRoom(format!("{prefix}: {reason}")),
+            Self::NoSpace(reason) => Self::NoSpace(format!("{prefix}: {reason}")),
             other => other,
         }
     }

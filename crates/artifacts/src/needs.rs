@@ -63,12 +63,12 @@ pub(crate) fn is_adapter_config(file: &str) -> bool {
 }
 
 /// Collects the dependencies of one model. Each is listed once, even if several checkpoints name it.
-pub(crate) struct ModelNeeds<'a> {
+pub(crate) struct DependencyCollector<'a> {
     model: &'a ArtifactName,
     by_reference: BTreeMap<String, ModelDependency>,
 }
 
-impl<'a> ModelNeeds<'a> {
+impl<'a> DependencyCollector<'a> {
     pub(crate) fn new(model: &'a ArtifactName) -> Self {
         Self { model, by_reference: BTreeMap::new() }
     }
@@ -180,7 +180,7 @@ mod tests {
     fn needed(file: &str, text: &str) -> String {
         let model = "huggingface:org/model@v1".parse().unwrap();
         assert!(is_configuration(&model, file));
-        let mut needs = ModelNeeds::new(&model);
+        let mut needs = DependencyCollector::new(&model);
         needs.read(file, text.as_bytes());
         let shown = |need: ModelDependency| {
             need.name.map_or_else(|| "path".to_owned(), |name| name.to_string())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
 use straightway_proxy::ResponseStore;
-use straightway_proxy::keep::{ReplicaObject, ReplicaStream};
+use straightway_proxy::keep::{ReplicaObjectId, ReplicaStream};
 use tokio::time::{Instant, sleep};
 
 use crate::error::KeepError;
@@ -40,14 +40,14 @@ impl KeepStorage {
     }
 
     pub(crate) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
-        self.watch.limit(self.timeout, || self.disks.amend(keep)).await
+        self.watch.limit(self.timeout, || self.disks.amend_keep(keep)).await
     }
 
     /// Reads the durable cache entry `name` at startup. Damaged entries were already excluded when the cache opened, so an error indicates
     /// a disk problem and must abort startup.
     pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, KeepError> {
         self.disks.read_keep(name).await.map_err(|error| {
-            KeepError::MemberAway(format!(
+            KeepError::MemberUnreachable(format!(
                 "the ledger cannot be read ({error}); check the disk, and start again"
             ))
         })
@@ -73,7 +73,7 @@ impl KeepStorage {
     }
 
     /// Opens a replica's object in order to verify it. Returns `None` if it is missing, or after logging why it cannot be read.
-    pub(crate) async fn open_to_verify(&self, object: &ReplicaObject) -> Option<ReplicaStream> {
+    pub(crate) async fn open_to_verify(&self, object: &ReplicaObjectId) -> Option<ReplicaStream> {
         self.responses.send_replica(object, 0).await.unwrap_or_else(|error| {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");

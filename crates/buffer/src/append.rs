@@ -66,7 +66,7 @@ impl AppendBuffer {
 
     /// Returns the bytes filled so far without copying them. Creating the [`Bytes`] handle costs one small allocation.
     pub fn filled(&self) -> Bytes {
-        Bytes::from_owner(Filled { prefix: self.block.prefix(), start: self.start })
+        Bytes::from_owner(FilledBytes { prefix: self.block.prefix(), start: self.start })
     }
 }
 
@@ -98,12 +98,12 @@ impl FixedBuffer for AppendBuffer {
 fixed_buf_mut!(AppendBuffer);
 fixed_write!(AppendBuffer);
 
-struct Filled {
+struct FilledBytes {
     prefix: FilledPrefix<BlockStore>,
     start: usize,
 }
 
-impl AsRef<[u8]> for Filled {
+impl AsRef<[u8]> for FilledBytes {
     fn as_ref(&self) -> &[u8] {
         &self.prefix.bytes()[self.start..]
     }

@@ -15,11 +15,11 @@ thread_local! {
     /// The destructor of `END` empties the list instead.
     static CACHES: RefCell<ManuallyDrop<Vec<Cache>>> =
         const { RefCell::new(ManuallyDrop::new(Vec::new())) };
-    static END: End = const { End };
+    static END: CacheExitGuard = const { CacheExitGuard };
 }
 
 /// Empties a thread's caches when the thread ends.
-struct End;
+struct CacheExitGuard;
 
 /// This thread's cache of the pool is unavailable, or does not hold the size class.
 pub(crate) struct NoCache;
@@ -140,7 +140,7 @@ pub(crate) fn flush(pool: &Arc<BlockStore>) {
     flushed.unwrap_or_default();
 }
 
-impl Drop for End {
+impl Drop for CacheExitGuard {
     fn drop(&mut self) {
         let caches = CACHES
             .try_with(|caches| caches.try_borrow_mut().map(|mut all| std::mem::take(&mut **all)));

@@ -7,7 +7,7 @@ use crate::clock::{Clock, SystemClock};
 use crate::frames::pools::MemoryPools;
 use crate::io::IoMode;
 use crate::memory::system::usable_memory;
-use crate::observe::{NoObserver, Observer};
+use crate::observe::{NoopObserver, Observer};
 use crate::zero_copy::ZeroCopyConfig;
 
 /// Settings of a cache; see each method for its default.
@@ -78,7 +78,7 @@ impl CacheBuilder {
             metadata_cache: 16 << 20,
             pin_wait: Duration::from_secs(5),
             clock: Arc::new(SystemClock),
-            observer: Arc::new(NoObserver),
+            observer: Arc::new(NoopObserver),
         }
     }
 

@@ -13,10 +13,10 @@ use crate::error::CacheError;
 use crate::evict::EvictionContext;
 use crate::list::ListContext;
 use crate::purge::PurgeContext;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
-use crate::write::WriteSide;
+use crate::write::WriteContext;
 use crate::write::keeps::KeepRecords;
 
 /// The parts of an open cache.
@@ -25,8 +25,8 @@ pub(crate) struct Engine {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) committer: Arc<Committer>,
-    pub(crate) reads: Arc<ReadSide>,
-    pub(crate) writes: Arc<WriteSide>,
+    pub(crate) reads: Arc<ReadContext>,
+    pub(crate) writes: Arc<WriteContext>,
     pub(crate) durable: Arc<DurableState>,
     pub(crate) listing: Arc<ListContext>,
     pub(crate) eviction: Arc<EvictionContext>,
@@ -36,10 +36,10 @@ pub(crate) struct Engine {
 
 impl Engine {
     /// Builds the engine's remaining components from `writes` and `durable`, and loads the keeps (eviction exemptions) from disk. Blocks.
-    pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Result<Self, CacheError> {
+    pub(crate) fn new(writes: WriteContext, durable: DurableState) -> Result<Self, CacheError> {
         let writes = Arc::new(writes);
         let durable = Arc::new(durable);
-        let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
+        let WriteContext { disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(ListContext {
             key_index: durable.keys.clone(),
             catalog: catalog.clone(),

@@ -62,7 +62,7 @@ mod zero_copy;
 pub use cache::RawDiskCache;
 pub use cache::memory::MemoryStats;
 #[doc(hidden)]
-pub use cache::retain::SpareTest;
+pub use cache::retain::RetainPredicate;
 #[doc(hidden)]
 pub use cache::send::SendOutcome;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
@@ -85,7 +85,7 @@ pub use io::IoMode;
 pub use list::iter::ObjectIter;
 pub use meta::{MAX_KEY_BYTES, ObjectMeta, Version};
 pub use observe::{Observer, Removal};
-pub use priority::{run_in_long_slices, run_promptly};
+pub use priority::{run_promptly, use_long_time_slice};
 pub use program::{limit_huge_pages, lock_program};
 pub use purge::Purged;
 pub use read::follow::{Following, PinnedParts};
@@ -98,6 +98,6 @@ pub use stats::{CacheStats, ZeroCopyStats};
 #[doc(hidden)]
 pub use sys::socket::unacknowledged_bytes;
 #[doc(hidden)]
-pub use write::object::BodyBuffers;
+pub use write::object::BodyBufferAllocator;
 pub use write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 pub use zero_copy::{FileRange, ReadPath, ZeroCopyConfig, ZeroCopyManager};

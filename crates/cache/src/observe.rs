@@ -33,9 +33,9 @@ pub trait Observer: fmt::Debug + Send + Sync + 'static {
 
 /// Ignores all changes.
 #[derive(Debug)]
-pub(crate) struct NoObserver;
+pub(crate) struct NoopObserver;
 
-impl Observer for NoObserver {
+impl Observer for NoopObserver {
     fn stored(&self, _key: &str, _meta: &ObjectMeta) {}
     fn removed(&self, _key: &str, _reason: Removal) {}
     fn purged(&self, _purge: &Purge) {}

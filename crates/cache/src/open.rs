@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use straightway_buffer::LargeBufferPool;
 
 pub(crate) use self::superblock::write_superblock;
-use self::superblock::{existing_superblock, format, grow};
+use self::superblock::{format, grow, load_and_repair_superblock};
 use crate::check::presence::FileAtPath;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, FileAccess};
@@ -30,12 +30,12 @@ use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
 
 use crate::durable::DurableState;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::segment::pin::PinTable;
 use crate::segment::reserve::SegmentAllocator;
 use crate::segment::space::SpaceMap;
 use crate::state::catalog::Catalog;
-use crate::state::claim::BodyClaims;
+use crate::state::claim::PartsGuardRegistry;
 use crate::state::description::DescriptionCache;
 use crate::state::disk::Disk;
 use crate::state::dropped::DroppedEntries;
@@ -46,7 +46,7 @@ use crate::state::rules::PurgeRules;
 use crate::stats::CacheCounters;
 use crate::table;
 use crate::write::budget::UploadBudget;
-use crate::write::{WriteSide, keeps};
+use crate::write::{WriteContext, keeps};
 
 use crate::threads::ThreadQueues;
 use crate::write::queue::PackQueue;
@@ -80,7 +80,7 @@ pub(crate) fn open(
     let memory = builder.memory_pools.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
     let old_superblock =
-        existing_superblock(&file, &builder, &planned_layout, is_new_file, &buffers)?;
+        load_and_repair_superblock(&file, &builder, &planned_layout, is_new_file, &buffers)?;
     let was_formatted = old_superblock.is_none();
     let mut superblock = match old_superblock {
         Some(old_superblock) => old_superblock,
@@ -112,14 +112,16 @@ pub(crate) fn open_on(
     let memory = builder.memory_pools.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
     let (_, planned_layout) = plan_layout(&builder)?;
-    let old_superblock = existing_superblock(&*device, &builder, &planned_layout, false, &buffers)?;
+    let old_superblock =
+        load_and_repair_superblock(&*device, &builder, &planned_layout, false, &buffers)?;
     let was_formatted = old_superblock.is_none();
     let mut superblock =
         old_superblock.map_or_else(|| format(&*device, planned_layout, &builder, &buffers), Ok)?;
     let recovered = restore(&*device, &mut superblock, &builder, &buffers, was_formatted)?;
     // Leave these threads at normal priority. With the usual low priority, a busy machine would delay every step of a simulation.
     let blocking_pool = Arc::new(
-        BlockingPool::with_start(2, || {}).map_err(map_io_error(&builder, "starting a thread"))?,
+        BlockingPool::with_thread_init(2, || {})
+            .map_err(map_io_error(&builder, "starting a thread"))?,
     );
     let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking_pool.clone()));
     let backend = Backend {
@@ -154,7 +156,7 @@ impl Backend {
         let blocking_pool = Arc::new(
             BlockingPool::new(IO_THREADS).map_err(map_io_error(builder, "starting a thread"))?,
         );
-        let io = start_engine(builder.io_mode, &file, &blocking_pool)?;
+        let io = start_io_engine(builder.io_mode, &file, &blocking_pool)?;
         Ok(Self {
             device: wrap_device(file),
             io,
@@ -270,7 +272,7 @@ fn probe(
     }
 }
 
-fn start_engine(
+fn start_io_engine(
     mode: IoMode,
     file: &Arc<CacheFile>,
     pool: &Arc<BlockingPool>,
@@ -338,7 +340,7 @@ fn assemble(
     if let Some(search) = recovered.orphan_search {
         orphans.start_search(search);
     }
-    let recovered_objects = recovered.index.client_objects();
+    let recovered_objects = recovered.index.client_object_count();
     let index_limit = recovered.index_memory;
     let max_entries = layout.max_entries().min(table::entries_in(index_limit));
     let RecoveredPurges { generation, rules } = recovered.purges;
@@ -348,7 +350,7 @@ fn assemble(
         pack_tail: Arc::default(),
         path: builder.path,
         layout,
-        align: layout.align(),
+        align: layout.alignment(),
         device,
         io,
         blocking_pool,
@@ -365,7 +367,7 @@ fn assemble(
         rules: PurgeRules::new(generation, rules, layout.max_rule_bytes()),
         descriptions: DescriptionCache::new(builder.metadata_cache),
         dropped_entries: DroppedEntries::default(),
-        claims: BodyClaims::new(orphans.clone()),
+        claims: PartsGuardRegistry::new(orphans.clone()),
         orphans,
         ghosts: GhostTable::new(layout.capacity(), max_entries),
         keeps: ActiveKeeps::new(layout, max_entries),
@@ -375,11 +377,16 @@ fn assemble(
     });
     let tracks_pages = disk.mapped_file().is_some_and(CacheFile::tracks_pages);
     let zero_copy = ZeroCopyManager::new(builder.zero_copy, tracks_pages, sendfile);
-    let reads =
-        ReadSide::new(disk.clone(), catalog.clone(), zero_copy, builder.verify_ahead, started_at);
+    let reads = ReadContext::new(
+        disk.clone(),
+        catalog.clone(),
+        zero_copy,
+        builder.verify_ahead,
+        started_at,
+    );
     let committer = Arc::new(committer);
     let max_storable_bytes = layout.capacity() / 8 * 7;
-    let writes = WriteSide {
+    let writes = WriteContext {
         disk: disk.clone(),
         catalog: catalog.clone(),
         reads: Arc::new(reads),

@@ -29,7 +29,7 @@ pub fn run_promptly() -> io::Result<()> {
 /// Gives the calling thread a longer scheduler time slice, so that request handlers can preempt it. Undoes a [`run_promptly`] inherited
 /// from the parent thread.
 #[doc(hidden)]
-pub fn run_in_long_slices() {
+pub fn use_long_time_slice() {
     if let Err(error) = crate::sys::schedule::set_share(BACKGROUND_TIME_SLICE, 0) {
         tracing::debug!(%error, "a thread keeps its short time slice");
     }

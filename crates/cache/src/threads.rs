@@ -22,7 +22,7 @@ use crate::write::queue::QueuedObject;
 /// The running threads.
 #[derive(Debug)]
 pub(crate) struct CacheThreads {
-    handles: Mutex<Option<Running>>,
+    handles: Mutex<Option<ThreadHandles>>,
     scrub: Arc<ScrubControl>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct ThreadQueues {
 }
 
 #[derive(Debug)]
-struct Running {
+struct ThreadHandles {
     committer: JoinHandle<()>,
     packer: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
@@ -57,8 +57,8 @@ impl CacheThreads {
         let ThreadQueues { commits, small_objects } = queues;
         let scrub = Arc::new(ScrubControl::default());
         let scrub_control = scrub.clone();
-        let start = || -> io::Result<Running> {
-            Ok(Running {
+        let start = || -> io::Result<ThreadHandles> {
+            Ok(ThreadHandles {
                 committer: spawn("sw-commit", &engine.durable, move |durable| {
                     commit::run(durable, &commits);
                 })?,
@@ -94,8 +94,9 @@ impl CacheThreads {
     }
 
     /// Starts the thread that keeps the RAM cache within its memory budget, unless it is already running.
-    pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
-        if let Some(Running { memory_monitor: memory @ None, .. }) = &mut *self.handles.lock() {
+    pub(crate) fn start_memory_monitor(&self, engine: &Engine) -> io::Result<()> {
+        if let Some(ThreadHandles { memory_monitor: memory @ None, .. }) = &mut *self.handles.lock()
+        {
             *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
                 while disk.frames().budget.wait(disk.frames().update_limit()) {}
             })?);

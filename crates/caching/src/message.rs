@@ -23,13 +23,13 @@ pub struct RequestHead<'a> {
     target: &'a Uri,
     headers: &'a HeaderMap,
     sent: &'a HeaderMap,
-    pub(crate) has: PresentFields,
+    pub(crate) has: PresentHeaders,
 }
 
 /// Records which cache-related headers a request has. Most requests have none, so a cache hit can skip the header lookups.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each stands for a field of its own")]
-pub(crate) struct PresentFields {
+pub(crate) struct PresentHeaders {
     pub(crate) cache_control: bool,
     /// Whether the request has `If-Match` or `If-Unmodified-Since`.
     pub(crate) condition_of_origin: bool,
@@ -45,7 +45,7 @@ impl<'a> RequestHead<'a> {
     /// `target` (RFC 9110 §7.1) is used only for invalidation and for storing `POST` responses. If `target` has no scheme and host, every
     /// absolute URI in a response is treated as cross-origin.
     pub fn new(method: &'a Method, target: &'a Uri, headers: &'a HeaderMap) -> Self {
-        let mut has = PresentFields::default();
+        let mut has = PresentHeaders::default();
         for name in headers.keys() {
             match name.as_str() {
                 "cache-control" => has.cache_control = true,

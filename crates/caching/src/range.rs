@@ -40,10 +40,12 @@ pub fn decide(header: &[u8], len: u64) -> Decision {
     let Some(set) = strip_bytes_unit(header) else { return Decision::Whole };
     if !set.contains(&b',') {
         return match resolve(set.trim_ascii(), len) {
-            Resolved::Invalid => Decision::Whole,
-            Resolved::Inside(range) => Decision::Single(range),
-            Resolved::Outside if len == 0 && asks_only_for_suffixes(set) => Decision::Whole,
-            Resolved::Outside => Decision::Unsatisfiable,
+            ResolvedRange::Invalid => Decision::Whole,
+            ResolvedRange::Satisfiable(range) => Decision::Single(range),
+            ResolvedRange::Unsatisfiable if len == 0 && asks_only_for_suffixes(set) => {
+                Decision::Whole
+            }
+            ResolvedRange::Unsatisfiable => Decision::Unsatisfiable,
         };
     }
     let mut ranges: Vec<Range<u64>> = Vec::new();
@@ -54,10 +56,10 @@ pub fn decide(header: &[u8], len: u64) -> Decision {
         }
         specs += 1;
         match resolve(element, len) {
-            Resolved::Invalid => return Decision::Whole,
+            ResolvedRange::Invalid => return Decision::Whole,
             _ if specs > MAX_RANGES => return Decision::Whole,
-            Resolved::Outside => {}
-            Resolved::Inside(range) => merge(&mut ranges, range),
+            ResolvedRange::Unsatisfiable => {}
+            ResolvedRange::Satisfiable(range) => merge(&mut ranges, range),
         }
     }
     match (specs, ranges.len()) {
@@ -75,32 +77,36 @@ fn strip_bytes_unit(header: &[u8]) -> Option<&[u8]> {
     unit.eq_ignore_ascii_case(b"bytes=").then_some(set)
 }
 
-enum Resolved {
+enum ResolvedRange {
     Invalid,
-    Outside,
-    Inside(Range<u64>),
+    Unsatisfiable,
+    Satisfiable(Range<u64>),
 }
 
-fn resolve(spec: &[u8], len: u64) -> Resolved {
-    let Some(dash) = spec.iter().position(|byte| *byte == b'-') else { return Resolved::Invalid };
+fn resolve(spec: &[u8], len: u64) -> ResolvedRange {
+    let Some(dash) = spec.iter().position(|byte| *byte == b'-') else {
+        return ResolvedRange::Invalid;
+    };
     let first = &spec[..dash];
     let last = &spec[dash + 1..];
     match (parse_position(first), parse_position(last)) {
-        (Some(Position::At(first)), Some(Position::At(last))) if first > last => Resolved::Invalid,
+        (Some(Position::At(first)), Some(Position::At(last))) if first > last => {
+            ResolvedRange::Invalid
+        }
         (Some(Position::At(first)), Some(last)) if first < len => {
             let end = match last {
                 Position::At(last) => last.saturating_add(1).min(len),
                 Position::Absent => len,
             };
-            Resolved::Inside(first..end)
+            ResolvedRange::Satisfiable(first..end)
         }
         (Some(Position::Absent), Some(Position::At(suffix))) if suffix > 0 && len > 0 => {
-            Resolved::Inside(len.saturating_sub(suffix)..len)
+            ResolvedRange::Satisfiable(len.saturating_sub(suffix)..len)
         }
         (Some(Position::At(_)), Some(_)) | (Some(Position::Absent), Some(Position::At(_))) => {
-            Resolved::Outside
+            ResolvedRange::Unsatisfiable
         }
-        _ => Resolved::Invalid,
+        _ => ResolvedRange::Invalid,
     }
 }
 

@@ -76,7 +76,7 @@ impl Policy {
             return self.reconcile_partial(request, variant, range, response, now);
         }
         let fitting = self.select(request.sent(), asked);
-        if concerns_the_request(response.status) {
+        if is_request_specific(response.status) {
             return match fitting {
                 Some(variant) => self.reconcile_error(request, variant, response.status, now),
                 None if asked.is_empty() => Outcome::Replaced,
@@ -107,7 +107,7 @@ impl Policy {
         let stored = variant.as_ref();
         let directives = ResponseDirectives::of(response.headers, &self.targeted);
         let may_be_stored = refusal_for_request(request, response.status, &directives).is_none()
-            && stored.has_room_for(response.headers);
+            && stored.can_merge_headers(response.headers);
         // Some servers answer `HEAD` with a 206. It has no body, so there is nothing to add to the stored response.
         if request.method() == Method::HEAD {
             Outcome::Unrelated
@@ -167,7 +167,7 @@ impl Policy {
             (stored.date, stored.times().received)
         });
         match newest {
-            Some(variant) if variant.as_ref().has_room_for(response.headers) => {
+            Some(variant) if variant.as_ref().can_merge_headers(response.headers) => {
                 Outcome::Unchanged(variant)
             }
             None if !is_validated && answers_client_condition(request, asked, response) => {
@@ -216,7 +216,7 @@ fn answers_client_condition<V: AsRef<Stored>>(
 }
 
 /// Whether `status` describes this particular request or the server's state, rather than the resource.
-fn concerns_the_request(status: StatusCode) -> bool {
+fn is_request_specific(status: StatusCode) -> bool {
     status.is_server_error()
         || matches!(
             status.as_u16(),
@@ -248,7 +248,7 @@ fn is_refuted_by_head(stored: &Stored, response: &ResponseHead<'_>) -> bool {
         new.is_some() && stored.headers().get(name) != new
     };
     response.status != StatusCode::OK
-        || !stored.has_room_for(response.headers)
+        || !stored.can_merge_headers(response.headers)
         || stored.status() != StatusCode::OK
         || [ETAG, LAST_MODIFIED, CONTENT_LENGTH].iter().any(differs)
 }

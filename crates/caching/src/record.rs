@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use crate::freshness::Freshness;
-use crate::selecting::{SelectingFields, matches_vary_names};
+use crate::selecting::{SelectingHeaders, matches_vary_names};
 use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
@@ -111,7 +111,7 @@ impl Stored {
         while !bytes.is_empty() {
             selecting.push(read_field(&mut bytes)?);
         }
-        let selecting: SelectingFields = (!has(VARIES_BY_ALL)).then(|| selecting.into());
+        let selecting: SelectingHeaders = (!has(VARIES_BY_ALL)).then(|| selecting.into());
         // Check that there is a request header entry for every name in `Vary`. These entries come last, so a truncated record could lose
         // some and then match the wrong requests.
         if !matches_vary_names(&selecting, &headers) {

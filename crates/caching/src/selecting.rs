@@ -10,13 +10,13 @@ const MAX_NAMES: usize = 32;
 
 /// The headers listed in `Vary`, each with its value in the original request. `None` if `Vary` contains `*`, an invalid name or more than
 /// [`MAX_NAMES`] names. Such a response matches no request.
-pub(crate) type SelectingFields = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
+pub(crate) type SelectingHeaders = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
 
 /// Extracts the request's values for the headers listed in the response's `Vary`.
-pub(crate) fn extract_selecting_fields(
+pub(crate) fn extract_selecting_headers(
     request: &HeaderMap,
     response: &HeaderMap,
-) -> SelectingFields {
+) -> SelectingHeaders {
     let with_value = |name: HeaderName| {
         let value = value_of(request, &name);
         (name, value)
@@ -42,7 +42,7 @@ fn parse_vary(response: &HeaderMap) -> Option<Vec<HeaderName>> {
 }
 
 /// Whether `selecting` has exactly the header names that the response's `Vary` lists, in the same order.
-pub(crate) fn matches_vary_names(selecting: &SelectingFields, response: &HeaderMap) -> bool {
+pub(crate) fn matches_vary_names(selecting: &SelectingHeaders, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
     if response.keys().all(|name| name != VARY) {
         return selecting.is_some_and(|fields| fields.is_empty());

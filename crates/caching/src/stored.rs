@@ -5,7 +5,7 @@ use http::{HeaderValue, StatusCode};
 use crate::directives::ResponseDirectives;
 use crate::freshness::date_of;
 use crate::selecting::is_https;
-use crate::selecting::{SelectingFields, extract_selecting_fields};
+use crate::selecting::{SelectingHeaders, extract_selecting_headers};
 use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
 /// The head of a stored response: its status, headers and caching metadata. The caller stores the body separately.
@@ -16,7 +16,7 @@ use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 pub struct Stored {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
-    pub(crate) selecting: SelectingFields,
+    pub(crate) selecting: SelectingHeaders,
     pub(crate) times: Times,
     /// The value of the response's `Date` header, or the time when the response arrived if it has no usable `Date`.
     pub(crate) date: Timestamp,
@@ -53,7 +53,7 @@ impl Stored {
         request: &HeaderMap,
         times: Times,
     ) -> Self {
-        let selecting = extract_selecting_fields(request, &headers);
+        let selecting = extract_selecting_headers(request, &headers);
         let directives = ResponseDirectives::of(&headers, &policy.targeted);
         Self::from_parts(policy, status, headers, selecting, times, &directives)
     }
@@ -62,7 +62,7 @@ impl Stored {
         policy: &Policy,
         status: StatusCode,
         headers: HeaderMap,
-        selecting: SelectingFields,
+        selecting: SelectingHeaders,
         times: Times,
         directives: &ResponseDirectives,
     ) -> Self {

@@ -10,7 +10,7 @@ use crate::freshness::{configured_lifetime, is_heuristically_cacheable};
 
 use crate::reference::resolve_same_origin;
 use crate::refusal::{NotStored, refusal_for_request};
-use crate::selecting::extract_selecting_fields;
+use crate::selecting::extract_selecting_headers;
 use crate::{ContentRange, Policy, RequestHead, ResponseHead, Stored, Times, Timestamp};
 
 /// A response that may be stored, once its body has arrived completely.
@@ -64,7 +64,7 @@ impl Policy {
         if let Some(reason) = refusal_for_request(request, response.status, &directives) {
             return Err(reason);
         }
-        let selecting = extract_selecting_fields(request.sent(), response.headers);
+        let selecting = extract_selecting_headers(request.sent(), response.headers);
         if selecting.is_none() {
             return Err(NotStored::Varies);
         }

@@ -17,7 +17,7 @@ const MAX_LINES: usize = 512;
 
 impl Stored {
     /// Whether the stored headers and `newer` together stay within [`MAX_LINES`].
-    pub(crate) fn has_room_for(&self, newer: &HeaderMap) -> bool {
+    pub(crate) fn can_merge_headers(&self, newer: &HeaderMap) -> bool {
         self.headers().len() + newer.len() <= MAX_LINES
     }
 
@@ -40,7 +40,7 @@ impl Stored {
         remove_unstorable(&mut headers, policy, &directives);
         add_date(&mut headers, received);
         let times = Times { requested, received: self.times().received, validated: Some(received) };
-        let selecting = vary::updated_selecting(policy, self, request.sent(), &headers);
+        let selecting = vary::updated_selecting_headers(policy, self, request.sent(), &headers);
         let updated =
             Self::from_parts(policy, self.status(), headers, selecting, times, &directives);
         // If `Last-Modified` is unchanged, keep its original strength as a validator. A later `Date` must not make a weak validator strong.
@@ -71,7 +71,7 @@ fn merge_headers(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
         merged.remove(name);
     }
     for (name, value) in &newer {
-        // Ignore the error, because appending cannot fail within the size limit that [`Stored::has_room_for`] checks.
+        // Ignore the error, because appending cannot fail within the size limit that [`Stored::can_merge_headers`] checks.
         let _ = merged.try_append(name, value.clone());
     }
     merged

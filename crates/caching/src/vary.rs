@@ -5,7 +5,7 @@ use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
 
 use crate::selecting::{
-    SelectingFields, extract_selecting_fields, is_equal, is_https, matches_vary_names,
+    SelectingHeaders, extract_selecting_headers, is_equal, is_https, matches_vary_names,
 };
 
 use crate::structured::members;
@@ -13,7 +13,7 @@ use crate::{Policy, Stored, normal};
 
 /// How well a stored response fits a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
+enum VariantMatch {
     /// `Accept-Language` or `Accept-Encoding` differs from the stored value, but selects the language or coding that the response has.
     Negotiated,
     /// All request headers listed in `Vary` match the stored values.
@@ -22,15 +22,15 @@ enum Fit {
 
 /// Returns the request header values that identify the stored variant after a revalidation. If `Vary` is unchanged and the variant already
 /// matches `request`, these are the stored values. Otherwise they are taken from `request`.
-pub(crate) fn updated_selecting(
+pub(crate) fn updated_selecting_headers(
     policy: &Policy,
     stored: &Stored,
     request: &HeaderMap,
     updated: &HeaderMap,
-) -> SelectingFields {
+) -> SelectingHeaders {
     let stays = matches_vary_names(&stored.selecting, updated)
-        && variant_fit(policy, stored, request).is_some();
-    if stays { stored.selecting.clone() } else { extract_selecting_fields(request, updated) }
+        && variant_match(policy, stored, request).is_some();
+    if stays { stored.selecting.clone() } else { extract_selecting_headers(request, updated) }
 }
 
 /// Computes the secondary cache key from the `request` headers that the response's `Vary` lists.
@@ -55,7 +55,7 @@ pub(crate) fn updated_selecting(
 /// assert_ne!(key("gzip, br"), key("gzip"));
 /// ```
 pub fn variant_key(request: &HeaderMap, response: &HeaderMap) -> Option<Vec<u8>> {
-    let mut selecting = extract_selecting_fields(request, response)?;
+    let mut selecting = extract_selecting_headers(request, response)?;
     selecting.sort_unstable_by(|(name, _), (other, _)| name.as_str().cmp(other.as_str()));
     let mut key = Vec::new();
     for (name, value) in &selecting {
@@ -104,7 +104,7 @@ impl Stored {
 
 impl Policy {
     pub(crate) fn matches_variant(&self, stored: &Stored, request: &HeaderMap) -> bool {
-        variant_fit(self, stored, request).is_some()
+        variant_match(self, stored, request).is_some()
     }
 
     /// Returns the stored variant that best matches the request headers, or `None` if no variant matches.
@@ -117,7 +117,7 @@ impl Policy {
     ) -> Option<&'a V> {
         let fitting = variants.iter().filter_map(|variant| {
             let stored = variant.as_ref();
-            let fit = variant_fit(self, stored, request)?;
+            let fit = variant_match(self, stored, request)?;
             let varies = stored.selecting.as_ref().is_some_and(|fields| !fields.is_empty());
             Some(((fit, varies, stored.date, stored.times().received), variant))
         });
@@ -125,7 +125,7 @@ impl Policy {
     }
 }
 
-fn variant_fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
+fn variant_match(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<VariantMatch> {
     // Do not share responses between HTTP and HTTPS requests. Origins vary by scheme without declaring it in `Vary`, for example by
     // redirecting to HTTPS.
     if stored
@@ -134,7 +134,7 @@ fn variant_fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<
     {
         return None;
     }
-    let mut fit = Fit::Equal;
+    let mut fit = VariantMatch::Equal;
     for (name, value) in stored.selecting.as_deref()? {
         if is_equal(name, value.as_ref(), request) {
             continue;
@@ -146,7 +146,7 @@ fn variant_fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<
         {
             return None;
         }
-        fit = Fit::Negotiated;
+        fit = VariantMatch::Negotiated;
     }
     Some(fit)
 }

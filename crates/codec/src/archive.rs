@@ -101,7 +101,7 @@ pub(crate) fn view<T: WireType>(bytes: &[u8]) -> Result<&Archived<T>, CodecError
 }
 
 /// Rebuilds a value from its archived form.
-pub(crate) fn rebuild<T: WireType>(archived: &Archived<T>) -> Result<T, CodecError> {
+pub(crate) fn deserialize_archived<T: WireType>(archived: &Archived<T>) -> Result<T, CodecError> {
     rkyv::api::low::deserialize::<T, Failure>(archived)
         .map_err(|_| CodecError::Invalid { name: T::NAME, len: 0 })
 }
@@ -126,7 +126,7 @@ impl<T: WireType> Codec<T> for RkyvCodec {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError> {
-        rebuild(view::<T>(bytes)?)
+        deserialize_archived(view::<T>(bytes)?)
     }
 
     fn access<'a>(&'a self, bytes: &'a [u8]) -> Result<&'a Archived<T>, CodecError>

@@ -47,11 +47,11 @@ pub struct Encoder {
     /// The pool for rarely sent message types. It frees returned buffers instead of keeping them for reuse.
     rare: BufferPool,
     optimizer: Arc<SerializationOptimizer>,
-    cache: Mutex<HashMap<(u32, u64), Kept>>,
+    cache: Mutex<HashMap<(u32, u64), CachedMessage>>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedMessage {
     until: Instant,
     message: SharedPacket,
 }
@@ -190,7 +190,7 @@ impl Encoder {
             cache.retain(|_, kept| kept.until > now);
         }
         if cache.len() < MAX_CACHED {
-            cache.insert(key, Kept { until: now + fresh_for, message: message.clone() });
+            cache.insert(key, CachedMessage { until: now + fresh_for, message: message.clone() });
         }
         Ok(message)
     }

@@ -3,7 +3,7 @@
 use rkyv::ser::allocator::Arena;
 use straightway_buffer::{BufferPool, PooledBuffer, Reason};
 
-use crate::archive::{Archived, WireType, rebuild, write_archive};
+use crate::archive::{Archived, WireType, deserialize_archived, write_archive};
 use crate::codec::Codec;
 use crate::encoding::{ArchivedEncoding, Compression, Encoding};
 use crate::error::CodecError;
@@ -238,7 +238,7 @@ impl<T: WireType> Envelope<T> {
         let content_type = encoding_of(extension);
         let compression = header.flags.has(Flags::ZSTD).then_some(Compression::Zstd);
         let value = match content_type {
-            Encoding::Rkyv => rebuild::<T>(registry.view::<T>(&header, payload)?)?,
+            Encoding::Rkyv => deserialize_archived::<T>(registry.view::<T>(&header, payload)?)?,
             Encoding::Json => {
                 let info = registry.version_of(header.type_id, header.version)?;
                 if info.name != T::NAME {
@@ -295,7 +295,7 @@ impl<T: WireType> Received<'_, T> {
         Ok(Envelope {
             id: self.id.to_owned(),
             timestamp: self.header.time_us / 1000,
-            payload: rebuild::<T>(self.payload)?,
+            payload: deserialize_archived::<T>(self.payload)?,
             metadata: MessageMetadata {
                 source: self.source.map(str::to_owned),
                 destination: self.destination.map(str::to_owned),

@@ -58,7 +58,7 @@ pub(crate) fn to_buffer(
         drop(first);
         match overflow.finish() {
             CollectedMessage::InBuffer(buffer) => Ok(buffer),
-            CollectedMessage::InBacklog(bytes) => copy_to_buffer(pool, headroom, bytes),
+            CollectedMessage::Spilled(bytes) => copy_to_buffer(pool, headroom, bytes),
         }
     })
 }
@@ -85,7 +85,7 @@ pub(crate) fn to_vec<E>(
             OutputLocation::InFirstBuffer(len) => &scratch.buffer[..len],
             OutputLocation::ToOutlet => match overflow.finish() {
                 CollectedMessage::InBuffer(vector) => return Ok(vector),
-                CollectedMessage::InBacklog(bytes) => bytes,
+                CollectedMessage::Spilled(bytes) => bytes,
             },
         };
         let mut vector = allocate(bytes.len());

@@ -73,7 +73,7 @@ fn with_slack(len: usize) -> usize {
 
 /// Per-thread state for encoding long messages: a reusable spill buffer, and a prediction of the next message's length.
 #[derive(Debug, Default)]
-pub(crate) struct SpillBacklog {
+pub(crate) struct SpillBuffer {
     /// The spill buffer, which holds a message whose length could not be predicted.
     pub(crate) bytes: Vec<u8>,
     forecast: LengthForecast,
@@ -85,54 +85,54 @@ pub(crate) struct OverflowCollector<'a, B, R> {
     /// Returns `None` instead of waiting for one.
     reserve: R,
     state: State<B>,
-    backlog: &'a mut SpillBacklog,
+    backlog: &'a mut SpillBuffer,
 }
 
 enum State<B> {
     /// The message's length cannot be predicted yet, so its bytes go to the thread's spill buffer.
     Undecided,
-    Foreseen {
+    Predicted {
         buffer: B,
         len: usize,
     },
     /// The message stays in the spill buffer, because the predicted length was too short or no buffer of that length was free.
-    InBacklog,
+    InSpillBuffer,
 }
 
 /// A complete message, in its reserved buffer or in the thread's spill buffer.
 pub(crate) enum CollectedMessage<'a, B> {
     InBuffer(B),
-    InBacklog(&'a [u8]),
+    Spilled(&'a [u8]),
 }
 
 impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollector<'a, B, R> {
     #[inline]
-    pub(crate) fn new(reserve: R, backlog: &'a mut SpillBacklog) -> Self {
+    pub(crate) fn new(reserve: R, backlog: &'a mut SpillBuffer) -> Self {
         backlog.bytes.clear();
         Self { reserve, state: State::Undecided, backlog }
     }
 
     /// Appends the contents of a full buffer, and the write that did not fit into it.
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
-        let SpillBacklog { bytes: backlog, forecast } = &mut *self.backlog;
+        let SpillBuffer { bytes: backlog, forecast } = &mut *self.backlog;
         if matches!(self.state, State::Undecided)
             && let Some(len) = forecast.predict_len(backlog.len() + buffered.len(), pending.len())
         {
-            self.state = State::InBacklog;
+            self.state = State::InSpillBuffer;
             if let Some(mut buffer) = (self.reserve)(len, slack(len))
                 && buffer.try_append(backlog)
             {
                 backlog.clear();
-                self.state = State::Foreseen { buffer, len };
+                self.state = State::Predicted { buffer, len };
             }
         }
         for bytes in [buffered, pending].into_iter().filter(|bytes| !bytes.is_empty()) {
-            if let State::Foreseen { buffer, .. } = &mut self.state {
+            if let State::Predicted { buffer, .. } = &mut self.state {
                 if buffer.try_append(bytes) {
                     continue;
                 }
                 backlog.extend_from_slice(buffer);
-                self.state = State::InBacklog;
+                self.state = State::InSpillBuffer;
             }
             backlog.extend_from_slice(bytes);
         }
@@ -141,8 +141,8 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
     /// Returns the complete message. A message shorter than half of its predicted length moves to the spill buffer, so that it does not
     /// occupy an oversized buffer.
     pub(crate) fn finish(self) -> CollectedMessage<'a, B> {
-        let SpillBacklog { bytes: backlog, forecast } = self.backlog;
-        if let State::Foreseen { buffer, len } = self.state {
+        let SpillBuffer { bytes: backlog, forecast } = self.backlog;
+        if let State::Predicted { buffer, len } = self.state {
             if buffer.len() >= len / 2 {
                 forecast.record(buffer.len());
                 return CollectedMessage::InBuffer(buffer);
@@ -150,6 +150,6 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
             backlog.extend_from_slice(&buffer);
         }
         forecast.record(backlog.len());
-        CollectedMessage::InBacklog(backlog)
+        CollectedMessage::Spilled(backlog)
     }
 }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use straightway_buffer::{BufferPool, PooledBuffer};
 
-use crate::archive::{Archived, RkyvCodec, WireType, rebuild, view};
+use crate::archive::{Archived, RkyvCodec, WireType, deserialize_archived, view};
 use crate::codec::Codec;
 use crate::error::CodecError;
 use crate::fingerprint::fingerprint;
@@ -14,9 +14,9 @@ use crate::header::Header;
 use crate::json::JsonCodec;
 use crate::name::type_id;
 
-type Validate = fn(&[u8]) -> Result<(), CodecError>;
-type Transcode = fn(&[u8], &mut PooledBuffer) -> Result<(), CodecError>;
-type Convert = fn(&[u8], &BufferPool) -> Result<PooledBuffer, CodecError>;
+type ValidateFn = fn(&[u8]) -> Result<(), CodecError>;
+type TranscodeFn = fn(&[u8], &mut PooledBuffer) -> Result<(), CodecError>;
+type ConvertFn = fn(&[u8], &BufferPool) -> Result<PooledBuffer, CodecError>;
 
 /// One version of a type.
 #[derive(Debug, Clone, Copy)]
@@ -31,9 +31,9 @@ pub struct TypeInfo {
     pub size_hint: usize,
     /// Checksum of the layout.
     pub fingerprint: u32,
-    validate: Validate,
-    to_json: Transcode,
-    from_json: Transcode,
+    validate: ValidateFn,
+    to_json: TranscodeFn,
+    from_json: TranscodeFn,
 }
 
 impl TypeInfo {
@@ -46,7 +46,9 @@ impl TypeInfo {
             fingerprint: fingerprint::<T>(),
             validate: |bytes| view::<T>(bytes).map(drop),
             to_json: |bytes, into| {
-                JsonCodec.encode_into(&rebuild::<T>(view::<T>(bytes)?)?, into).map(drop)
+                JsonCodec
+                    .encode_into(&deserialize_archived::<T>(view::<T>(bytes)?)?, into)
+                    .map(drop)
             },
             from_json: |bytes, into| {
                 let value: T = JsonCodec.decode(bytes)?;
@@ -60,12 +62,12 @@ impl TypeInfo {
 struct Conversion {
     from: u16,
     to: u16,
-    convert: Convert,
+    convert: ConvertFn,
 }
 
 /// A registered message type, with all its versions and the conversions between them.
 #[derive(Debug)]
-struct Known {
+struct RegisteredType {
     /// The version that this side writes and reads.
     current: TypeInfo,
     /// Other versions that can be read.
@@ -76,7 +78,7 @@ struct Known {
 /// The message types that this side accepts, with their versions and conversions. Immutable; see [`TypeRegistry::builder`].
 #[derive(Debug, Default)]
 pub struct TypeRegistry {
-    types: HashMap<u32, Known>,
+    types: HashMap<u32, RegisteredType>,
     names: HashMap<String, u32>,
 }
 
@@ -108,7 +110,7 @@ impl<T: WireType> Read<'_, T> {
     /// Returns the owned value, and deserialises it if it was read in place.
     pub fn into_owned(self) -> Result<T, CodecError> {
         match self {
-            Self::InPlace(archived) => rebuild::<T>(archived),
+            Self::InPlace(archived) => deserialize_archived::<T>(archived),
             Self::Converted(value) => Ok(value),
         }
     }
@@ -133,7 +135,7 @@ impl RegistryBuilder {
             return Err(refuse("its name is the alias of another type"));
         }
         self.registry.names.insert(T::NAME.to_owned(), info.id);
-        let known = Known { current: info, others: Vec::new(), conversions: Vec::new() };
+        let known = RegisteredType { current: info, others: Vec::new(), conversions: Vec::new() };
         self.registry.types.insert(info.id, known);
         Ok(self)
     }
@@ -170,8 +172,8 @@ impl RegistryBuilder {
         if known.conversions.iter().any(|other| (other.from, other.to) == (from, to)) {
             return refuse("this conversion is registered");
         }
-        let convert: Convert = |bytes, pool| {
-            let old = rebuild::<From>(view::<From>(bytes)?)?;
+        let convert: ConvertFn = |bytes, pool| {
+            let old = deserialize_archived::<From>(view::<From>(bytes)?)?;
             RkyvCodec.encode(&To::from(old), pool)
         };
         known.conversions.push(Conversion { from, to, convert });
@@ -288,7 +290,7 @@ impl TypeRegistry {
         }
         self.check(header, payload)?.require::<T>()?;
         let converted = self.convert(header.type_id, header.version, T::VERSION, payload)?;
-        rebuild::<T>(view::<T>(&converted)?).map(Read::Converted)
+        deserialize_archived::<T>(view::<T>(&converted)?).map(Read::Converted)
     }
 
     /// Turns a valid payload of one version into another.

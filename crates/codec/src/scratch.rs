@@ -3,14 +3,14 @@ use std::cell::RefCell;
 
 use rkyv::ser::allocator::Arena;
 
-use crate::overflow::SpillBacklog;
+use crate::overflow::SpillBuffer;
 use crate::sink::BUFFER_BYTES;
 
 /// Maximum size of the spill buffer (for long messages) that a thread keeps between messages.
-const KEPT_BACKLOG_BYTES: usize = 2 << 20;
+const MAX_RETAINED_SPILL_BYTES: usize = 2 << 20;
 /// The size limit for reusing a thread's rkyv arena. If the arena's largest block exceeds the limit, the arena is freed after the current
 /// message. A reused arena takes less than twice the limit, because its other blocks total less than the limit.
-const KEPT_ARENA_BYTES: usize = 1 << 20;
+const MAX_RETAINED_ARENA_BYTES: usize = 1 << 20;
 
 /// Scratch memory for encoding one message. A thread keeps at most about 4 MiB of it for reuse.
 pub(crate) struct EncodeScratch {
@@ -18,7 +18,7 @@ pub(crate) struct EncodeScratch {
     pub(crate) arena: Arena,
     /// The staging buffer that serialisers write to when there is no pooled output buffer, or that buffer is full.
     pub(crate) buffer: [u8; BUFFER_BYTES],
-    pub(crate) backlog: SpillBacklog,
+    pub(crate) backlog: SpillBuffer,
 }
 
 thread_local! {
@@ -47,15 +47,15 @@ fn with_new_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
 
 impl EncodeScratch {
     fn new() -> Self {
-        Self { arena: small_arena(), buffer: [0; _], backlog: SpillBacklog::default() }
+        Self { arena: small_arena(), buffer: [0; _], backlog: SpillBuffer::default() }
     }
 
     #[inline]
     fn trim(&mut self) {
-        if self.backlog.bytes.capacity() > KEPT_BACKLOG_BYTES {
+        if self.backlog.bytes.capacity() > MAX_RETAINED_SPILL_BYTES {
             self.backlog.bytes = Vec::new();
         }
-        if self.arena.capacity() > KEPT_ARENA_BYTES {
+        if self.arena.capacity() > MAX_RETAINED_ARENA_BYTES {
             self.arena = small_arena();
         }
     }

@@ -60,7 +60,7 @@ impl Catalog {
     }
 
     /// Returns the item's name in its original letter case. Item IDs are lowercased if the upstream service ignores case.
-    pub(crate) fn spelled_name(&self, id: &ItemId) -> Text {
+    pub(crate) fn original_case_name(&self, id: &ItemId) -> Text {
         let name = Text::from(id.to_string());
         let preset = id.repository().and_then(|repository| repository.mirror.preset());
         let ignores_case = preset.is_some_and(Preset::ignores_case);
@@ -165,9 +165,9 @@ impl Catalog {
     ) {
         let count_holds = |catalog: &Self| catalog.item(id).map_or(0, |item| item.holds().count());
         let old_hold_count = count_holds(self);
-        let count_facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
+        let count_facts = |catalog: &Self| catalog.item(id).map_or(0, Item::entry_count);
         let old_fact_count = count_facts(self);
-        let name = self.spelled_name(id);
+        let name = self.original_case_name(id);
         self.edit_item(id, scope, edit);
         if count_facts(self) < old_fact_count {
             let tags = self.version_tags_at(id).map(|tag| tag.1.clone()).collect();

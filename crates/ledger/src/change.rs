@@ -3,17 +3,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
+use crate::names::{HoldOwner, ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
-    Address, Content, Discard, File, HistoryItem, HistoryTarget, Hold, LeasePhase, Position, Purge,
-    Record, Revocation,
+    Discard, File, HistoryItem, HistoryTarget, Hold, LeasePhase, LedgerContent, MirrorAddress,
+    Purge, Record, Revocation, VersionVector,
 };
 
 /// One change of a ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// Who asked for the change, and when.
-    pub stamp: Stamp,
+    pub stamp: ChangeStamp,
     /// What the change does.
     pub action: Action,
 }
@@ -21,7 +21,7 @@ pub struct Change {
 /// Who requested a change, and when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Stamp {
+pub struct ChangeStamp {
     /// The wall-clock time of the change, in milliseconds since the Unix epoch. If the change keeps files for a limited time, that time
     /// starts here.
     pub time_ms: u64,
@@ -37,13 +37,13 @@ pub struct Stamp {
     /// Extra details for the audit history. If `None`, the change gets no history entry. Changes written before the history feature existed
     /// have `None`, so replaying them adds no entries.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub note: Option<Box<Note>>,
+    pub note: Option<Box<HistoryNote>>,
 }
 
 /// Details for the [`History`](crate::History) that cannot be derived from the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Note {
+pub struct HistoryNote {
     /// The name, key, prefix or tag that the operator passed to the command. If set, a history entry is written even if the command changes
     /// nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,10 +83,10 @@ pub enum Command {
         additions: Vec<Addition>,
         /// The ledger's version vector, captured before the command read the existing metadata records. The command may not have seen
         /// records added after that point, so it does not replace them.
-        as_of: Position,
+        as_of: VersionVector,
         /// The current route paths and origins of each mirror that `additions` refers to.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        addresses: Vec<(MirrorId, Address)>,
+        addresses: Vec<(MirrorId, MirrorAddress)>,
         /// The items and holds (eviction protections) that must still exist. If any is gone, the command is rejected. This stops a renewal
         /// from recreating an item or hold that was removed in the meantime.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,7 +108,7 @@ pub enum Command {
     Retag(BTreeMap<Text, BTreeSet<Text>>),
     /// Removes the responses cached for credentials that have lost access.
     Revoke(Vec<Revocation>),
-    /// Ends the holds and leases that an [`ExpiryWatch`](crate::ExpiryWatch) found expired, unless they have been renewed since.
+    /// Ends the holds and leases that an [`ExpiryTracker`](crate::ExpiryTracker) found expired, unless they have been renewed since.
     Expire(Vec<Expiry>),
     /// Removes versions from the ledger after their files were evicted. A version stays if it is protected from eviction, or was added
     /// again since `as_of`. A model version imported from a local folder also stays if it has a tag, or if the model has no other version
@@ -118,13 +118,13 @@ pub enum Command {
         items: Vec<ItemId>,
         /// The ledger's version vector, captured before the scan for evicted files. If an item has gained files since then, it is not
         /// removed.
-        as_of: Position,
+        as_of: VersionVector,
     },
     /// Replaces the recorded paths and origins of a mirror's routes.
-    SetAddresses(MirrorId, Vec<Address>),
+    SetAddresses(MirrorId, Vec<MirrorAddress>),
     /// Merges a joining node's ledger into this ledger. The result is the union of their entries, minus the entries that either ledger has
     /// seen and then removed.
-    Merge(Box<Content>),
+    Merge(Box<LedgerContent>),
 }
 
 /// The files, metadata, tags and eviction protection that a command adds to one ledger item (an artifact version or a group of paths).
@@ -159,14 +159,14 @@ pub enum Precondition {
     /// The item (an artifact version or a group of paths) with this ID must still be in the ledger.
     Item(ItemId),
     /// The owner, such as a lock file, must still have a hold on the item, which protects the item from eviction.
-    Hold(ItemId, Owner),
+    Hold(ItemId, HoldOwner),
 }
 
 /// A request to protect an item from eviction, starting at the time of the change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewHold {
     /// The owner on whose behalf the item is protected, such as a tag or a lock file.
-    pub owner: Owner,
+    pub owner: HoldOwner,
     /// The item's name as the operator spelled it.
     pub name: Text,
     /// Alternative names that the operator used for the item, such as a name with a tag in place of the version.
@@ -196,7 +196,7 @@ pub enum HoldSelector {
     /// All holds of an item.
     Item(ItemId),
     /// The holds that the given owner has on the given item.
-    One(ItemId, Owner),
+    One(ItemId, HoldOwner),
 }
 
 /// Describes what an `rm` or `prune` command removes. Cached files are deleted once no remaining item or lease uses them.
@@ -212,7 +212,7 @@ pub struct Removal {
     /// Tags to remove without removing their version. A tag that has moved since `as_of` is left alone.
     pub tags: Vec<(RepositoryId, Text)>,
     /// The ledger's version vector, captured before the command resolved tag names to versions. Used to detect changes made since then.
-    pub as_of: Position,
+    pub as_of: VersionVector,
     /// The holds (eviction protections) to release. Their files stay in the cache.
     pub holds: Vec<HoldSelector>,
     /// Additional cached responses to delete, such as the files of artifacts that the ledger does not track.
@@ -235,10 +235,10 @@ pub enum Expiry {
     Lease(LeaseId, u64),
 }
 
-impl Stamp {
+impl ChangeStamp {
     /// Sets the extra details for the audit history, replacing any existing note.
     #[must_use]
-    pub fn with_note(self, note: Note) -> Self {
+    pub fn with_note(self, note: HistoryNote) -> Self {
         Self { note: Some(Box::new(note)), ..self }
     }
 }

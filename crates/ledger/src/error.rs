@@ -20,7 +20,7 @@ pub enum LedgerError {
     #[error(
         "nothing is pruned, because another command has used {0} meanwhile; repeat the command"
     )]
-    Overtaken(Text),
+    PruneConflict(Text),
     /// The named version or path was removed or released while the command was running, so the command's
     /// [`Precondition`](crate::Precondition) failed.
     #[error("nothing is added, because {0} was removed or released meanwhile; repeat the command")]
@@ -47,7 +47,7 @@ pub enum LedgerError {
     DamagedCopy,
     /// [`Action::Branch`](crate::Action::Branch) was given an ID that the ledger has already seen.
     #[error("the ledger has had this ID before; draw another one")]
-    KnownId,
+    DuplicateId,
     /// The ledger is at one of its limits.
     #[error("the ledger may have {limit} {what}; {advice}")]
     Limit {

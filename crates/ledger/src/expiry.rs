@@ -1,4 +1,4 @@
-//! [`ExpiryWatch`]: decides when holds and leases end, so that a briefly wrong clock ends nothing.
+//! [`ExpiryTracker`]: decides when holds and leases end, so that a briefly wrong clock ends nothing.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::ledger::Ledger;
 use crate::state::{Hold, HoldEnd};
 
 /// A lease ends after this time without a renewal.
-pub const LEASE_TIME: Duration = Duration::from_mins(5);
+pub const LEASE_TTL: Duration = Duration::from_mins(5);
 /// Sets the grace period before an expired hold (a protection from eviction) is released: `min(hold duration / GRACE_DIVISOR, MAX_GRACE)`.
 /// The grace period stops a briefly wrong clock from releasing holds.
 const GRACE_DIVISOR: u64 = 100;
@@ -18,12 +18,12 @@ const MAX_GRACE: Duration = Duration::from_hours(24);
 /// is renewed. The time since the deadline or the last renewal is measured with a monotonic clock, so a restart resets it. Only the member
 /// responsible for expiry runs this watch.
 #[derive(Debug, Default)]
-pub struct ExpiryWatch {
+pub struct ExpiryTracker {
     /// The monotonic time at which each overdue hold or lease renewal was first seen.
     first_seen: BTreeMap<Expiry, Duration>,
 }
 
-impl ExpiryWatch {
+impl ExpiryTracker {
     /// Returns the holds and leases that should now be ended with [`Command::Expire`](crate::Command::Expire). `time_ms` is the wall-clock
     /// time since the Unix epoch, and `running_time` comes from a monotonic clock.
     pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
@@ -46,6 +46,6 @@ fn grace_period(expiry: &Expiry) -> Duration {
             Duration::from_millis(length_ms / GRACE_DIVISOR).min(MAX_GRACE)
         }
         Expiry::Hold(_, Hold { end: HoldEnd::Never, .. }) => Duration::MAX,
-        Expiry::Lease(..) => LEASE_TIME,
+        Expiry::Lease(..) => LEASE_TTL,
     }
 }

@@ -10,8 +10,8 @@ use crate::error::LedgerError;
 use crate::index::KeyUser;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
-    Address, ChangeId, Content, File, History, HoldEnd, Item, Lease, Moment, Position, Purge,
-    Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry, route_keys,
+    ChangeId, ChangeTime, File, History, HoldEnd, Item, Lease, LedgerContent, MirrorAddress, Purge,
+    Revocation, RouteEndpoints, RouteKeys, Snapshot, TagEntry, VersionVector, route_keys,
 };
 
 /// Maximum number of leases, and therefore of concurrently running commands.
@@ -28,7 +28,7 @@ pub struct Ledger {
 impl Ledger {
     /// An empty ledger.
     pub fn new(id: LedgerId) -> Self {
-        Self::restore(Snapshot { id, content: Content::default(), leases: BTreeMap::new() })
+        Self::restore(Snapshot { id, content: LedgerContent::default(), leases: BTreeMap::new() })
     }
 
     /// Restores a ledger from a snapshot.
@@ -55,7 +55,7 @@ impl Ledger {
             }
             Action::Commit(lease, command) => commands::check(&self.catalog, command, *lease),
             Action::Branch(id) if *id == self.id() || self.position().knows(*id) => {
-                Err(LedgerError::KnownId)
+                Err(LedgerError::DuplicateId)
             }
             Action::Branch(_) | Action::EndLease(_) => Ok(()),
         }
@@ -92,7 +92,7 @@ impl Ledger {
                 if let Command::Merge(joiner) = &command {
                     change.number = change.number.max(joiner.position.highest_number() + 1);
                 }
-                let report = commands::PendingReport::begin(&self.catalog, &command, &stamp);
+                let report = commands::PendingHistoryEntry::begin(&self.catalog, &command, &stamp);
                 commands::run(&mut self.catalog, command, change, stamp.time_ms);
                 if let Some(report) = report {
                     report.finish(&mut self.catalog, stamp, change);
@@ -128,12 +128,12 @@ impl Ledger {
     }
 
     /// The number of the ledger's last change. Numbers only rise, but not always by one.
-    pub fn number(&self) -> u64 {
+    pub fn last_change_number(&self) -> u64 {
         self.last_change_number
     }
 
     /// The version vector that says which changes this ledger has applied.
-    pub fn position(&self) -> &Position {
+    pub fn position(&self) -> &VersionVector {
         &self.content().position
     }
 
@@ -143,7 +143,7 @@ impl Ledger {
     }
 
     /// The part of the state that another ledger can [merge](Command::Merge).
-    pub fn content(&self) -> &Content {
+    pub fn content(&self) -> &LedgerContent {
         &self.catalog.state.content
     }
 
@@ -277,14 +277,14 @@ impl Ledger {
     }
 
     /// Returns the reason why a `prune` that started at `as_of` must not remove the version `id`, if any.
-    pub fn prune_obstacle(&self, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
+    pub fn prune_obstacle(&self, id: &ItemId, as_of: &VersionVector) -> Option<PruneObstacle> {
         commands::find_obstacle(&self.catalog, id, as_of)
     }
 
     /// Returns a sort key, `(moment, tie-breaker)`, for each version of `repository`. Older versions sort first. The moment is when the
     /// version was added. If a tag later moves to the version, as in a rollback, that move counts instead. The tie-breaker orders the
     /// versions of a single change: untagged versions first, then the others in the order in which they were tagged.
-    pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
+    pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (ChangeTime, usize)> {
         let mut sort_keys = BTreeMap::new();
         for (id, item) in self.versions(repository) {
             let tie_breaker = usize::from(self.catalog.version_tags_at(id).next().is_some());
@@ -312,7 +312,10 @@ impl Ledger {
     }
 
     /// Returns the credential revocations that a ledger copy at `position` has not yet applied.
-    pub fn revocations_unknown_to(&self, position: &Position) -> impl Iterator<Item = &Revocation> {
+    pub fn revocations_unknown_to(
+        &self,
+        position: &VersionVector,
+    ) -> impl Iterator<Item = &Revocation> {
         self.content().revocations.unknown_to(position)
     }
 
@@ -339,13 +342,13 @@ impl Ledger {
     }
 
     /// The last recorded paths and origins of the mirror's routes, sorted.
-    pub fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
+    pub fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &MirrorAddress> {
         self.content().addresses(mirror)
     }
 
     /// Chooses the cache key prefixes for each of the `routes` of a mirror kind, so that a route still finds its content after its path or
     /// origin has changed.
-    pub fn route_keys(&self, kind: &str, routes: &[RouteEnds]) -> Vec<RouteKeys> {
+    pub fn route_keys(&self, kind: &str, routes: &[RouteEndpoints]) -> Vec<RouteKeys> {
         let mirrors = self
             .content()
             .mirrors

@@ -15,7 +15,7 @@
 //! | `state/` | what is stored: items, tags, mirrors, leases and the history |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
 //! | `stream.rs`, `parallel.rs` | the stored form, and the threads that read it |
-//! | `expiry.rs` | [`ExpiryWatch`]: when holds and leases end |
+//! | `expiry.rs` | [`ExpiryTracker`]: when holds and leases end |
 mod catalog;
 mod change;
 mod commands;
@@ -30,18 +30,19 @@ mod state;
 mod stream;
 
 pub use change::{
-    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Note, Precondition,
-    Removal, Stamp,
+    Action, Addition, Change, ChangeStamp, Command, Expiry, HistoryNote, HoldSelector, NewHold,
+    NewTag, Precondition, Removal,
 };
 pub use commands::PruneObstacle;
 pub use effects::Effects;
 pub use error::LedgerError;
-pub use expiry::{ExpiryWatch, LEASE_TIME};
+pub use expiry::{ExpiryTracker, LEASE_TTL};
 pub use ledger::Ledger;
-pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
+pub use names::{HoldOwner, ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 pub use state::{
-    Address, Content, Discard, File, FileParts, FileRole, History, HistoryAction, HistoryEntry,
-    HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, Moment,
-    NamedDiscard, Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
+    ChangeTime, Discard, File, FileParts, FileRole, History, HistoryAction, HistoryEntry,
+    HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, LedgerContent,
+    MirrorAddress, NamedDiscard, Purge, Record, Revocation, RouteEndpoints, RouteKeys, Snapshot,
+    TagEntry, VersionVector,
 };
 pub use stream::ReplayError;

@@ -55,7 +55,7 @@ pub enum ItemId {
 /// period, called a *hold*. A command for one owner cannot shorten another owner's hold.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Owner {
+pub enum HoldOwner {
     /// The operator named the exact version or path, rather than a tag. The new hold (eviction protection) replaces all existing holds on
     /// that version or path.
     Exact,
@@ -80,7 +80,7 @@ impl MirrorId {
 
     /// Returns the mirror's preset, or `None` if this release does not know the mirror's kind.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
-        straightway_mirrors::named(&self.kind)
+        straightway_mirrors::find_preset(&self.kind)
     }
 }
 

@@ -71,7 +71,7 @@ impl Digest {
     /// Makes the digest mandatory by converting an advisory [`Algorithm::UploadedSha1`] to [`Algorithm::Sha1`]. Other digests are
     /// unchanged.
     #[must_use]
-    pub fn binding(self) -> Self {
+    pub fn into_mandatory(self) -> Self {
         let is_uploaded = self.algorithm == Algorithm::UploadedSha1;
         if is_uploaded { Self { algorithm: Algorithm::Sha1, ..self } } else { self }
     }
@@ -161,7 +161,7 @@ impl Hasher {
     }
 
     /// Whether a digest mismatch is an error. False for a SHA-1 uploaded by the publisher, which may itself be wrong.
-    pub fn is_binding(&self) -> bool {
+    pub fn is_mandatory(&self) -> bool {
         self.expected.algorithm != Algorithm::UploadedSha1
     }
 

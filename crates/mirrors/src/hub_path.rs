@@ -8,7 +8,7 @@ pub(crate) const COMMIT_QUERY: &str = "?commit=";
 const KIND_PREFIXES: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
 /// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
-pub(crate) fn is_name(text: &str) -> bool {
+pub(crate) fn is_valid_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
@@ -40,7 +40,7 @@ pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
     let repository = KIND_PREFIXES.iter().find_map(|kind| path.strip_prefix(kind));
     match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
         [.., ""] => None,
-        [first, ..] if !is_name(first) || first.eq_ignore_ascii_case("api") => None,
+        [first, ..] if !is_valid_name(first) || first.eq_ignore_ascii_case("api") => None,
         [_, _, "resolve", revision, _, ..] | [_, "resolve", revision, _, ..] => Some(revision),
         _ => None,
     }
@@ -49,7 +49,8 @@ pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
 /// Whether `path` is a valid repository name of the form `[datasets/][OWNER/]NAME`.
 pub(crate) fn is_repository(path: &str) -> bool {
     let name = KIND_PREFIXES.iter().find_map(|kind| path.strip_prefix(kind)).unwrap_or(path);
-    let is_valid_segment = |segment: &str| is_name(segment) && !segment.starts_with(['.', '-']);
+    let is_valid_segment =
+        |segment: &str| is_valid_name(segment) && !segment.starts_with(['.', '-']);
     match name.split_once('/') {
         Some((owner, name)) => {
             is_valid_segment(owner) && is_valid_segment(name) && !owner.eq_ignore_ascii_case("api")

@@ -48,12 +48,12 @@ pub struct LfsBatch {
 
 /// The upstream response to a Git LFS batch request, with a download URL or an error for each object.
 #[derive(Debug, Deserialize)]
-pub struct LfsLinks {
-    objects: Vec<Granted>,
+pub struct LfsBatchResponse {
+    objects: Vec<LfsObjectResponse>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Granted {
+struct LfsObjectResponse {
     oid: String,
     actions: Option<Actions>,
     error: Option<ObjectError>,
@@ -95,7 +95,7 @@ impl LfsObject {
 
 impl LfsBatch {
     /// Parses a batch request body. Returns `None` unless it is a download in which every object ID is a SHA-256.
-    pub fn of_download(body: &[u8]) -> Option<Self> {
+    pub fn parse_download(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok().filter(|batch: &Self| {
             batch.operation == "download"
                 && batch.objects.iter().all(|object| is_hex(&object.oid, 64))
@@ -103,7 +103,7 @@ impl LfsBatch {
     }
 
     /// Creates a batch request that downloads one object.
-    pub fn of_object(object: LfsObject) -> Self {
+    pub fn for_object(object: LfsObject) -> Self {
         Self { operation: "download".to_owned(), objects: vec![object] }
     }
 
@@ -125,9 +125,9 @@ impl LfsBatch {
     ///
     /// Some upstream links need extra headers, which the node cannot send. If `may_see_links` is true, the client gets such an upstream
     /// link unchanged, instead of a link to the node.
-    pub fn answer(
+    pub fn build_response(
         &self,
-        links: Option<&LfsLinks>,
+        links: Option<&LfsBatchResponse>,
         may_see_links: bool,
         (url, authorization): (&str, Option<&str>),
     ) -> String {
@@ -150,7 +150,7 @@ impl LfsBatch {
             let is_upstream_link = |action: &&Action| !action.href.ends_with(&path);
             let download =
                 match upstream.and_then(|object| object.download()).filter(is_upstream_link) {
-                    Some(action) if may_see_links && action.needs_fields() => json!(action),
+                    Some(action) if may_see_links && action.needs_headers() => json!(action),
                     _ => json!({ "href": format!("{url}{path}"), "header": header }),
                 };
             let actions: Value = json!({ "download": download });
@@ -162,7 +162,7 @@ impl LfsBatch {
     /// Pairs each object in the batch with its download URL from the upstream response `links`, if there is one.
     pub fn with_links<'a>(
         &'a self,
-        links: Option<&'a LfsLinks>,
+        links: Option<&'a LfsBatchResponse>,
     ) -> impl Iterator<Item = (&'a LfsObject, Option<&'a str>)> {
         let available_objects = links
             .into_iter()
@@ -180,7 +180,7 @@ impl LfsBatch {
     }
 }
 
-impl LfsLinks {
+impl LfsBatchResponse {
     /// Parses a Git LFS batch response. Returns `None` if `body` is malformed.
     pub fn of(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok()
@@ -204,14 +204,14 @@ impl LfsLinks {
     }
 }
 
-impl Granted {
+impl LfsObjectResponse {
     fn download(&self) -> Option<&Action> {
         self.actions.as_ref()?.download.as_ref()
     }
 }
 
 impl Action {
-    fn needs_fields(&self) -> bool {
+    fn needs_headers(&self) -> bool {
         self.header.as_ref().is_some_and(|headers| !headers.is_empty())
     }
 }

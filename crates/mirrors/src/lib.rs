@@ -34,20 +34,20 @@ mod xet;
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
 pub use hub::{
-    HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile, SortedFiles,
-    file_of_raw, raw_pointer,
+    HubQuery, HubRepository, HubRequest, ListError, ListedFile, ListingScanner, SortedFiles,
+    raw_pointer, raw_to_resolve_path,
 };
-pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
-pub use lookup::{Entry, Lookup, Search};
-pub use manifest::{ImageManifest, ImagePart, ImagePlatform};
+pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
+pub use lookup::{IndexEntry, IndexLookup, Search};
+pub use manifest::{ImageDescriptor, ImageManifest, ImagePlatform};
 pub use name::{ArtifactName, NameError};
-pub use preset::{About, Client, Origin, Place, Preset, Service};
-pub use presets::{PRESETS, named};
+pub use preset::{Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService};
+pub use presets::{PRESETS, find_preset};
 pub use project_page::ProjectFile;
-pub use resource::{Class, Form, Resource};
-pub use subject::Subject;
-pub use ties::{IndexMember, NodeDuty, PathTies};
+pub use resource::{FreshnessClass, Resource, StorageForm};
+pub use subject::RequestedArtifact;
+pub use ties::{IndexRelations, IndexedFile, PathAction};
 pub use xet::{
-    HIDE_XET, TermLayout, XET_CHUNK_BYTES, XET_FOLDER, XET_FROM, XetFile, XetRequest, XetRevision,
-    announce_xet, chunk_header,
+    HIDE_XET, XET_CHUNK_BYTES, XET_FOLDER, XET_THRESHOLD_BYTES, XetFile, XetRequest, XetRevision,
+    XetTermLayout, announce_xet, chunk_header,
 };

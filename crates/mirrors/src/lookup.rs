@@ -4,15 +4,15 @@ use crate::document::DocumentFilter;
 use crate::resource::Resource;
 
 /// Maximum size in bytes of a document or line that a search buffers for parsing. Longer input is skipped.
-const MAX_RECORD_BYTES: usize = 4 << 20;
+const MAX_BUFFER_BYTES: usize = 4 << 20;
 /// The number of bytes that [`search_around`] retains on each side of a match.
 const CONTEXT_BYTES: usize = 8 * 1024;
 const MAX_ATTEMPTS: usize = 8;
-/// Maximum number of decompressed bytes that [`search_beginning`] searches at the start of an index.
-const MAX_BEGINNING_BYTES: usize = 16 << 20;
+/// Maximum number of decompressed bytes that [`search_file_prefix`] searches at the start of an index.
+const MAX_PREFIX_BYTES: usize = 16 << 20;
 
 /// An index document to fetch and search for a file's URL or digest.
-pub struct Lookup {
+pub struct IndexLookup {
     /// The document's path relative to the mirror.
     pub path: String,
     /// How the document is fetched and cached.
@@ -23,7 +23,7 @@ pub struct Lookup {
 
 /// A file's download link and digest, as found in a package index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Entry {
+pub struct IndexEntry {
     /// The file's download link, exactly as written in the index.
     pub link: Option<String>,
     /// The file's digest.
@@ -38,29 +38,29 @@ pub trait Search: Send {
     fn feed(&mut self, bytes: &[u8]);
 
     /// Ends the search and merges its result into `entry`. Returns `false` if the document does not describe the file.
-    fn finish(self: Box<Self>, entry: &mut Entry) -> bool;
+    fn finish(self: Box<Self>, entry: &mut IndexEntry) -> bool;
 }
 
 /// Creates a search that buffers the whole document, then calls `parse` with the document and the result of earlier lookups.
 pub(crate) fn search_document(
-    parse: impl FnOnce(&[u8], &Entry) -> Option<Entry> + Send + 'static,
+    parse: impl FnOnce(&[u8], &IndexEntry) -> Option<IndexEntry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(InDocument { parse, buffer: Record::default() })
+    Box::new(DocumentSearch { parse, buffer: BoundedBuffer::default() })
 }
 
 /// Creates a search that calls `parse` on each line, until `parse` returns an entry.
 pub(crate) fn search_lines(
-    parse: impl FnMut(&[u8]) -> Option<Entry> + Send + 'static,
+    parse: impl FnMut(&[u8]) -> Option<IndexEntry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(InLines { parse, line: Record::default(), result: None })
+    Box::new(LineSearch { parse, line: BoundedBuffer::default(), result: None })
 }
 
 /// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `needle`, until `parse` returns an entry.
 pub(crate) fn search_around(
     needle: String,
-    parse: impl Fn(&[u8], usize) -> Option<Entry> + Send + 'static,
+    parse: impl Fn(&[u8], usize) -> Option<IndexEntry> + Send + 'static,
 ) -> Box<dyn Search> {
-    Box::new(Around {
+    Box::new(NeedleSearch {
         needle,
         parse,
         window: Vec::new(),
@@ -72,18 +72,18 @@ pub(crate) fn search_around(
 
 /// Limits `search` to the start of a possibly gzipped file. This avoids decompressing a distribution's whole package list for every
 /// package.
-pub(crate) fn search_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
+pub(crate) fn search_file_prefix(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
     let filter = Some(DocumentFilter::new(is_gzip, None));
-    Box::new(InBeginning { filter, search, remaining: MAX_BEGINNING_BYTES })
+    Box::new(FilePrefixSearch { filter, search, remaining: MAX_PREFIX_BYTES })
 }
 
-impl Entry {
+impl IndexEntry {
     pub(crate) fn new(link: Option<String>, digest: Option<Digest>) -> Self {
         Self { link, digest, needs_login: false }
     }
 
     /// Merges the result of another lookup into this entry. Returns whether `other` was `Some`.
-    pub(crate) fn add(&mut self, other: Option<Self>) -> bool {
+    pub(crate) fn merge(&mut self, other: Option<Self>) -> bool {
         let Some(Self { link, digest, needs_login }) = other else { return false };
         self.needs_login |= needs_login;
         self.link = link.or(self.link.take());
@@ -93,14 +93,14 @@ impl Entry {
 }
 
 #[derive(Default)]
-struct Record {
+struct BoundedBuffer {
     bytes: Vec<u8>,
     is_too_long: bool,
 }
 
-impl Record {
+impl BoundedBuffer {
     fn push(&mut self, bytes: &[u8]) {
-        self.is_too_long |= self.bytes.len() + bytes.len() > MAX_RECORD_BYTES;
+        self.is_too_long |= self.bytes.len() + bytes.len() > MAX_BUFFER_BYTES;
         if !self.is_too_long {
             self.bytes.extend_from_slice(bytes);
         }
@@ -112,29 +112,29 @@ impl Record {
     }
 }
 
-struct InDocument<P> {
+struct DocumentSearch<P> {
     parse: P,
-    buffer: Record,
+    buffer: BoundedBuffer,
 }
 
-impl<P: FnOnce(&[u8], &Entry) -> Option<Entry> + Send> Search for InDocument<P> {
+impl<P: FnOnce(&[u8], &IndexEntry) -> Option<IndexEntry> + Send> Search for DocumentSearch<P> {
     fn feed(&mut self, bytes: &[u8]) {
         self.buffer.push(bytes);
     }
 
-    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+    fn finish(mut self: Box<Self>, entry: &mut IndexEntry) -> bool {
         let result = self.buffer.take().and_then(|bytes| (self.parse)(&bytes, entry));
-        entry.add(result)
+        entry.merge(result)
     }
 }
 
-struct InLines<P> {
+struct LineSearch<P> {
     parse: P,
-    line: Record,
-    result: Option<Entry>,
+    line: BoundedBuffer,
+    result: Option<IndexEntry>,
 }
 
-impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
+impl<P: FnMut(&[u8]) -> Option<IndexEntry> + Send> Search for LineSearch<P> {
     fn feed(&mut self, mut bytes: &[u8]) {
         while self.result.is_none() {
             let Some(end) = memchr::memchr(b'\n', bytes) else { return self.line.push(bytes) };
@@ -144,13 +144,13 @@ impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
         }
     }
 
-    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+    fn finish(mut self: Box<Self>, entry: &mut IndexEntry) -> bool {
         self.feed(b"\n");
-        entry.add(self.result)
+        entry.merge(self.result)
     }
 }
 
-struct Around<P> {
+struct NeedleSearch<P> {
     needle: String,
     /// The parser. It receives the bytes around a match, and the match's offset within them.
     parse: P,
@@ -158,10 +158,10 @@ struct Around<P> {
     /// The offset in `window` at which the search resumes.
     resume_offset: usize,
     attempts: usize,
-    result: Option<Entry>,
+    result: Option<IndexEntry>,
 }
 
-impl<P: Fn(&[u8], usize) -> Option<Entry>> Around<P> {
+impl<P: Fn(&[u8], usize) -> Option<IndexEntry>> NeedleSearch<P> {
     /// Parses the matches that start before the offset `end`, and drops the buffered bytes that later matches cannot need.
     fn search(&mut self, end: usize) {
         let match_offsets =
@@ -182,7 +182,7 @@ impl<P: Fn(&[u8], usize) -> Option<Entry>> Around<P> {
     }
 }
 
-impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
+impl<P: Fn(&[u8], usize) -> Option<IndexEntry> + Send> Search for NeedleSearch<P> {
     fn feed(&mut self, bytes: &[u8]) {
         self.window.extend_from_slice(bytes);
         if self.window.len() >= 4 * CONTEXT_BYTES {
@@ -190,20 +190,20 @@ impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
         }
     }
 
-    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+    fn finish(mut self: Box<Self>, entry: &mut IndexEntry) -> bool {
         self.search(self.window.len());
-        entry.add(self.result)
+        entry.merge(self.result)
     }
 }
 
-struct InBeginning {
+struct FilePrefixSearch {
     /// The decompressor. `None` after a decoding error, or once the search has reached its size limit.
     filter: Option<DocumentFilter>,
     search: Box<dyn Search>,
     remaining: usize,
 }
 
-impl InBeginning {
+impl FilePrefixSearch {
     fn feed_decoded(&mut self, decoded: &[u8]) {
         let decoded = &decoded[..decoded.len().min(self.remaining)];
         self.remaining -= decoded.len();
@@ -211,7 +211,7 @@ impl InBeginning {
     }
 }
 
-impl Search for InBeginning {
+impl Search for FilePrefixSearch {
     fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(filter) = self.filter.as_mut().filter(|_| !bytes.is_empty()) {
             let mut decoded = Vec::new();
@@ -224,7 +224,7 @@ impl Search for InBeginning {
         }
     }
 
-    fn finish(mut self: Box<Self>, entry: &mut Entry) -> bool {
+    fn finish(mut self: Box<Self>, entry: &mut IndexEntry) -> bool {
         let mut decoded = Vec::new();
         if self.filter.take().is_some_and(|filter| filter.finish(&mut decoded).is_ok()) {
             self.feed_decoded(&decoded);

@@ -10,17 +10,17 @@ const ATTESTATION_ANNOTATION: &str = "vnd.docker.reference.digest";
 #[derive(Debug, Deserialize)]
 pub struct ImageManifest {
     /// The child manifests, if this is an image index.
-    pub manifests: Option<Vec<ImagePart>>,
+    pub manifests: Option<Vec<ImageDescriptor>>,
     /// The manifest to which this one is attached, such as the image that a signature signs.
-    pub subject: Option<ImagePart>,
+    pub subject: Option<ImageDescriptor>,
     /// The image's config blob, if this is a single-platform manifest.
-    pub config: Option<ImagePart>,
-    layers: Option<Vec<ImagePart>>,
+    pub config: Option<ImageDescriptor>,
+    layers: Option<Vec<ImageDescriptor>>,
 }
 
 /// A manifest, a configuration or a layer that a manifest refers to.
 #[derive(Debug, Deserialize)]
-pub struct ImagePart {
+pub struct ImageDescriptor {
     /// The digest exactly as written in the manifest. It has not been validated.
     pub digest: String,
     /// The part's length in bytes.
@@ -47,20 +47,20 @@ pub struct ImagePlatform {
 
 impl ImageManifest {
     /// Whether the JSON has `manifests`, `config` or `layers`. This check is needed because unrelated JSON also deserializes successfully.
-    pub fn is_known(&self) -> bool {
+    pub fn has_manifest_fields(&self) -> bool {
         self.manifests.is_some() || self.config.is_some() || self.layers.is_some()
     }
 
     /// The configuration and the layers, without those that clients fetch from other servers.
-    pub fn blobs(&self) -> impl Iterator<Item = &ImagePart> {
+    pub fn blobs(&self) -> impl Iterator<Item = &ImageDescriptor> {
         let blobs = self.config.iter().chain(self.layers.iter().flatten());
         blobs.filter(|blob| blob.urls.as_ref().is_none_or(Vec::is_empty))
     }
 }
 
-impl ImagePart {
+impl ImageDescriptor {
     /// The digest of the image that this manifest makes statements about, if it is an attestation.
-    pub fn attested(&self) -> Option<&str> {
+    pub fn attested_digest(&self) -> Option<&str> {
         self.annotations.as_ref()?.get(ATTESTATION_ANNOTATION).map(String::as_str)
     }
 }

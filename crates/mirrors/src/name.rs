@@ -5,7 +5,7 @@ use std::str::FromStr;
 use thiserror::Error;
 
 use crate::preset::Preset;
-use crate::presets::{OLLAMA, named};
+use crate::presets::{OLLAMA, find_preset};
 
 /// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 1024;
@@ -17,7 +17,7 @@ const MAX_NAME_BYTES: usize = 1024;
 ///
 /// let name: ArtifactName = "pypi:Typing_Extensions==4.0".parse()?;
 /// assert_eq!(name.to_string(), "pypi:typing-extensions@4.0");
-/// assert!(ArtifactName::beginning("huggingface:ORG/")?.selects("org/model"));
+/// assert!(ArtifactName::parse_prefix("huggingface:ORG/")?.selects("org/model"));
 /// # Ok::<(), straightway_mirrors::NameError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl ArtifactName {
     ///
     /// # Errors
     /// The text has no kind, or its version or its characters do not fit the kind.
-    pub fn beginning(text: &str) -> Result<Self, NameError> {
+    pub fn parse_prefix(text: &str) -> Result<Self, NameError> {
         let (kind, rest) = split(text).ok_or(NameError::NoKind)?;
         let (repository, version) = kind.split_name(&rest);
         if version.is_some() {
@@ -122,7 +122,7 @@ impl fmt::Display for ArtifactName {
 fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
     let (kind, rest) = text.split_once(':')?;
     if !kind.eq_ignore_ascii_case("ollama") {
-        return Some((named(kind)?, rest.to_owned()));
+        return Some((find_preset(kind)?, rest.to_owned()));
     }
     // Ollama models are OCI images, so convert `ollama:NAME` to an image name. Add the default registry and the default owner, `library`,
     // which Ollama's names omit.
@@ -131,7 +131,7 @@ fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
         0 | 1 => format!("{OLLAMA}/{rest}"),
         _ => rest.to_owned(),
     };
-    Some((named("docker")?, image))
+    Some((find_preset("docker")?, image))
 }
 
 fn is_forbidden_char(char: char) -> bool {

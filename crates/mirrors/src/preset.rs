@@ -6,14 +6,14 @@ use percent_encoding::percent_decode_str;
 
 use crate::digest::Digest;
 use crate::kind::{ArtifactShape, RecordKind};
-use crate::lookup::{Lookup, Search};
+use crate::lookup::{IndexLookup, Search};
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::{IndexMember, PathTies};
+use crate::subject::RequestedArtifact;
+use crate::ties::{IndexRelations, IndexedFile};
 
 /// The static properties of a mirror preset.
 #[derive(Debug)]
-pub struct About {
+pub struct PresetInfo {
     /// The preset's name in `--mirror`.
     pub name: &'static str,
     /// The mirror's default route path, with a leading and a trailing slash.
@@ -21,7 +21,7 @@ pub struct About {
     /// True if clients work only with the default path.
     pub has_fixed_path: bool,
     /// The default upstream URL, or a hint on how the operator can find the URL.
-    pub service: Service,
+    pub service: UpstreamService,
     /// Whether files of several GiB are usual.
     pub has_large_files: bool,
     /// Origin response headers to preserve for clients, even if they arrive on a redirect.
@@ -30,7 +30,7 @@ pub struct About {
 
 /// How a preset's upstream URL is determined.
 #[derive(Debug)]
-pub enum Service {
+pub enum UpstreamService {
     /// The preset defaults to a well-known public service.
     Public {
         /// The service's URL.
@@ -39,13 +39,13 @@ pub enum Service {
         hosts: &'static [&'static str],
     },
     /// There is no default, so the operator must configure the upstream URL.
-    Given {
+    Configured {
         /// Where the operator finds the URL that clients use today, such as a command that prints it.
         found_by: &'static str,
     },
 }
 
-impl About {
+impl PresetInfo {
     /// Creates the properties of a package registry that has no default upstream URL. `path` is the mirror's default route, and `url_hint`
     /// tells the operator where to find the upstream URL.
     pub(crate) const fn registry(
@@ -57,7 +57,7 @@ impl About {
             name,
             path,
             has_fixed_path: false,
-            service: Service::Given { found_by: url_hint },
+            service: UpstreamService::Configured { found_by: url_hint },
             has_large_files: false,
             kept_headers: &[],
         }
@@ -75,7 +75,7 @@ pub struct Origin<'a> {
 
 /// The upstream location that a mirror request refers to: host, path and query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct UpstreamLocation {
     /// The lowercase upstream host that the request selects, or `None` for the mirror's origin.
     pub host: Option<String>,
     /// The path without a leading slash, relative to the upstream base path ([`Preset::base`] or [`Preset::base_of_others`]).
@@ -113,7 +113,7 @@ impl ArtifactShape {
 /// The rules for mirroring one kind of upstream service, such as PyPI. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
     /// Returns the preset's static properties.
-    fn about(&self) -> &'static About;
+    fn about(&self) -> &'static PresetInfo;
 
     /// Returns the command or configuration line that points a client at the mirror. `url` has no trailing slash.
     fn client_setting(&self, url: &str) -> String;
@@ -165,13 +165,13 @@ pub trait Preset: fmt::Debug + Sync {
     }
 
     /// Returns the model, image or package that a request refers to, if any. This also covers requests that are not cached.
-    fn subject(&self, _location: &Place) -> Option<Subject> {
+    fn subject(&self, _location: &UpstreamLocation) -> Option<RequestedArtifact> {
         None
     }
 
     /// Returns the other repositories that an ambiguous request could refer to. For example, a registry may resolve `alpine` to
     /// `library/alpine`. If an access rule denies any of these repositories, the request is rejected.
-    fn other_repositories(&self, _location: &Place) -> Vec<String> {
+    fn other_repositories(&self, _location: &UpstreamLocation) -> Vec<String> {
         Vec::new()
     }
 
@@ -254,8 +254,8 @@ pub trait Preset: fmt::Debug + Sync {
     }
 
     /// Maps a path relative to the mirror to an upstream location. `-/HOST/PATH` selects a host other than the origin.
-    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
-        Place::from_path(path, query)
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> UpstreamLocation {
+        UpstreamLocation::from_path(path, query)
     }
 
     /// Interprets the whole path as a location on the origin. This is the fallback when [`Self::locate`] finds a host that the mirror does
@@ -265,7 +265,7 @@ pub trait Preset: fmt::Debug + Sync {
         _path: &str,
         _query: Option<&str>,
         _origin: Origin<'_>,
-    ) -> Option<Place> {
+    ) -> Option<UpstreamLocation> {
         None
     }
 
@@ -305,7 +305,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Returns the index documents that may contain a file's URL. The caller searches them in order until it finds the URL. `wanted` is the
     /// file's full path on the node, as it appears in rewritten links.
-    fn lookups(&self, _path: &str, _node_path: &str) -> Vec<Lookup> {
+    fn lookups(&self, _path: &str, _node_path: &str) -> Vec<IndexLookup> {
         Vec::new()
     }
 
@@ -314,7 +314,7 @@ pub trait Preset: fmt::Debug + Sync {
         ArtifactShape::of(self) == Some(ArtifactShape::Model)
     }
 
-    /// Whether files are stored by digest as [blobs](crate::Form::Blob), so that repositories share them. True for models and images.
+    /// Whether files are stored by digest as [blobs](crate::StorageForm::Blob), so that repositories share them. True for models and images.
     fn has_blobs(&self) -> bool {
         match ArtifactShape::of(self) {
             Some(ArtifactShape::Model | ArtifactShape::Image) => true,
@@ -335,7 +335,7 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Returns the file groups that the path lists (if it is an index) or belongs to. The node uses these groups to keep cached files
     /// consistent with their index.
-    fn ties(&self, _path: &str) -> Option<PathTies> {
+    fn ties(&self, _path: &str) -> Option<IndexRelations> {
         None
     }
 
@@ -351,18 +351,18 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The files that the index at `path` lists, for [`NodeDuty::RenewMembers`](crate::NodeDuty::RenewMembers).
-    fn members(&self, _path: &str, _index: &[u8]) -> Vec<IndexMember> {
+    /// The files that the index at `path` lists, for [`PathAction::RefreshIndexedFiles`](crate::PathAction::RefreshIndexedFiles).
+    fn members(&self, _path: &str, _index: &[u8]) -> Vec<IndexedFile> {
         Vec::new()
     }
 
-    /// Computes the body of a checksum file from its index, for [`NodeDuty::ComputeChecksum`](crate::NodeDuty::ComputeChecksum).
+    /// Computes the body of a checksum file from its index, for [`PathAction::ComputeChecksum`](crate::PathAction::ComputeChecksum).
     fn checksum(&self, _path: &str, _index: &[u8]) -> Option<String> {
         None
     }
 
     /// Rewrites a document to tell clients whether they must authenticate, as with Cargo's `auth-required`. Called for paths marked with
-    /// [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
+    /// [`PathAction::AdvertiseAuth`](crate::PathAction::AdvertiseAuth).
     fn with_login(&self, _document: &[u8], _is_required: bool) -> Option<String> {
         None
     }
@@ -424,7 +424,7 @@ impl PartialEq for dyn Preset {
 
 impl Eq for dyn Preset {}
 
-impl Place {
+impl UpstreamLocation {
     pub(crate) fn from_path(path: &str, query: Option<&str>) -> Self {
         let host_and_path = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
         let host_and_path = host_and_path.and_then(|(host, path)| Some((parse_host(host)?, path)));

@@ -3,7 +3,7 @@ use serde_json::Value;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::elements::JsonElements;
-use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
+use crate::document::html::{HtmlScanner, HtmlToken, attribute};
 use crate::preset::{file_name, percent_decode};
 
 /// One link on the page of a Python project.
@@ -29,16 +29,16 @@ impl ProjectFile {
     /// ```
     /// use straightway_mirrors::ProjectFile;
     ///
-    /// let [file] = &ProjectFile::all_in(b"<a href='a-1%2B2.zip#md5=0' data-yanked>")[..] else { panic!() };
+    /// let [file] = &ProjectFile::parse_page(b"<a href='a-1%2B2.zip#md5=0' data-yanked>")[..] else { panic!() };
     /// assert!(file.name == "a-1+2.zip" && file.is_yanked && !file.has_metadata);
     /// ```
-    pub fn all_in(page: &[u8]) -> Vec<Self> {
+    pub fn parse_page(page: &[u8]) -> Vec<Self> {
         let mut files = Vec::new();
         if page.trim_ascii_start().starts_with(b"{") {
             JsonElements::default().push(page, |element| files.extend(Self::from_element(element)));
         } else {
             HtmlScanner::default().push(page, |piece| {
-                if let HtmlPiece::Tag(tag) = piece {
+                if let HtmlToken::Tag(tag) = piece {
                     files.extend(Self::from_tag(tag));
                 }
             });

@@ -4,7 +4,7 @@ use crate::document::Rewrite;
 
 /// The freshness policy for a mirrored response. It overrides the origin's and the client's `Cache-Control`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
+pub enum FreshnessClass {
     /// The response never changes, so it is never revalidated.
     Immutable,
     /// The response is revalidated after the origin's `max-age`, or else the route's `ttl`.
@@ -13,7 +13,7 @@ pub enum Class {
 
 /// How a body is fetched and stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum StorageForm {
     /// The body is stored unchanged, keyed by its URL.
     File,
     /// The body is stored unchanged, keyed by its SHA-256 if the service provides one, so that identical files share one copy. Use this
@@ -27,9 +27,9 @@ pub enum Form {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
     /// Whether the response is immutable or needs revalidation.
-    pub class: Class,
+    pub class: FreshnessClass,
     /// How the body is fetched.
-    pub form: Form,
+    pub form: StorageForm,
     /// The `Accept` header to send upstream. It is normalized to a few fixed values, so that different clients share a cached response.
     pub accept: &'static str,
     /// The expected digest of the body, if the path contains one.
@@ -45,13 +45,13 @@ pub struct Resource {
 
 impl Resource {
     /// The `Accept` value for a resource that has only one representation.
-    pub const ANY: &str = "*/*";
+    pub const ACCEPT_ANY: &str = "*/*";
 
-    pub(crate) fn new(class: Class, form: Form) -> Self {
+    pub(crate) fn new(class: FreshnessClass, form: StorageForm) -> Self {
         Self {
             class,
             form,
-            accept: Self::ANY,
+            accept: Self::ACCEPT_ANY,
             digest: None,
             is_located_by_index: false,
             is_guessed: false,
@@ -61,24 +61,24 @@ impl Resource {
 
     /// Returns the caching policy for an immutable file.
     pub(crate) fn package() -> Self {
-        Self::new(Class::Immutable, Form::File)
+        Self::new(FreshnessClass::Immutable, StorageForm::File)
     }
 
     /// Returns the caching policy for a mutable file that is stored byte for byte, because it is signed, hashed or already compressed.
-    pub(crate) fn changing_file() -> Self {
-        Self::new(Class::Revalidate, Form::File)
+    pub(crate) fn mutable_file() -> Self {
+        Self::new(FreshnessClass::Revalidate, StorageForm::File)
     }
 
     /// Returns the caching policy for a mutable index document, which is stored decompressed and optionally rewritten.
     pub(crate) fn index(rewrite: Option<Rewrite>) -> Self {
-        Self::new(Class::Revalidate, Form::Document(rewrite))
+        Self::new(FreshnessClass::Revalidate, StorageForm::Document(rewrite))
     }
 
     /// How the resource's body is rewritten.
     pub fn rewrite(&self) -> Option<Rewrite> {
         match self.form {
-            Form::Document(rewrite) => rewrite,
-            Form::File | Form::Blob => None,
+            StorageForm::Document(rewrite) => rewrite,
+            StorageForm::File | StorageForm::Blob => None,
         }
     }
 }

@@ -1,9 +1,9 @@
-//! [`Subject`]: the model, image or package that a request is about.
+//! [`RequestedArtifact`]: the model, image or package that a request is about.
 
 /// The repository, version and file that a request refers to, in normalized form. Access rules, pull counts and names in commands are all
 /// based on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Subject {
+pub struct RequestedArtifact {
     /// The percent-decoded name of the model, image or package, without a `KIND:` prefix. It is lowercase if the service is
     /// case-insensitive.
     pub repository: String,
@@ -13,7 +13,7 @@ pub struct Subject {
     pub file: Option<String>,
 }
 
-impl Subject {
+impl RequestedArtifact {
     /// Creates a subject for a whole repository, with no version or file.
     pub(crate) fn for_repository(repository: impl Into<String>) -> Self {
         Self { repository: repository.into(), version: None, file: None }

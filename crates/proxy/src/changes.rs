@@ -8,7 +8,7 @@ pub struct ChangeCounter(Arc<AtomicU64>);
 
 /// A snapshot of a [`ChangeCounter`], used to detect later changes. Take it before reading the watched state, so that no change is missed.
 #[derive(Debug, Clone)]
-pub struct ChangeWatch {
+pub struct ChangeSnapshot {
     counter: ChangeCounter,
     initial_count: u64,
 }
@@ -25,12 +25,12 @@ impl ChangeCounter {
     }
 
     /// Watches for the next change.
-    pub fn watch(&self) -> ChangeWatch {
-        ChangeWatch { counter: self.clone(), initial_count: self.count() }
+    pub fn snapshot(&self) -> ChangeSnapshot {
+        ChangeSnapshot { counter: self.clone(), initial_count: self.count() }
     }
 }
 
-impl ChangeWatch {
+impl ChangeSnapshot {
     /// Whether no change was counted since the watch began. Takes no lock, and writes to no shared memory.
     pub(crate) fn is_unchanged(&self) -> bool {
         self.counter.count() == self.initial_count

@@ -9,14 +9,14 @@ use crc_fast::{CrcAlgorithm, Digest};
 use http::HeaderValue;
 
 /// Maximum number of checksums in one header (36 KiB). Members accept 64 KiB of headers.
-const MAX_SUMS_IN_FIELD: usize = 4096;
+const MAX_CHECKSUMS_PER_HEADER: usize = 4096;
 
 /// The running CRC-32C of a slice.
-pub(crate) struct SliceSum(Box<Digest>);
+pub(crate) struct SliceChecksum(Box<Digest>);
 
 /// The checksums of a range of a body whose digest has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RightSums {
+pub(crate) struct VerifiedChecksums {
     pub(crate) range: Range<u64>,
     /// The length of a slice in bytes. Never 0.
     slice_len: u64,
@@ -25,16 +25,16 @@ pub(crate) struct RightSums {
     sums: Arc<[u32]>,
 }
 
-/// Checks a stream of bytes against the slice checksums of a verified body ([`RightSums`]).
-pub(crate) struct SumCheck {
-    expected: RightSums,
+/// Checks a stream of bytes against the slice checksums of a verified body ([`VerifiedChecksums`]).
+pub(crate) struct ChecksumVerifier {
+    expected: VerifiedChecksums,
     /// The offset of the next byte, from the start of the range.
     offset: u64,
-    slice_sum: SliceSum,
+    slice_sum: SliceChecksum,
     group_sum: u32,
 }
 
-impl SliceSum {
+impl SliceChecksum {
     pub(crate) fn new() -> Self {
         Self(Box::new(Digest::new(CrcAlgorithm::Crc32Iscsi)))
     }
@@ -49,7 +49,7 @@ impl SliceSum {
     }
 }
 
-impl RightSums {
+impl VerifiedChecksums {
     /// Creates the list from the checksum of each slice in `range`.
     pub(crate) fn new(range: Range<u64>, slice_len: u64, sums: Arc<[u32]>) -> Self {
         Self { range, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
@@ -58,7 +58,7 @@ impl RightSums {
     /// Encodes the slice checksums of `range` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
     /// `SLICE` is the slice length, and `GROUP` is the number of slices combined in each `SUM`.
     pub(crate) fn format(range: &Range<u64>, slice_len: u64, sums: &[u32]) -> Option<HeaderValue> {
-        let slices_per_group = sums.len().div_ceil(MAX_SUMS_IN_FIELD).max(1);
+        let slices_per_group = sums.len().div_ceil(MAX_CHECKSUMS_PER_HEADER).max(1);
         let mut text =
             format!("crc32c {:x} {:x} {slice_len:x} {slices_per_group:x}", range.start, range.end);
         for sums in sums.chunks(slices_per_group) {
@@ -80,16 +80,21 @@ impl RightSums {
     }
 
     /// A check that begins with the first byte of the range.
-    pub(crate) fn into_check(self) -> SumCheck {
-        SumCheck { expected: self, offset: 0, slice_sum: SliceSum::new(), group_sum: 0 }
+    pub(crate) fn into_verifier(self) -> ChecksumVerifier {
+        ChecksumVerifier {
+            expected: self,
+            offset: 0,
+            slice_sum: SliceChecksum::new(),
+            group_sum: 0,
+        }
     }
 }
 
-impl SumCheck {
+impl ChecksumVerifier {
     /// Feeds the next bytes. Returns `false` on a checksum mismatch or if they exceed the range. The caller must then not forward them.
     #[must_use]
-    pub(crate) fn accepts(&mut self, mut bytes: &[u8]) -> bool {
-        let RightSums { slice_len, group_len, .. } = self.expected;
+    pub(crate) fn verify_next(&mut self, mut bytes: &[u8]) -> bool {
+        let VerifiedChecksums { slice_len, group_len, .. } = self.expected;
         if bytes.len() as u64 > self.remaining() {
             return false;
         }
@@ -148,11 +153,11 @@ mod tests {
         for (len, step) in [(1, 1), (30, 7), (35, 35), (100_005, 999)] {
             let body = random_bytes(1, len);
             let sums: Vec<_> = body.chunks(10).map(crc_fast::crc32_iscsi).collect();
-            let value = RightSums::format(&(20..20 + len as u64), 10, &sums).unwrap();
+            let value = VerifiedChecksums::format(&(20..20 + len as u64), 10, &sums).unwrap();
             assert!(value.len() < 40_000);
             let passes = |body: &[u8]| {
-                let mut check = RightSums::parse(&value).unwrap().into_check();
-                body.chunks(step).all(|chunk| check.accepts(chunk))
+                let mut check = VerifiedChecksums::parse(&value).unwrap().into_verifier();
+                body.chunks(step).all(|chunk| check.verify_next(chunk))
             };
             assert!(passes(&body) && !passes(&[&body[..], &[0]].concat()));
             for at in [0, len / 2, len - 1] {
@@ -166,7 +171,7 @@ mod tests {
     #[test]
     fn only_a_complete_list_is_read() {
         for text in ["1700000000000", "crc32c 0 9 0 1", "crc32c 0 9 5 1 a", "crc32c 9 0 5 1"] {
-            assert_eq!(RightSums::parse(&HeaderValue::from_static(text)), None, "{text}");
+            assert_eq!(VerifiedChecksums::parse(&HeaderValue::from_static(text)), None, "{text}");
         }
     }
 }

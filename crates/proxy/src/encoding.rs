@@ -4,21 +4,21 @@ use std::fmt;
 
 /// The position of the first invalid character in a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotText {
+pub struct TextDecodeError {
     /// Line, from 1.
     pub line: usize,
     /// Character in the line, from 1.
     pub column: usize,
 }
 
-impl fmt::Display for NotText {
+impl fmt::Display for TextDecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the file is not UTF-8 from here on; save it in that encoding")
     }
 }
 
 /// Decodes UTF-8 or UTF-16 text, with or without a byte order mark.
-pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned),
@@ -29,24 +29,30 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
             str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
                 let valid_prefix = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-                not_text(&valid_prefix)
+                decode_error(&valid_prefix)
             })
         }
     }
 }
 
-fn decode_utf16(bytes: &[u8], decode_unit: impl Fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(
+    bytes: &[u8],
+    decode_unit: impl Fn([u8; 2]) -> u16,
+) -> Result<String, TextDecodeError> {
     let (units, rest) = bytes.as_chunks();
     let mut text = String::with_capacity(units.len());
     for char in char::decode_utf16(units.iter().map(|bytes| decode_unit(*bytes))) {
-        text.push(char.map_err(|_| not_text(&text))?);
+        text.push(char.map_err(|_| decode_error(&text))?);
     }
-    if rest.is_empty() { Ok(text) } else { Err(not_text(&text)) }
+    if rest.is_empty() { Ok(text) } else { Err(decode_error(&text)) }
 }
 
-fn not_text(valid_prefix: &str) -> NotText {
+fn decode_error(valid_prefix: &str) -> TextDecodeError {
     let line = valid_prefix.rsplit('\n').next().unwrap_or_default();
-    NotText { line: valid_prefix.matches('\n').count() + 1, column: line.chars().count() + 1 }
+    TextDecodeError {
+        line: valid_prefix.matches('\n').count() + 1,
+        column: line.chars().count() + 1,
+    }
 }
 
 #[cfg(test)]
@@ -69,7 +75,11 @@ mod tests {
         ] {
             assert_eq!(text(&bytes).as_deref(), Ok("a = \"ö😀\"\r\n"));
         }
-        assert_eq!(text(b"a = 1\n# gr\xf6\xdfe"), Err(NotText { line: 2, column: 5 }), "Latin-1");
+        assert_eq!(
+            text(b"a = 1\n# gr\xf6\xdfe"),
+            Err(TextDecodeError { line: 2, column: 5 }),
+            "Latin-1"
+        );
         assert!(text(b"\xff\xfea").is_err());
     }
 }

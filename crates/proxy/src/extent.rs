@@ -15,10 +15,10 @@ use crate::ranges::content_range;
 #[error(
     "it has only a part of a file that was requested whole; check how the origin handles ranges"
 )]
-pub(crate) struct UnaskedPart;
+pub(crate) struct UnexpectedPartialContent;
 
 /// A leniently parsed `Content-Range` in bytes.
-struct StatedRange {
+struct LenientContentRange {
     /// The stated range, which is never empty.
     bytes: Range<u64>,
     total_len: Option<u64>,
@@ -26,8 +26,8 @@ struct StatedRange {
 
 /// Whether a successful response holds less than the whole file. This can be true even for a 200, because earlier releases stored and
 /// served partial responses with that status.
-pub fn is_part(status: StatusCode, headers: &HeaderMap) -> bool {
-    match StatedRange::from_headers(headers, false) {
+pub fn is_partial(status: StatusCode, headers: &HeaderMap) -> bool {
+    match LenientContentRange::from_headers(headers, false) {
         Some(stated_range) => status.is_success() && !stated_range.is_whole(length(headers)),
         None => status == StatusCode::PARTIAL_CONTENT,
     }
@@ -42,7 +42,7 @@ pub(crate) fn normalize_range(
     request_headers: &HeaderMap,
     head: &mut response::Parts,
     accepts_any_partial: bool,
-) -> Result<Option<u64>, UnaskedPart> {
+) -> Result<Option<u64>, UnexpectedPartialContent> {
     if !matches!(head.status.as_u16(), 200 | 203 | 206) {
         return Ok(None);
     }
@@ -52,14 +52,18 @@ pub(crate) fn normalize_range(
         .get(RANGE)
         .is_some_and(|value| strip_prefix_ignore_case(value.as_bytes(), "bytes").is_some());
     let may_be_partial = has_range || has_partial_status && accepts_any_partial;
-    let Some(stated_range) = StatedRange::from_headers(headers, has_range) else {
+    let Some(stated_range) = LenientContentRange::from_headers(headers, has_range) else {
         let is_multipart = |value: &HeaderValue| {
             strip_prefix_ignore_case(value.as_bytes(), "multipart/byteranges").is_some()
         };
         if has_range && headers.get(CONTENT_TYPE).is_some_and(is_multipart) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
-        return if has_partial_status && !may_be_partial { Err(UnaskedPart) } else { Ok(None) };
+        return if has_partial_status && !may_be_partial {
+            Err(UnexpectedPartialContent)
+        } else {
+            Ok(None)
+        };
     };
     let content_len = length(headers);
     let stated_len = stated_range.bytes.end - stated_range.bytes.start;
@@ -80,7 +84,7 @@ pub(crate) fn normalize_range(
             headers.insert(CONTENT_RANGE, content_range(&stated_range.bytes, total_len));
         }
     } else {
-        return Err(UnaskedPart);
+        return Err(UnexpectedPartialContent);
     }
     Ok((content_len.is_none() && !is_recoded).then_some(stated_len))
 }
@@ -118,7 +122,7 @@ pub(crate) fn may_be_range(
     status == StatusCode::OK && len_fits_range() == Some(true)
 }
 
-impl StatedRange {
+impl LenientContentRange {
     /// Parses a response's `Content-Range`. A value without the `bytes` unit is accepted only if `implies_bytes` is true, because it might
     /// count something else, such as table rows.
     fn from_headers(headers: &HeaderMap, implies_bytes: bool) -> Option<Self> {

@@ -5,22 +5,24 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::{IF_MATCH, LINK};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use straightway_mirrors::{Algorithm, Class, Digest, Form, HubRepository, HubRequest};
+use straightway_mirrors::{
+    Algorithm, Digest, FreshnessClass, HubRepository, HubRequest, StorageForm,
+};
 use thiserror::Error;
 
 use crate::error::ProxyError;
 use crate::proxy::Proxy;
-use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
+use crate::request::{ClientInfo, ProxyRequest, WARM_HEADER, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
 
 pub use crate::store::error::StoreError;
-pub use crate::store::kept::{KEPT_ELSEWHERE, StemContent, StoredPart};
+pub use crate::store::kept::{Completeness, KEPT_ELSEWHERE_MARKER, StemSummary};
 pub use crate::store::key_secret::KeySecret;
 pub use crate::store::replica::Replica;
 pub use crate::store::replica_transfer::{
-    ReplicaError, ReplicaHeader, ReplicaObject, ReplicaSource, ReplicaStream,
+    ReplicaError, ReplicaHeader, ReplicaObjectId, ReplicaSource, ReplicaStream,
 };
-pub use crate::store::strays::StraySlices;
+pub use crate::store::strays::OrphanedSlices;
 
 /// A request path whose responses are cached, and so can be kept (protected from eviction).
 #[derive(Debug, Clone)]
@@ -58,7 +60,7 @@ impl KeepablePath {
     }
 
     /// Resolves `path` relative to a mirror's route. Returns `None` if the path is invalid or the mirror does not cache it.
-    pub fn below(route: &Arc<Route>, path: &str) -> Option<Self> {
+    pub fn relative_to(route: &Arc<Route>, path: &str) -> Option<Self> {
         let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
         let MirrorRouting::Cached(located) = route.locate(&uri, "") else { return None };
         Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
@@ -79,7 +81,9 @@ impl KeepablePath {
         let Some(located) = &self.located else { return self.route.key(&self.host, &self.uri) };
         match located.target.key.split_once('?') {
             // Drop the query of a signed URL, because the file is stored without the signature.
-            Some((url, query)) if located.resource.form == Form::File && looks_signed(query) => {
+            Some((url, query))
+                if located.resource.form == StorageForm::File && looks_signed(query) =>
+            {
                 url.to_owned()
             }
             _ => located.target.key.clone(),
@@ -88,9 +92,9 @@ impl KeepablePath {
 
     /// Returns the content-addressed key of the path's body, or `None` if the body is not stored by digest. `digest` is required unless the
     /// path contains one.
-    pub fn blob(&self, digest: Option<&str>) -> Option<String> {
+    pub fn blob_key(&self, digest: Option<&str>) -> Option<String> {
         let located =
-            self.located.as_ref().filter(|located| located.resource.form == Form::Blob)?;
+            self.located.as_ref().filter(|located| located.resource.form == StorageForm::Blob)?;
         let digest = located.resource.digest.clone().or_else(|| digest?.parse().ok())?;
         (digest.algorithm() == Algorithm::Sha256).then(|| format!("{}#{digest}", located.root))
     }
@@ -99,7 +103,7 @@ impl KeepablePath {
     pub fn is_document(&self) -> bool {
         self.located
             .as_ref()
-            .is_some_and(|located| matches!(located.resource.form, Form::Document(_)))
+            .is_some_and(|located| matches!(located.resource.form, StorageForm::Document(_)))
     }
 
     /// Whether the path's route never asks the origin.
@@ -108,16 +112,16 @@ impl KeepablePath {
     }
 
     /// Whether the path names a file by a branch or a tag.
-    pub fn is_pointer(&self) -> bool {
+    pub fn is_by_branch_or_tag(&self) -> bool {
         let resource = self.located.as_ref().map(|located| &located.resource);
         resource.is_some_and(|resource| {
-            resource.form == Form::Blob && resource.class == Class::Revalidate
+            resource.form == StorageForm::Blob && resource.class == FreshnessClass::Revalidate
         })
     }
 
     /// Returns the related paths, such as indexes and file lists, that clients need in order to use this path without the origin. The node
     /// stores them automatically. `content` summarizes the responses cached for this path.
-    pub fn companions(&self, content: &StemContent) -> Vec<String> {
+    pub fn companions(&self, content: &StemSummary) -> Vec<String> {
         let (Some(located), Some(mirror)) = (&self.located, &self.route.settings.mirror) else {
             return Vec::new();
         };
@@ -150,17 +154,17 @@ impl KeepablePath {
     pub fn refetch<'a>(
         self,
         proxy: &'a Proxy,
-        part: StoredPart,
+        part: Completeness,
         blob_key: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), RefetchError>> {
         Box::pin(async move {
             let mut headers = HeaderMap::new();
-            headers.insert(WARMING, HeaderValue::from_static("1"));
+            headers.insert(WARM_HEADER, HeaderValue::from_static("1"));
             let digest_hex = blob_key.and_then(|key| key.rsplit(':').next());
             let etag =
                 digest_hex.and_then(|digest_hex| format!("\"{digest_hex}\"").try_into().ok());
             headers.extend(etag.map(|etag| (IF_MATCH, etag)));
-            let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
+            let method = if part == Completeness::Name { Method::HEAD } else { Method::GET };
             let client = ClientInfo::default();
             let request =
                 ProxyRequest::new(self.route, &self.host, method, self.uri, headers, client);
@@ -180,11 +184,12 @@ impl KeepablePath {
 
 /// Returns the path of the next page of a model hub's file list, from the `Link` header in `content`. The current page's path is parsed
 /// here, because the usual parser for hub requests recognizes only the first page.
-fn next_page(located: &LocatedResource, content: &StemContent) -> Option<String> {
+fn next_page(located: &LocatedResource, content: &StemSummary) -> Option<String> {
     let (repository_path, commit) =
         located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
-    let repository =
-        HubRepository::named(repository_path.strip_prefix("models/").unwrap_or(repository_path));
+    let repository = HubRepository::from_name(
+        repository_path.strip_prefix("models/").unwrap_or(repository_path),
+    );
     let headers = HeaderMap::from_iter([(LINK, content.link.as_ref()?.try_into().ok()?)]);
     repository.next_page(commit, &headers)
 }

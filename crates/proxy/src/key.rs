@@ -101,7 +101,7 @@ impl<'a> ResponseKey<'a> {
     }
 
     /// Splits the key of a cached response into its parts. Returns `None` for keys of uploaded objects and of the node's internal data.
-    pub fn of_response(key: &'a str) -> Option<Self> {
+    pub fn parse_if_response(key: &'a str) -> Option<Self> {
         SCHEMES.iter().any(|scheme| key.starts_with(scheme)).then(|| Self::parse(key))
     }
 
@@ -127,7 +127,7 @@ impl<'a> ResponseKey<'a> {
 
     /// Whether a request for the URL looks this key up directly. False for a [`KeyForm::Body`], which is reached through the
     /// [`KeyForm::Name`] entry that points to it.
-    pub fn opens_path(&self) -> bool {
+    pub fn is_looked_up_directly(&self) -> bool {
         self.form != KeyForm::Body
     }
 

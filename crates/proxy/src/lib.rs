@@ -42,36 +42,38 @@ pub use body::delivery::stream::Delivery;
 pub use bump::bump;
 pub use cache::hot::{HotBody, HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
-pub use changes::{ChangeCounter, ChangeWatch};
+pub use changes::{ChangeCounter, ChangeSnapshot};
 pub use error::ProxyError;
-pub use mirror::commit_pins::{Commit, CommitPins, PinError, PinName};
+pub use mirror::commit_pins::{Commit, CommitPinKey, CommitPins, PinError};
 pub use mirror::document_reader::DocumentError;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
-pub use mirror::page_spans::{PageSpan, PageSpans};
+pub use mirror::page_spans::{PageSpan, PageSpanCache};
 pub use mirror::public_links::use_public_links;
 pub use mirror::transfer;
 pub use origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
-pub use origin::peers::FROM_MEMBER;
+pub use origin::peers::MEMBER_AUTH_HEADER;
 pub use proxy::Proxy;
 pub use public_url::PublicUrl;
 pub use reason::Reason;
-pub use reason::served::Served;
-pub use reason::too_large::size_to_hold;
+pub use reason::served::ProxyCacheOutcome;
+pub use reason::too_large::recommended_cache_size;
 pub use records::{RecordSource, RepositoryRecords, Revocation};
 pub use redact::redacted;
-pub use request::{ClientInfo, FOR_ANY_HOST, ProxyRequest, WARMING};
+pub use request::{ClientInfo, ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
 pub use route::{Route, RouteId, Routes, reading};
-pub use signing::key_flaw;
+pub use signing::access_key_error;
 pub use store::attributes::is_response;
-pub use store::missed::MissedPurges;
+pub use store::missed::MissedPurgeCause;
 pub use store::purge::may_cover_responses;
 pub use store::responses::ResponseStore;
 pub use store::timed::{DISK_TIMEOUT, TimedWriter};
 pub use straightway_arrival::BackgroundHasher;
-pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};
+pub use upstream::counters::{
+    ORIGIN_LATENCY_BOUNDS_US, OriginCounter, OriginCounters, OriginStats,
+};
 pub use upstream::fault::{OriginFault, Outage};
 pub use upstream::{
-    BucketObject, BucketPage, ListedVerifier, LoginHandshake, OriginBody, OriginClient,
-    OriginError, RequestBody, route_tls, tls_config,
+    AllowlistCertVerifier, BucketObject, BucketPage, ConnectionAuthHandshake, OriginBody,
+    OriginClient, OriginError, RequestBody, route_tls, tls_config,
 };

@@ -1,7 +1,7 @@
 //! Guesses the media type of a file from its extension.
 
 /// Returns the media type for a file name's extension. Knows packages, web pages, media and other common formats.
-pub fn of_name(name: &str) -> Option<&'static str> {
+pub fn from_file_name(name: &str) -> Option<&'static str> {
     let (_, extension) = name.rsplit('/').next()?.rsplit_once('.')?;
     Some(match extension.to_ascii_lowercase().as_str() {
         "txt" | "log" | "md" | "asc" => "text/plain; charset=utf-8",
@@ -68,7 +68,7 @@ mod tests {
             ("index", None),
             ("", None),
         ] {
-            assert_eq!(of_name(name), expected, "{name}");
+            assert_eq!(from_file_name(name), expected, "{name}");
         }
     }
 }

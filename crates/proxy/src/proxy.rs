@@ -25,19 +25,20 @@ use crate::cache::hot::HotHit;
 use crate::cache::response::{CacheResult, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
+use crate::explain::{CheckReport, RequestExplainer, RequestPrediction, check};
 use crate::logged::LoggedResult as _;
 use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
-use crate::mirror::page_spans::PageSpans;
+use crate::mirror::page_spans::PageSpanCache;
 use crate::mirror::pulls::PullTable;
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::mirror::transfer::{
-    BUNDLE_CALL, BundleOperator, MirrorSite, ResponseHolders, TransferError, answer_member,
+    BUNDLE_CALL_HEADER, BundleOperator, HolderClient, TransferError, TransferMirror,
+    handle_member_call,
 };
 use crate::mirror::visit::answer_without_origin;
 use crate::mirror::xet::service::{XetService, xet_request};
@@ -47,7 +48,7 @@ use crate::origin::service::OriginService;
 use crate::probe::LocalCache;
 use crate::records::RecordSource;
 use crate::request::ProxyRequest;
-use crate::request::stripe::OPTIONAL_HEADER;
+use crate::request::stripe::MISS_EXPECTED_HEADER;
 use crate::route::{MirrorKeys, Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
@@ -102,7 +103,7 @@ impl Proxy {
     }
 
     /// Reloads each mirror's cache key prefix from [`RecordSource::mirror_keys`]. If any prefix has changed, rebuilds the routes.
-    pub fn renew_mirror_keys(&self) {
+    pub fn reload_mirror_keys(&self) {
         let _routes_guard = self.routes_lock.lock();
         let current_routes = self.routes.load_full();
         let keys = self.mirror_keys(&current_routes.iter().map(Arc::as_ref).collect::<Vec<_>>());
@@ -179,7 +180,8 @@ impl Proxy {
         };
         match result {
             Err(ProxyError::NotStored)
-                if request.client.is_member && request.headers.contains_key(OPTIONAL_HEADER) =>
+                if request.client.is_member
+                    && request.headers.contains_key(MISS_EXPECTED_HEADER) =>
             {
                 Ok(ProxyResponse::no_content(request))
             }
@@ -192,9 +194,9 @@ impl Proxy {
     /// for a response that may be cached. If that origin request fails, this returns [`ProxyError::NoMajority`]. Other errors are returned
     /// unchanged.
     fn refine_error(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
-        use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
+        use OriginError::{Broken, ImportedModel, Offline, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
-            && matches!(**cause, Offline | OwnModel | Unreachable(_) | TimedOut | Broken(_))
+            && matches!(**cause, Offline | ImportedModel | Unreachable(_) | TimedOut | Broken(_))
             && !self.cache.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
@@ -208,13 +210,13 @@ impl Proxy {
     /// Decrypts the token in a request that uses Xet, Hugging Face's download protocol. The token records the URI and the `Authorization`
     /// header with which the client originally asked this node. Returns both, so that the caller can check access. Returns `None` if the
     /// request has no such token.
-    pub fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
+    pub fn decrypt_xet_ticket(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         self.xet.redeem(route, request)
     }
 
     /// Answers a `GET` or `HEAD` from the origin, bypassing cached bodies on this node and other members. A mirror may still use cached
     /// metadata.
-    pub fn pass<'a>(
+    pub fn bypass<'a>(
         &'a self,
         request: &'a Arc<ProxyRequest>,
         forward_reason: Forward,
@@ -239,8 +241,8 @@ impl Proxy {
         extensions: Extensions,
     ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
         Box::pin(async move {
-            if request.headers.contains_key(BUNDLE_CALL) {
-                return Ok(answer_member(&self.mirrors, request, body).boxed().await);
+            if request.headers.contains_key(BUNDLE_CALL_HEADER) {
+                return Ok(handle_member_call(&self.mirrors, request, body).boxed().await);
             }
             if let Some(response) = answer_without_origin(request, true) {
                 return Ok(response);
@@ -272,34 +274,40 @@ impl Proxy {
 
     /// Sets where mirrors look up artifact records, the stored file lists and metadata from which they build responses. Only the first call
     /// has an effect.
-    pub fn use_records(&self, source: Weak<dyn RecordSource>) {
+    pub fn set_record_source(&self, source: Weak<dyn RecordSource>) {
         self.cache.record_source.get_or_init(|| source);
     }
 
     /// A handle that stores and reads files for one import or export.
-    pub fn holders(&self) -> ResponseHolders {
-        ResponseHolders::new(&self.mirrors)
+    pub fn holders(&self) -> HolderClient {
+        HolderClient::new(&self.mirrors)
     }
 
     /// Selects the mirror for an import or export. If `operator` names a mirror, that mirror is used. Otherwise the candidates are the
     /// mirrors of `kind` that the operator's requests can reach. The candidate at `path` is preferred, and the first candidate is the
     /// fallback.
-    pub fn site(
+    pub fn select_mirror(
         &self,
         operator: &BundleOperator,
         kind: RecordKind,
         path: Option<&str>,
-    ) -> Result<MirrorSite, TransferError> {
-        MirrorSite::find((&self.mirrors, &self.routes.load_full()), operator, kind, path)
+    ) -> Result<TransferMirror, TransferError> {
+        TransferMirror::find((&self.mirrors, &self.routes.load_full()), operator, kind, path)
     }
 
     /// Predicts how this `GET` would be answered now.
-    pub fn explain<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, RequestFinding> {
+    pub fn explain<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
+    ) -> BoxFuture<'a, RequestPrediction> {
         Box::pin(async move { RequestExplainer::new(&self.mirrors).explain(request).await })
     }
 
     /// Checks whether the whole response to this `GET` is stored durably. Waits for a pending write, but never contacts the origin.
-    pub fn check<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, CheckReport> {
+    pub fn check_stored<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
+    ) -> BoxFuture<'a, CheckReport> {
         Box::pin(check::check(&self.mirrors, request))
     }
 
@@ -370,7 +378,7 @@ impl Proxy {
 
     /// Returns the table that remembers the first and last path on each page of a model hub's file list. S3 list requests use it to skip
     /// pages.
-    pub fn page_spans(&self) -> &PageSpans {
+    pub fn page_spans(&self) -> &PageSpanCache {
         &self.mirrors.page_spans
     }
 
@@ -386,13 +394,13 @@ impl Proxy {
 
     /// Returns a response header with this node's applied Raft log index, or `None` outside a cluster. The receiving member uses it to tell
     /// whether this node may have missed a purge. Call this before the cache lookup.
-    pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
+    pub fn applied_index_header(&self) -> Option<(HeaderName, HeaderValue)> {
         self.cache.origins.members.as_ref().map(Peers::applied_index_header)
     }
 
     /// The log index of the latest purge that this member has started to apply.
-    pub fn last_purge(&self) -> u64 {
-        self.cache.origins.members.as_ref().map_or(0, Peers::last_purge)
+    pub fn last_purge_index(&self) -> u64 {
+        self.cache.origins.members.as_ref().map_or(0, Peers::last_purge_index)
     }
 
     /// Handles a call from another member's proxy. Returns `None` for a malformed call, and for a certificate request, which the caller
@@ -400,39 +408,39 @@ impl Proxy {
     ///
     /// # Cancel safety
     /// Only a revocation awaits anything. Dropping the future leaves the revocation half done.
-    pub fn answer_member(&self, call: ProxyCall) -> BoxFuture<'_, Option<Value>> {
+    pub fn handle_member_call(&self, call: ProxyCall) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             let reply = match call {
                 ProxyCall::Stripes => {
                     let store = &self.cache.store;
-                    let room_bytes = store.largest_possible();
+                    let room_bytes = store.max_storable_bytes();
                     Ok(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
                 }
                 ProxyCall::Certificate => return None,
                 ProxyCall::Revoke(keys) => match serde_json::from_value(keys) {
                     Ok(keys) => {
-                        self.cache.revoke_here(&keys).await;
+                        self.cache.revoke_locally(&keys).await;
                         Ok(Value::Null)
                     }
                     Err(error) => Err(error),
                 },
-                ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
+                ProxyCall::CommitPin(call) => self.commit_pins.handle_member_call(call),
                 ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
-                ProxyCall::Index(note) => self.mirrors.index_versions.answer_member(note),
-                ProxyCall::XetLedger(page) => self.xet.answer_member(page),
+                ProxyCall::Index(note) => self.mirrors.index_versions.handle_member_call(note),
+                ProxyCall::XetLedger(page) => self.xet.handle_member_call(page),
             };
             reply.ok_or_log("a member's call is malformed")
         })
     }
 
     /// Waits until all fully received responses are stored. The caller must apply a timeout.
-    pub async fn stores_finished(&self) {
-        self.bodies().memory.wait_for_stores().await;
+    pub async fn wait_for_pending_writes(&self) {
+        self.bodies().memory.wait_for_pending_writes().await;
     }
 
     /// The number of bodies that did not match the digest promised by their origin.
-    pub fn wrong_digests(&self) -> u64 {
-        self.bodies().wrong_digests()
+    pub fn digest_mismatches(&self) -> u64 {
+        self.bodies().digest_mismatches()
     }
 
     /// The total number of bytes hashed to verify files against their digests.
@@ -490,7 +498,7 @@ impl Proxy {
     }
 
     /// Whether a fetch for `key` is in flight, so that its response may be stored soon.
-    pub fn is_asking_for(&self, key: &str) -> bool {
+    pub fn is_fetching(&self, key: &str) -> bool {
         self.bodies().in_flight.contains(key)
     }
 
@@ -501,7 +509,7 @@ impl Proxy {
 
 fn warn_of_limits(routes: &Routes, store: &ResponseStore) {
     let configured_bytes = routes.largest_max_object();
-    let max_storable_bytes = store.largest_possible();
+    let max_storable_bytes = store.max_storable_bytes();
     if configured_bytes > max_storable_bytes {
         tracing::warn!(
             "max_object of a route is {} MiB, but the cache can hold objects of at most {} MiB; lower it, or raise --size",

@@ -19,7 +19,7 @@ pub struct PublicUrl {
 
 impl PublicUrl {
     /// Creates the root URL for `authority` (`host` or `host:port`). Returns `None` if the authority is invalid.
-    pub fn of_host(is_https: bool, authority: &str) -> Option<Self> {
+    pub fn from_authority(is_https: bool, authority: &str) -> Option<Self> {
         let is_host =
             (1..=MAX_PART_BYTES).contains(&authority.len()) && has_host_characters(authority);
         let authority = authority.to_ascii_lowercase();
@@ -50,7 +50,7 @@ impl PublicUrl {
 
     /// Returns the base URL to prepend to `path`. Omits the path prefix if `path` already starts with it.
     #[must_use]
-    pub fn before(&self, path: &str) -> Self {
+    pub fn base_for(&self, path: &str) -> Self {
         if self.strip_prefix(path).is_some() { self.without_prefix() } else { self.clone() }
     }
 
@@ -121,7 +121,7 @@ fn parse(text: &str) -> Option<PublicUrl> {
     let default_port = if is_https { 443 } else { 80 };
     let port = if raw_authority == host { default_port } else { parsed.port_u16()? };
     let authority = if port == default_port { host } else { raw_authority };
-    PublicUrl::of_host(is_https, authority)?.with_prefix(prefix)
+    PublicUrl::from_authority(is_https, authority)?.with_prefix(prefix)
 }
 
 impl fmt::Display for PublicUrl {

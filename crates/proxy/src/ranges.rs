@@ -38,7 +38,7 @@ pub fn unsatisfied_range(len: u64) -> HeaderValue {
 }
 
 /// Formats a `Range` header for the non-empty `range`. An end of [`u64::MAX`] gives the open form `bytes=N-`.
-pub fn range_field(range: &Range<u64>) -> HeaderValue {
+pub fn range_header(range: &Range<u64>) -> HeaderValue {
     to_header_value(match range.end {
         u64::MAX => format!("bytes={}-", range.start),
         end => format!("bytes={}-{}", range.start, end - 1),
@@ -65,7 +65,7 @@ impl<'a> MultipartFraming<'a> {
     }
 
     /// Returns the boundary and part headers that precede `range`.
-    pub fn before(&self, range: &Range<u64>) -> Bytes {
+    pub fn part_header(&self, range: &Range<u64>) -> Bytes {
         let mut framing = format!("\r\n--{}\r\ncontent-type: ", self.boundary).into_bytes();
         framing.extend(self.content_type.as_bytes());
         framing.extend(b"\r\ncontent-range: ");
@@ -75,7 +75,7 @@ impl<'a> MultipartFraming<'a> {
     }
 
     /// Returns the closing boundary that follows the last range.
-    pub fn end(&self) -> Bytes {
+    pub fn closing_boundary(&self) -> Bytes {
         format!("\r\n--{}--\r\n", self.boundary).into()
     }
 }

@@ -21,7 +21,7 @@ pub enum ReadPlan {
     /// 304 Not Modified.
     NotModified,
     /// 412 Precondition Failed.
-    Failed,
+    PreconditionFailed,
     /// 416 Range Not Satisfiable.
     Unsatisfiable,
 }
@@ -40,7 +40,7 @@ impl ReadPlan {
         match conditional::evaluate(Action::Read, headers, Some(current)) {
             Outcome::Proceed => {}
             Outcome::NotModified => return Self::NotModified,
-            Outcome::Failed => return Self::Failed,
+            Outcome::Failed => return Self::PreconditionFailed,
         }
         // Range is defined for GET only (RFC 9110 §14.2).
         if method != Method::GET {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::StoredRecord;
 
-use crate::changes::ChangeWatch;
+use crate::changes::ChangeSnapshot;
 use crate::route::{MirrorKeys, Route};
 
 /// Provides the artifact records of a node or cluster, for all users. The proxy decides which records a client may see.
@@ -17,7 +17,7 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 
     /// Returns a watch for changes to the records or to the names of locally published models. `None` if this member is not up to date.
     /// Does not wait.
-    fn watch_changes(&self) -> Option<ChangeWatch>;
+    fn watch_changes(&self) -> Option<ChangeSnapshot>;
 
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;
@@ -77,7 +77,7 @@ pub struct RepositoryRecords {
 
 impl RepositoryRecords {
     /// The records of the mirror whose keys begin with `root`.
-    pub fn at<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
+    pub fn for_root<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
         self.versions.iter().filter(move |record| record.root == root)
     }
 }

@@ -28,7 +28,7 @@ pub enum BucketProbe {
 
 impl BucketProbe {
     /// The response for a bucket that exists.
-    pub fn answer(self) -> Response<String> {
+    pub fn response(self) -> Response<String> {
         let mut response = match self {
             Self::Exists => Response::default(),
             // In S3, an empty `LocationConstraint` means the region us-east-1.
@@ -48,7 +48,7 @@ impl BucketProbe {
 
 /// Formats `digest`, which may be quoted, as an S3 `ETag`: `abc` becomes `"abc-1"`. The suffix imitates a multipart upload. Without it,
 /// clients such as s3cmd would treat the tag as an MD5 and verify the file against it.
-pub fn object_tag(digest: &str) -> String {
+pub fn object_etag(digest: &str) -> String {
     format!("\"{}-1\"", digest.trim_matches('"'))
 }
 

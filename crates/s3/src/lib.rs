@@ -14,7 +14,7 @@ mod query;
 mod signature;
 mod xml;
 
-pub use answer::{BucketProbe, bucket_list, object_list, object_tag};
+pub use answer::{BucketProbe, bucket_list, object_etag, object_list};
 pub use error::{ErrorCode, S3Error};
 pub use key::{ModelFolder, ObjectKey, PrefixScope};
 pub use listing::ListRequest;

@@ -18,7 +18,7 @@ use straightway_proxy::{Reason, redacted};
 
 use crate::clock::now_ms;
 use crate::config::settings::AccessLog;
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 use crate::shown::escape_json_controls;
 use crate::validators::conditional::format_date;
 
@@ -59,7 +59,7 @@ pub(crate) struct RequestRecord {
     /// The name of the route that has answered.
     pub(crate) route: Option<Arc<str>>,
     /// The cache result, such as hit or miss, if a route handled the request.
-    pub(crate) cache_result: Option<Served>,
+    pub(crate) cache_result: Option<ProxyCacheOutcome>,
     /// Why the request was not answered with a fresh hit.
     pub(crate) reason: Option<Reason>,
     /// How long the request waited for the origin's response to begin. `None` if the request did not wait for an origin.
@@ -67,7 +67,7 @@ pub(crate) struct RequestRecord {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonLogLine<'a> {
     time: String,
     peer: Option<String>,
     token: Option<&'a str>,
@@ -135,7 +135,7 @@ impl AccessLogger {
             let dropped_lines = self.dropped_lines.clone();
             std::thread::Builder::new()
                 .name("access-log".to_owned())
-                .spawn(move || write_all(&receiver, &dropped_lines))?;
+                .spawn(move || run_writer(&receiver, &dropped_lines))?;
             // `set` cannot fail, because only startup and configuration reloads call this method, and never concurrently.
             let _ = self.sender.set(sender);
         }
@@ -147,7 +147,7 @@ impl AccessLogger {
     }
 
     /// Whether requests are logged.
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled.load(Ordering::Relaxed)
     }
 
@@ -162,7 +162,7 @@ impl AccessLogger {
     }
 }
 
-fn write_all(receiver: &Receiver<(AccessLog, RequestRecord)>, dropped_lines: &AtomicU64) {
+fn run_writer(receiver: &Receiver<(AccessLog, RequestRecord)>, dropped_lines: &AtomicU64) {
     let mut out = BufWriter::new(io::stderr());
     while let Ok((format, record)) = receiver.recv() {
         let mut result = write_line(&mut out, &record, format);
@@ -198,7 +198,7 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
     let now_ms = now_ms();
     if format == AccessLog::Json {
         let time = format_date(now_ms);
-        let line = Line {
+        let line = JsonLogLine {
             time,
             peer: peer.map(|peer| peer.ip().to_string()),
             token: record.token_name.as_deref(),
@@ -211,7 +211,7 @@ fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -
             bytes: *bytes,
             seconds,
             complete: *is_complete,
-            cache: cache_result.map(Served::name),
+            cache: cache_result.map(ProxyCacheOutcome::name),
             origin_seconds: origin_wait.map(|duration| duration.as_secs_f64()),
             reason: record.reason.map(Reason::name),
         };
@@ -339,10 +339,10 @@ mod tests {
             write_line(&mut text, record, format).expect("written");
             String::from_utf8(text).expect("text")
         };
-        let hit = RequestRecord { cache_result: Some(Served::Hit), ..record() };
+        let hit = RequestRecord { cache_result: Some(ProxyCacheOutcome::Hit), ..record() };
         let took = Duration::from_millis(12);
         let miss = RequestRecord {
-            cache_result: Some(Served::Miss),
+            cache_result: Some(ProxyCacheOutcome::Miss),
             origin_wait: Some(took),
             is_complete: false,
             ..record()

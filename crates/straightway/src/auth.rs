@@ -19,18 +19,18 @@ use crate::config::groups::AccessSettings;
 use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
-use crate::feed::FeedPermit;
+use crate::feed::TokenValidity;
 
 /// A node's access tokens and private paths, which together decide whether a request is authorized.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     /// Whether any path is private, meaning that reading it requires a token. If false, reads skip the token check.
     has_private_paths: AtomicBool,
-    rules: RwLock<Rules>,
+    rules: RwLock<AccessRules>,
 }
 
 #[derive(Debug, Default)]
-struct Rules {
+struct AccessRules {
     tokens: Vec<Token>,
     private_paths: PathPrefixes,
 }
@@ -71,19 +71,22 @@ pub(crate) enum TokenRefusal {
     /// The request has no token of this node.
     Unknown,
     /// The token does not allow the operation.
-    Limited,
+    Forbidden,
 }
 
 impl Tokens {
     /// Creates the token set from the settings.
     pub(crate) fn new(settings: &AccessSettings) -> Self {
-        let rules = Rules::new(settings);
-        Self { has_private_paths: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
+        let rules = AccessRules::new(settings);
+        Self {
+            has_private_paths: AtomicBool::new(rules.has_private_paths()),
+            rules: RwLock::new(rules),
+        }
     }
 
     /// Replaces all tokens and the list of private paths by those of the settings.
     pub(crate) fn replace(&self, settings: &AccessSettings) {
-        let mut new_rules = Rules::new(settings);
+        let mut new_rules = AccessRules::new(settings);
         let mut current_rules = self.rules.write();
         for token in
             new_rules.tokens.iter_mut().filter(|token| token.allows(GuardedAction::List("/")))
@@ -94,7 +97,7 @@ impl Tokens {
                 token.permits = Arc::clone(&old_token.permits);
             }
         }
-        self.has_private_paths.store(new_rules.guard_reads(), Ordering::Relaxed);
+        self.has_private_paths.store(new_rules.has_private_paths(), Ordering::Relaxed);
         *current_rules = new_rules;
     }
 
@@ -104,7 +107,7 @@ impl Tokens {
     }
 
     /// Whether some paths cannot be read without a token.
-    pub(crate) fn guard_reads(&self) -> bool {
+    pub(crate) fn has_private_paths(&self) -> bool {
         self.has_private_paths.load(Ordering::Relaxed)
     }
 
@@ -181,12 +184,12 @@ impl Tokens {
         &self,
         headers: &HeaderMap,
         extra_secrets: impl Iterator<Item = Vec<u8>>,
-    ) -> Option<FeedPermit> {
+    ) -> Option<TokenValidity> {
         let rules = self.rules.read();
         let secrets = extra_secrets.chain(credentials::extract_secret(headers).map(Vec::from));
         let tokens = secrets.filter_map(|secret| rules.feed_reader(&digest(&secret)));
         let token = tokens.max_by_key(|token| token.access)?;
-        Some(FeedPermit(Arc::downgrade(&token.permits)))
+        Some(TokenValidity(Arc::downgrade(&token.permits)))
     }
 
     /// Whether `secret` is a token that allows `action`.
@@ -201,7 +204,7 @@ impl Tokens {
     }
 }
 
-impl Rules {
+impl AccessRules {
     fn new(settings: &AccessSettings) -> Self {
         // Ignore `insecure`, which affects only the validation of the settings and grants no access.
         let AccessSettings { tokens, private_paths: private, insecure: _ } = settings;
@@ -217,7 +220,7 @@ impl Rules {
         Self { tokens: tokens.collect(), private_paths: PathPrefixes::new(private) }
     }
 
-    fn guard_reads(&self) -> bool {
+    fn has_private_paths(&self) -> bool {
         !self.private_paths.is_empty()
     }
 
@@ -249,7 +252,7 @@ impl Rules {
             if token.allows(action) {
                 return Ok(());
             }
-            refusal = TokenRefusal::Limited;
+            refusal = TokenRefusal::Forbidden;
         }
         Err(refusal)
     }
@@ -386,7 +389,7 @@ mod tests {
         use GuardedAction::{List, Manage, Purge, Read, Write};
         let tokens = tokens();
         let open = HeaderMap::new();
-        assert!(tokens.guard_reads() && tokens.authorize(&open, Read("/b/1")).is_ok());
+        assert!(tokens.has_private_paths() && tokens.authorize(&open, Read("/b/1")).is_ok());
         assert_eq!(tokens.authorize(&open, Read("/b/../a/1")), Err(TokenRefusal::Unknown));
         for (secret, allowed, refused) in [
             ("s3cret", &[Read("/a/1"), Write("/b"), List("/"), Purge, Manage][..], &[][..]),
@@ -408,7 +411,7 @@ mod tests {
             for act in refused {
                 assert_eq!(
                     tokens.authorize(&headers, *act),
-                    Err(TokenRefusal::Limited),
+                    Err(TokenRefusal::Forbidden),
                     "{secret} {act:?}"
                 );
             }
@@ -433,7 +436,7 @@ mod tests {
     #[test]
     fn without_tokens_everything_is_allowed() {
         let tokens = Tokens::new(&AccessSettings::default());
-        assert!(!tokens.has_any() && !tokens.guard_reads());
+        assert!(!tokens.has_any() && !tokens.has_private_paths());
         for act in [
             GuardedAction::Read("/a"),
             GuardedAction::Write("/a"),

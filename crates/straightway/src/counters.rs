@@ -14,7 +14,7 @@ use self::served::ServedCounters;
 pub(crate) use self::served::{ORIGIN_STATUSES, RouteCounts, ServedStats};
 use crate::served::RouteOutcome;
 use crate::top::HottestUrls;
-pub(crate) use straightway_proxy::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, bump};
+pub(crate) use straightway_proxy::{ORIGIN_LATENCY_BOUNDS_US, OriginFault, OriginStats, bump};
 
 /// Upper bounds of the latency histogram's buckets, in seconds. One more bucket counts slower requests.
 pub const LATENCY_BOUNDS: [f64; 14] = [
@@ -57,7 +57,7 @@ pub(crate) fn latency_quantile_us(
 
 /// Why the node ended a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CutReason {
+pub(crate) enum DisconnectReason {
     /// No request arrived within the idle timeout.
     Idle,
     /// The request headers did not arrive in time.
@@ -113,7 +113,7 @@ impl ThreadCounters {
         bump(&self.latency_sum_ns, ns);
     }
 
-    pub(crate) fn count_cut(&self, reason: CutReason) {
+    pub(crate) fn count_disconnect(&self, reason: DisconnectReason) {
         bump(&self.disconnects[reason as usize], 1);
     }
 

@@ -32,13 +32,13 @@ const FIN_BYTES: usize = 1;
 
 /// The sockets of finished connections, held open until the kernel has delivered their queued bytes. Shared by all listeners.
 #[derive(Debug)]
-pub(crate) struct PendingDeliveries {
-    pending: Mutex<Vec<Delivery>>,
+pub(crate) struct LingeringSockets {
+    pending: Mutex<Vec<LingeringSocket>>,
     added: Notify,
     capacity: usize,
 }
 
-impl PendingDeliveries {
+impl LingeringSockets {
     pub(crate) fn new() -> Self {
         let file_limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let capacity = usize::try_from(file_limit / FILES_PER_SOCKET).unwrap_or(usize::MAX);
@@ -64,7 +64,7 @@ impl PendingDeliveries {
         }
         match dup_and_half_close(socket) {
             Ok(tcp) => {
-                self.pending.lock().push(Delivery {
+                self.pending.lock().push(LingeringSocket {
                     tcp,
                     queued_bytes,
                     progressed: Instant::now(),
@@ -130,14 +130,14 @@ fn dup_and_half_close(socket: BorrowedFd<'_>) -> io::Result<TcpStream> {
 }
 
 #[derive(Debug)]
-struct Delivery {
+struct LingeringSocket {
     tcp: TcpStream,
     queued_bytes: usize,
     /// When the socket's send queue last became shorter.
     progressed: Instant,
 }
 
-impl Delivery {
+impl LingeringSocket {
     fn check_still_sending(&mut self, send_timeout: Duration) -> bool {
         // Read and discard incoming data, because closing a socket with unread data sends a TCP reset.
         let mut reader = (&self.tcp).take(MAX_DISCARD_BYTES);
@@ -166,7 +166,7 @@ mod tests {
 
     /// Fills the send queue of a new connection and adds its server side to `deliveries`. Returns the client's socket and the number of
     /// bytes written.
-    fn end_connection(deliveries: &PendingDeliveries) -> (TcpStream, usize) {
+    fn end_connection(deliveries: &LingeringSockets) -> (TcpStream, usize) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         let client = TcpStream::connect(address).expect("connected");
@@ -183,14 +183,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_has_left_is_not_waited_for() {
-        let deliveries = PendingDeliveries::new();
+        let deliveries = LingeringSockets::new();
         drop(end_connection(&deliveries));
         within(deliveries.finish(Duration::MAX)).await;
     }
 
     #[test]
     fn a_running_node_leaves_a_stalled_delivery_to_the_kernel() {
-        let deliveries = PendingDeliveries { capacity: 1, ..PendingDeliveries::new() };
+        let deliveries = LingeringSockets { capacity: 1, ..LingeringSockets::new() };
         let (mut client, sent) = end_connection(&deliveries);
         assert!(!deliveries.has_capacity());
         assert_eq!(deliveries.close_finished(Duration::ZERO), 0);

@@ -35,7 +35,7 @@ impl ListedMirror {
         let base = if has_other_host || needs_root(route) {
             node_url.without_prefix()
         } else {
-            node_url.before(&route.path)
+            node_url.base_for(&route.path)
         };
         let host = match &route.host {
             Some(pattern) if pattern.fits(host) => host.to_owned(),
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn clients_are_given_a_host_that_the_route_takes() {
-        let preset = straightway_mirrors::named("github").expect("a preset");
+        let preset = straightway_mirrors::find_preset("github").expect("a preset");
         let mut route = RouteSettings::for_mirror(preset, Vec::new()).expect("a route");
         let tokens = Tokens::new(&crate::config::groups::AccessSettings::default());
         for (host, authority, expected) in [
@@ -121,7 +121,7 @@ mod tests {
             ("*.cache.example", "a.cache.example:80", "a.cache.example:80"),
         ] {
             route.host = host.parse().ok();
-            let node = PublicUrl::of_host(false, authority).expect("a host");
+            let node = PublicUrl::from_authority(false, authority).expect("a host");
             let listed = ListedMirror::from_route(&route, &tokens, &node).expect("a mirror");
             assert_eq!(listed.url, format!("http://{expected}/github"));
         }

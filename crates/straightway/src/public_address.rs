@@ -1,7 +1,7 @@
 //! Determines the node's public URL, which is used in suggested client settings and for links in responses.
 use http::HeaderMap;
 use http::header::VIA;
-use straightway_proxy::{PublicUrl, WARMING};
+use straightway_proxy::{PublicUrl, WARM_HEADER};
 
 use crate::certificate::ServedCertificate;
 use crate::config::settings::{RouteSettings, ServedHost};
@@ -23,7 +23,7 @@ pub(crate) fn suggested_url(node: &NodeState, guessed_authority: &str) -> Option
     let is_exposed = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
     let certificate_names =
         if is_exposed { prefer_non_loopback(certificate_names) } else { certificate_names };
-    PublicUrl::of_host(
+    PublicUrl::from_authority(
         is_https,
         &correct_authority(
             guessed_authority,
@@ -78,7 +78,7 @@ fn certificate_host(host: &str, names: &[String]) -> String {
 
 /// Whether the request comes directly from the `warm` command. A `Via` header means that another node forwarded it.
 pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
-    headers.contains_key(WARMING) && !headers.contains_key(VIA)
+    headers.contains_key(WARM_HEADER) && !headers.contains_key(VIA)
 }
 
 /// The request properties that determine the base URL for links in the response.
@@ -106,7 +106,7 @@ impl RequestAddress<'_> {
             Some(url) => url.clone(),
             None => self.request_url.with_prefix(self.forwarded_prefix()?)?,
         };
-        let url = url.before(self.route.map_or(self.path, |route| route.path.as_str()));
+        let url = url.base_for(self.route.map_or(self.path, |route| route.path.as_str()));
         (url != self.request_url).then_some(url)
     }
 
@@ -182,8 +182,8 @@ mod tests {
             ("", "github", (X_FORWARDED_PREFIX, "//b.example"), true, ""),
             ("", "github", (X_FORWARDED_PREFIX, "/github"), true, ""),
             ("https://a/p", "github", direct, true, "https://a/p"),
-            ("https://a/p", "github", (WARMING, "?1"), false, ""),
-            ("https://n", "github", (WARMING, "?1"), false, "https://n"),
+            ("https://a/p", "github", (WARM_HEADER, "?1"), false, ""),
+            ("https://n", "github", (WARM_HEADER, "?1"), false, "https://n"),
             ("https://a/p", "github", proxied, false, "https://a/p"),
             ("https://a/p", "github", prefixed, true, "https://a/p"),
             ("https://n:8443/git", "github", direct, false, "https://n:8443/git"),
@@ -191,7 +191,7 @@ mod tests {
             ("https://a/p", "docker", proxied, false, "https://a"),
             ("https://a/p", "docker", prefixed, false, "https://a/p"),
         ] {
-            let preset = straightway_mirrors::named(kind).unwrap();
+            let preset = straightway_mirrors::find_preset(kind).unwrap();
             let route = RouteSettings::for_mirror(preset, Vec::new()).unwrap();
             let mut headers = HeaderMap::new();
             headers.insert(field.0, http::HeaderValue::from_static(field.1));

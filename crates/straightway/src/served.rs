@@ -2,20 +2,20 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-pub(crate) use straightway_proxy::Served;
+pub(crate) use straightway_proxy::ProxyCacheOutcome;
 use straightway_proxy::{Reason, RouteId};
 
 /// The outcome of a proxied request: its route, how it was served, and the reason if it was not a cache hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RouteOutcome {
     pub(crate) route: RouteId,
-    pub(crate) served: Served,
+    pub(crate) served: ProxyCacheOutcome,
     pub(crate) reason: Option<Reason>,
 }
 
 /// Holds the outcome of a connection's current request, if that request was proxied. Only one thread writes it.
 #[derive(Debug, Default)]
-pub(crate) struct ServedNote {
+pub(crate) struct RouteOutcomeCell {
     /// A [`RouteOutcome`] packed as `(served + 1) | (reason + 1) << 8 | route << 16`. The reason byte is 0 without a reason, and the whole
     /// value is 0 without a route.
     outcome: AtomicU32,
@@ -23,7 +23,7 @@ pub(crate) struct ServedNote {
     origin_ns: AtomicU64,
 }
 
-impl ServedNote {
+impl RouteOutcomeCell {
     /// Records how the current request was answered. `origin_wait` is how long the request waited for its origin.
     pub(crate) fn set(&self, outcome: RouteOutcome, origin_wait: Option<Duration>) {
         let RouteOutcome { route, served, reason } = outcome;
@@ -45,13 +45,13 @@ impl ServedNote {
         let reason = (packed as usize >> 8) & 0xff;
         Some(RouteOutcome {
             route: RouteId((packed >> 16) as u16),
-            served: Served::ALL[served - 1],
+            served: ProxyCacheOutcome::ALL[served - 1],
             reason: if reason == 0 { None } else { Some(Reason::ALL[reason - 1]) },
         })
     }
 
     /// Returns how the current request was served (a cache hit, for example), or `None` if no proxy route has served it.
-    pub(crate) fn how(&self) -> Option<Served> {
+    pub(crate) fn served(&self) -> Option<ProxyCacheOutcome> {
         self.outcome().map(|outcome| outcome.served)
     }
 
@@ -74,16 +74,16 @@ mod tests {
 
     #[test]
     fn results_are_numbered_in_the_order_of_the_table() {
-        for (number, how) in Served::ALL.into_iter().enumerate() {
+        for (number, how) in ProxyCacheOutcome::ALL.into_iter().enumerate() {
             assert_eq!(how as usize, number, "{how:?}");
         }
     }
 
     #[test]
     fn a_note_holds_one_request() {
-        let note = ServedNote::default();
+        let note = RouteOutcomeCell::default();
         assert_eq!((note.outcome(), note.origin_time()), (None, None));
-        for how in Served::ALL {
+        for how in ProxyCacheOutcome::ALL {
             for reason in Reason::ALL.map(Some).into_iter().chain([None]) {
                 for route in [RouteId(0), RouteId(300), RouteId::OTHER] {
                     note.set(RouteOutcome { route, served: how, reason }, None);
@@ -91,7 +91,8 @@ mod tests {
                 }
             }
         }
-        let miss = RouteOutcome { route: RouteId(0), served: Served::Miss, reason: None };
+        let miss =
+            RouteOutcome { route: RouteId(0), served: ProxyCacheOutcome::Miss, reason: None };
         note.set(miss, Some(Duration::from_millis(3)));
         assert_eq!(note.origin_time(), Some(Duration::from_millis(3)));
         note.clear();

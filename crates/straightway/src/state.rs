@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use client_lists::ClientLists;
+use client_lists::ClientAllowlist;
 use straightway_artifacts::Artifacts;
 use straightway_cluster::Cluster;
 
@@ -25,15 +25,15 @@ use crate::config::groups::{
 };
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, ThreadCounters};
-use crate::deliveries::PendingDeliveries;
+use crate::deliveries::LingeringSockets;
 use crate::feed::Feed;
 use crate::objects::Objects;
 use crate::rates::RateLimiter;
 use crate::storage::{Disk, Storage};
 
 pub(crate) use protocols::{EnabledProtocols, ProtocolTable};
-use recent::RecentTroubles;
-pub(crate) use recent::TroubleCounts;
+pub(crate) use recent::CacheProblemCounts;
+use recent::RecentCacheProblems;
 use reload::ReloadHandle;
 use slots::ConnectionSlots;
 use straightway_proxy::{OriginClient, Proxy, Routes};
@@ -52,7 +52,7 @@ pub struct NodeState {
     /// reports "not ready" meanwhile.
     pub(crate) is_copying_replicas: AtomicBool,
     pub(crate) tokens: Tokens,
-    pub(crate) client_lists: ClientLists,
+    pub(crate) client_lists: ClientAllowlist,
     pub(crate) feed: Feed,
     pub(crate) access_logger: AccessLogger,
     /// The origins allowed by CORS on the data and admin listeners, in addition to the node's own origin.
@@ -81,17 +81,17 @@ pub struct NodeState {
     thread_counters: Box<[ThreadCounters]>,
     /// How long a connection stays open after its last response during graceful shutdown. Unset until shutdown begins.
     reuse_grace: OnceLock<Duration>,
-    pub(crate) deliveries: PendingDeliveries,
-    pub(crate) recent_errors: RecentTroubles,
+    pub(crate) deliveries: LingeringSockets,
+    pub(crate) recent_errors: RecentCacheProblems,
     /// Whether this node is a member whose data folder had too little free space at the last check.
     pub(crate) is_data_folder_full: AtomicBool,
-    pub(crate) catalogue_rows: catalogue::SharedRows,
+    pub(crate) catalogue_rows: catalogue::CatalogueRowCache,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The runtime of the first network thread, which runs the requests that the node makes on its own behalf. Those tasks end with the
     /// thread.
     pub(crate) first_runtime: OnceLock<tokio::runtime::Handle>,
     started_at: Instant,
-    boundary: Boundary,
+    boundary: BoundaryGenerator,
 }
 
 /// The components from which a node is built.
@@ -137,7 +137,7 @@ impl NodeState {
             cluster,
             is_copying_replicas: AtomicBool::new(false),
             tokens: Tokens::new(&live.access),
-            client_lists: ClientLists::default(),
+            client_lists: ClientAllowlist::default(),
             feed,
             access_logger,
             has_cors_origins: AtomicBool::new(!live.cors_origins.is_empty()),
@@ -155,14 +155,14 @@ impl NodeState {
             reload_handle,
             thread_counters: (0..workers.max(1)).map(|_| ThreadCounters::default()).collect(),
             reuse_grace: OnceLock::new(),
-            deliveries: PendingDeliveries::new(),
-            recent_errors: RecentTroubles::default(),
+            deliveries: LingeringSockets::new(),
+            recent_errors: RecentCacheProblems::default(),
             is_data_folder_full: AtomicBool::new(false),
-            catalogue_rows: catalogue::SharedRows::default(),
+            catalogue_rows: catalogue::CatalogueRowCache::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_runtime: OnceLock::new(),
             started_at: Instant::now(),
-            boundary: Boundary::new(),
+            boundary: BoundaryGenerator::new(),
         };
         node.set_protocols(&live.routing);
         node.client_lists.replace(&live.routing);
@@ -179,14 +179,15 @@ impl NodeState {
         }
         let proxy = self.proxy.get_or_init(|| {
             let first_client = OriginClient::new(tls.clone());
-            let other_clients =
-                (1..self.thread_counters.len()).map(|_| first_client.another()).collect::<Vec<_>>();
+            let other_clients = (1..self.thread_counters.len())
+                .map(|_| first_client.for_another_thread())
+                .collect::<Vec<_>>();
             let clients = std::iter::once(first_client).chain(other_clients).collect();
             let store = self.storage.responses().clone();
             Arc::new(Proxy::new(Routes::default(), store, clients, self.artifacts.membership()))
         });
         // Connect the artifacts before setting the routes, because the mirrors get their keys from the artifact ledger.
-        self.artifacts.use_proxy(proxy);
+        self.artifacts.set_proxy(proxy);
         proxy.set_routes(routes, tls);
     }
 
@@ -216,7 +217,7 @@ impl NodeState {
 
     /// The number of routes to origins.
     pub(crate) fn route_count(&self) -> usize {
-        self.proxy().map_or(0, |proxy| proxy.routes.load().to_origins())
+        self.proxy().map_or(0, |proxy| proxy.routes.load().count_with_origins())
     }
 
     /// Returns the origins allowed by CORS, or `None` if the list is empty.
@@ -327,12 +328,12 @@ impl NodeState {
 /// Generates multipart boundaries from a random value and a counter. The random part keeps an uploader from embedding a boundary in an
 /// object.
 #[derive(Debug)]
-struct Boundary {
+struct BoundaryGenerator {
     random: u64,
     count: AtomicU64,
 }
 
-impl Boundary {
+impl BoundaryGenerator {
     fn new() -> Self {
         let mut bytes = [0; 8];
         // If the system has no random source, fall back to the process ID and a stack address, which are still hard to guess.

@@ -13,11 +13,11 @@ use straightway_buffer::PoolStats;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
     Disks, Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, RawDiskCache,
-    ReadPath, SegmentInfo, SendOutcome, SpareTest, StoreOptions, ZeroCopyConfig, ZeroCopyManager,
-    ZeroCopyStats,
+    ReadPath, RetainPredicate, SegmentInfo, SendOutcome, StoreOptions, ZeroCopyConfig,
+    ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_cluster::node::weighted_rank;
-use straightway_proxy::{MissedPurges, ResponseStore, TimedWriter};
+use straightway_proxy::{MissedPurgeCause, ResponseStore, TimedWriter};
 
 use crate::config::groups::{self, Settings};
 use crate::config::settings::DiskSettings;
@@ -55,12 +55,12 @@ pub(crate) struct Storage {
     disks: Disks,
     disk_watch: DiskWatch,
     responses: ResponseStore,
-    opener: Arc<Opener>,
+    opener: Arc<DiskOpener>,
 }
 
 /// Holds the startup settings with which every disk is opened, including disks added later.
 #[derive(Debug)]
-struct Opener {
+struct DiskOpener {
     storage_settings: groups::StorageSettings,
     is_member: bool,
     zero_copy: ZeroCopyConfig,
@@ -69,13 +69,13 @@ struct Opener {
 
 /// The cache space used by kept (eviction-protected) files, and the limit on that space.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct KeepRoom {
+pub(crate) struct KeepUsage {
     /// The number of bytes currently protected from eviction.
     pub(crate) protected_bytes: u64,
     pub(crate) limit_bytes: u64,
 }
 
-impl Opener {
+impl DiskOpener {
     /// Creates the cache builder for `disk`. `size_defaults` applies if `disk` specifies no size.
     fn builder(
         &self,
@@ -123,12 +123,12 @@ impl Storage {
     pub(crate) async fn open_files(
         settings: &Settings,
         observer: Arc<dyn Observer>,
-        spare_test: fn(&[Keep], &[Keep]) -> SpareTest,
+        spare_test: fn(&[Keep], &[Keep]) -> RetainPredicate,
     ) -> Result<Self, CacheError> {
         let Settings { storage: storage_settings, cluster, live, .. } = settings;
         let is_member = cluster.is_some();
         let zero_copy = live.zero_copy;
-        let opener = Arc::new(Opener {
+        let opener = Arc::new(DiskOpener {
             storage_settings: storage_settings.clone(),
             is_member,
             zero_copy,
@@ -152,13 +152,15 @@ impl Storage {
             policy,
         )
         .await?;
-        let responses = ResponseStore::new(disks.clone()).with_limit(storage_settings.max_object);
+        let responses =
+            ResponseStore::new(disks.clone()).with_max_object_bytes(storage_settings.max_object);
         let responses =
             responses.with_soft_purges(storage_settings.data_dir.join(SOFT_PURGES_FILE)).await;
         let responses = responses.with_secrets(storage_settings.data_dir.join("key-secrets")).await;
-        let responses = responses.with_xet_ledgers(storage_settings.data_dir.join("xet")).await;
+        let responses = responses.with_xet_state_files(storage_settings.data_dir.join("xet")).await;
         let responses = responses.with_centres(storage_settings.data_dir.join("centres")).await;
-        let responses = responses.with_marker(storage_settings.data_dir.join(PURGE_MARKER)).await;
+        let responses =
+            responses.with_purge_marker(storage_settings.data_dir.join(PURGE_MARKER)).await;
         let storage = Self { disk_watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);
         storage.restore_soft_purges().await;
@@ -200,7 +202,7 @@ impl Storage {
         }
         let marker_path = |disk: &DiskSettings| disk.path.with_extension("data").join(PURGE_MARKER);
         if storage_settings.disks.iter().any(|disk| marker_path(disk).exists()) {
-            let result = self.responses.missed_purges(MissedPurges::Overdue).await;
+            let result = self.responses.handle_missed_purges(MissedPurgeCause::Overdue).await;
             let operation = "making up for overdue purges";
             let path = storage_settings.data_dir.clone();
             result.map_err(|source| CacheError::Io { what: operation, path, source })?;
@@ -237,8 +239,11 @@ impl Storage {
     /// Writes a last checkpoint and stops the background threads.
     pub(crate) fn close(&self) -> BoxFuture<'_, Result<(), CacheError>> {
         Box::pin(async move {
-            let are_purges_settled =
-                self.disk_watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
+            let are_purges_settled = self
+                .disk_watch
+                .limit(STALL_TIMEOUT, || self.disks.retry_failed_purges())
+                .await
+                .is_ok();
             if let Err(error) =
                 self.disk_watch.limit(STALL_TIMEOUT, || self.save_soft_purges()).await
             {
@@ -246,7 +251,7 @@ impl Storage {
             }
             self.disks.close().await?;
             if are_purges_settled {
-                self.responses.remove_marker().await;
+                self.responses.remove_purge_marker().await;
             }
             Ok(())
         })
@@ -287,7 +292,7 @@ impl Storage {
 
     /// Whether an object may exist or be uploading under `key`. Never waits for the disk.
     pub(crate) fn may_hold(&self, key: &str) -> bool {
-        self.disks.may_hold(key)
+        self.disks.may_contain(key)
     }
 
     /// Opens an object for reading. Counts a hit or a miss.
@@ -316,7 +321,7 @@ impl Storage {
         &self,
         key: &str,
     ) -> Result<Option<ObjectMeta>, CacheError> {
-        self.disk_watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
+        self.disk_watch.limit(STALL_TIMEOUT, || self.disk_of(key).stat_listed(key)).await
     }
 
     /// Returns whether an object exists under `key`, and marks it as recently used.
@@ -432,8 +437,8 @@ impl Storage {
         self.disks.keep_names()
     }
 
-    pub(crate) fn keep_room(&self) -> KeepRoom {
-        KeepRoom {
+    pub(crate) fn keep_usage(&self) -> KeepUsage {
+        KeepUsage {
             protected_bytes: self.disks.protected_bytes(),
             limit_bytes: self.disks.keep_limit(),
         }
@@ -476,7 +481,7 @@ impl Storage {
 
     /// Whether writes to any disk are waiting because readers have pinned all its space.
     pub(crate) fn is_short_of_space(&self) -> bool {
-        self.disks.each().any(Disk::is_short_of_space)
+        self.disks.active_caches().any(Disk::is_short_of_space)
     }
 
     /// Returns the manager that chooses the zero-copy send method for `object`'s disk, or for an arbitrary disk if `object` is `None`.
@@ -515,13 +520,13 @@ impl Storage {
     pub(crate) fn pools(&self) -> Vec<(String, PoolStats)> {
         let disk = self.disks.first();
         let mut pools = vec![(disk.buffers().name().to_owned(), disk.buffers().stats())];
-        pools.extend(disk.long_pools().map(|pool| (pool.name().to_owned(), pool.stats())));
+        pools.extend(disk.large_buffer_pools().map(|pool| (pool.name().to_owned(), pool.stats())));
         pools
     }
 
     /// Returns each active disk's properties and its allocated segments, the units in which space is evicted.
     pub(crate) fn segments(&self) -> impl Iterator<Item = (&CacheInfo, Vec<SegmentInfo>)> {
-        self.disks.each().map(|disk| (disk.info(), disk.segments()))
+        self.disks.active_caches().map(|disk| (disk.info(), disk.segments()))
     }
 
     /// Returns the state of every disk, including disks that are not in use.
@@ -531,12 +536,12 @@ impl Storage {
 
     /// Whether the node has exactly one disk, and no record of ever having had another.
     pub(crate) fn was_always_single_disk(&self) -> bool {
-        self.disks.has_been_alone()
+        self.disks.was_always_single_disk()
     }
 
     /// A number that changes when a disk joins or leaves.
     pub(crate) fn disk_set_version(&self) -> u64 {
-        self.disks.arrangement()
+        self.disks.active_mask()
     }
 
     /// Whether a disk has not finished an operation for [`STALL_TIMEOUT`].
@@ -546,7 +551,7 @@ impl Storage {
 
     /// Starts an empty write on each idle disk, so that [`Self::is_stalled`] detects a frozen file system even without traffic.
     pub(crate) fn probe(&self) {
-        self.disks.each().for_each(Disk::probe_disk);
+        self.disks.active_caches().for_each(Disk::probe_disk);
     }
 
     /// Takes repeatedly failing disks out of service. See [`Disks::check`].
@@ -564,6 +569,6 @@ impl Storage {
         &self,
         on_result: fn(&Path, Presence, Presence),
     ) -> Result<(), CacheError> {
-        self.disks.look_for_files(on_result).await
+        self.disks.check_file_presence(on_result).await
     }
 }

@@ -11,13 +11,13 @@ use crate::limits::{CHUNK_BYTES, Limits};
 #[derive(Debug)]
 pub(crate) struct ChunkAssembler {
     limits: Limits,
-    open: Vec<Open>,
+    open: Vec<PartialMessage>,
     /// Sum of the announced lengths of all incomplete messages, in bytes.
     promised: usize,
 }
 
 #[derive(Debug)]
-struct Open {
+struct PartialMessage {
     id: u32,
     next: u32,
     header: MessageHeader,
@@ -89,7 +89,7 @@ impl ChunkAssembler {
         let header =
             MessageHeader { stream: None, payload_len: total, payload_crc: None, ..header };
         let total = total as usize;
-        self.open.push(Open {
+        self.open.push(PartialMessage {
             id: part.id,
             next: 1,
             header,
@@ -143,7 +143,7 @@ impl ChunkAssembler {
         Ok(Some(Frame { header: open.header, payload: open.gather.finish() }))
     }
 
-    fn advance_sequence(&mut self, part: StreamPart) -> Result<&mut Open, WireError> {
+    fn advance_sequence(&mut self, part: StreamPart) -> Result<&mut PartialMessage, WireError> {
         let open = self.find(part.id)?;
         if open.next != part.seq {
             return Err(WireError::Stream { id: part.id, reason: "has a gap" });
@@ -152,7 +152,7 @@ impl ChunkAssembler {
         Ok(open)
     }
 
-    fn find(&mut self, id: u32) -> Result<&mut Open, WireError> {
+    fn find(&mut self, id: u32) -> Result<&mut PartialMessage, WireError> {
         let open = self.open.iter_mut().find(|open| open.id == id);
         open.ok_or(WireError::Stream { id, reason: "has not begun" })
     }

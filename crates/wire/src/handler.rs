@@ -194,7 +194,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
                 return Ok(None);
             }
         };
-        let reply = match self.ticket(id, header) {
+        let reply = match self.try_acquire_ticket(id, header) {
             Some(ticket) => self.service.call(from, request, ticket),
             None => Some(RpcReply::Err("too many calls under way; try again later".to_owned())),
         };
@@ -205,7 +205,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         Ok(None)
     }
 
-    fn ticket(&self, id: RequestId, header: &MessageHeader) -> Option<Ticket> {
+    fn try_acquire_ticket(&self, id: RequestId, header: &MessageHeader) -> Option<Ticket> {
         let take = |free: usize| free.checked_sub(1);
         self.places.fetch_update(Ordering::AcqRel, Ordering::Relaxed, take).ok()?;
         let places = Arc::clone(&self.places);

@@ -24,8 +24,8 @@ pub type RequestId = [u8; 16];
 const FLAG_ID: u8 = 1;
 const FLAG_COMPRESSED: u8 = 2;
 const FLAG_CHUNKED: u8 = 4;
-const FLAG_SUM: u8 = 8;
-const KNOWN_FLAGS: u8 = FLAG_ID | FLAG_COMPRESSED | FLAG_CHUNKED | FLAG_SUM;
+const FLAG_CHECKSUM: u8 = 8;
+const KNOWN_FLAGS: u8 = FLAG_ID | FLAG_COMPRESSED | FLAG_CHUNKED | FLAG_CHECKSUM;
 
 const TAG_COMPRESSED: u8 = 1;
 const TAG_TRACE: u8 = 2;
@@ -123,7 +123,7 @@ impl MessageHeader {
 
     /// Encodes the first 16 bytes of the header, leaving the header checksum as 0. `len` is the length of the whole header.
     fn encode_fixed(&self, len: usize, flags: u8) -> [u8; MIN_HEADER_SIZE] {
-        let (flags, sum) = self.payload_crc.map_or((flags, 0), |sum| (flags | FLAG_SUM, sum));
+        let (flags, sum) = self.payload_crc.map_or((flags, 0), |sum| (flags | FLAG_CHECKSUM, sum));
         let mut fixed = [0; MIN_HEADER_SIZE];
         fixed[..4].copy_from_slice(&[MAGIC, narrow(len), self.msg_type as u8, flags]);
         fixed[4..8].copy_from_slice(&self.payload_len.to_le_bytes());
@@ -204,7 +204,7 @@ impl MessageHeader {
             return Err(WireError::UnknownFlags { bits: flags & !KNOWN_FLAGS });
         }
         let mut header = Self { payload_len: u32_at(4), ..Self::new(msg_type) };
-        header.payload_crc = (flags & FLAG_SUM != 0).then(|| u32_at(12));
+        header.payload_crc = (flags & FLAG_CHECKSUM != 0).then(|| u32_at(12));
         let mut fields = rest;
         if flags & FLAG_ID != 0 {
             let (id, rest) =
@@ -221,7 +221,7 @@ impl MessageHeader {
         if whole && fields.is_empty() {
             return Ok(());
         }
-        let mut parts = Parts::default();
+        let mut parts = StreamFields::default();
         while let [tag, len, rest @ ..] = fields {
             let (value, rest) = rest
                 .split_at_checked(usize::from(*len))
@@ -242,7 +242,12 @@ impl MessageHeader {
         Ok(())
     }
 
-    fn parse_field(&mut self, parts: &mut Parts, tag: u8, value: &[u8]) -> Result<(), WireError> {
+    fn parse_field(
+        &mut self,
+        parts: &mut StreamFields,
+        tag: u8,
+        value: &[u8],
+    ) -> Result<(), WireError> {
         match tag {
             TAG_COMPRESSED => {
                 let [codec, len @ ..] = to_exact_array::<5>(tag, value)?;
@@ -339,12 +344,12 @@ fn header_checksum(header: &[u8]) -> u32 {
 }
 
 #[derive(Default)]
-struct Parts {
+struct StreamFields {
     place: Option<(u32, u32)>,
     role: Option<StreamRole>,
 }
 
-impl Parts {
+impl StreamFields {
     fn into_stream_part(self, msg_type: MessageType) -> Result<Option<StreamPart>, WireError> {
         let role = match (msg_type, self.role) {
             (MessageType::StreamBegin, Some(role @ StreamRole::Begin { .. }))

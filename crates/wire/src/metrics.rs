@@ -15,8 +15,8 @@ pub const LATENCY_BOUNDS_US: [u64; 11] =
 /// Message counters, which may be shared by several connections.
 #[derive(Debug, Default)]
 pub struct WireMetrics {
-    sent: Direction,
-    received: Direction,
+    sent: DirectionCounters,
+    received: DirectionCounters,
     frames: AtomicU64,
     sliced: AtomicU64,
     gathered: AtomicU64,
@@ -28,7 +28,7 @@ pub struct WireMetrics {
 }
 
 #[derive(Debug, Default)]
-struct Direction {
+struct DirectionCounters {
     bytes: AtomicU64,
     streamed: AtomicU64,
     sizes: [AtomicU64; SIZE_BOUNDS.len() + 1],
@@ -146,7 +146,7 @@ impl WireMetrics {
     }
 }
 
-impl Direction {
+impl DirectionCounters {
     fn count(&self, len: usize) {
         add(&self.bytes, len as u64);
         add(&self.sizes[SIZE_BOUNDS.partition_point(|bound| *bound < len)], 1);

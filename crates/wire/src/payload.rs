@@ -26,7 +26,7 @@ pub fn serialize_payload_zero_copy<T: Serialize + ?Sized>(
     buf: &mut BytesMut,
 ) -> Result<(), WireError> {
     let start = buf.len();
-    postcard::serialize_with_flavor(payload, Append(&mut *buf)).map_err(|error| {
+    postcard::serialize_with_flavor(payload, BytesAppender(&mut *buf)).map_err(|error| {
         buf.truncate(start);
         WireError::Payload { act: "written", reason: error.to_string() }
     })
@@ -46,9 +46,9 @@ pub fn deserialize_payload<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T,
     }
 }
 
-struct Append<'a>(&'a mut BytesMut);
+struct BytesAppender<'a>(&'a mut BytesMut);
 
-impl Flavor for Append<'_> {
+impl Flavor for BytesAppender<'_> {
     type Output = ();
 
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {

@@ -154,11 +154,11 @@ impl RpcReply {
     fn put_head(self, out: &mut Segments) -> Option<Bytes> {
         match self {
             Self::Ok(result) => {
-                put_answer(out, true, true, None);
+                put_reply_status(out, true, true, None);
                 Some(result)
             }
             Self::Err(error) => {
-                put_answer(out, false, false, Some(&error));
+                put_reply_status(out, false, false, Some(&error));
                 None
             }
         }
@@ -225,7 +225,12 @@ pub(crate) fn put_names(out: &mut Segments, service: &str, method: &str) -> Resu
     Ok(())
 }
 
-pub(crate) fn put_answer(out: &mut Segments, success: bool, payload: bool, error: Option<&str>) {
+pub(crate) fn put_reply_status(
+    out: &mut Segments,
+    success: bool,
+    payload: bool,
+    error: Option<&str>,
+) {
     let flag = |set, flag| if set { flag } else { 0 };
     let flags =
         flag(success, SUCCESS) | flag(payload, HAS_PAYLOAD) | flag(error.is_some(), HAS_ERROR);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleError, ImageParts, LayoutWriter, LeftOut, MAX_DOCUMENT_BYTES,
+    AbsentBlobs, BundleBlob, BundleError, ImageParts, LayoutWriter, MAX_DOCUMENT_BYTES,
 };
 use straightway_mirrors::record::{
     ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, StoredPage, choose_pages,
@@ -12,8 +12,8 @@ use straightway_mirrors::record::{
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, FoundBody, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
-    TransferError, WantedFile, collect,
+    BodyHasher, BundleOperator, EntrySelector, ExpectedFile, FoundBody, HolderCall, HolderClient,
+    TransferError, TransferMirror, collect,
 };
 use tokio::task::spawn_blocking;
 
@@ -28,9 +28,9 @@ const MAX_PAGES: usize = 8;
 pub(crate) struct ArtifactReader {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
-    holders: ResponseHolders,
+    holders: HolderClient,
     /// The mirror and stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
-    pub(super) blobs: BTreeMap<String, (Arc<MirrorSite>, SourceFile)>,
+    pub(super) blobs: BTreeMap<String, (Arc<TransferMirror>, SourceFile)>,
 }
 
 /// Identifies a stored file to read from a mirror's cache.
@@ -62,7 +62,7 @@ impl ArtifactReader {
         let (site, record) = self.begin_record(artifact)?;
         match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
-                self.describe(&site, record, artifact, false).await
+                self.build_file_records(&site, record, artifact, false).await
             }
             ArtifactShape::Image => {
                 let mut layout = LayoutWriter::default();
@@ -84,7 +84,7 @@ impl ArtifactReader {
         record.add_aliases(artifact.aliases.iter().cloned());
         let records = match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
-                self.describe(&site, record, artifact, true).await?
+                self.build_file_records(&site, record, artifact, true).await?
             }
             ArtifactShape::Image => return self.add_image(&site, &record, artifact, layout).await,
         };
@@ -112,7 +112,7 @@ impl ArtifactReader {
     fn begin_record(
         &self,
         artifact: &Artifact,
-    ) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
+    ) -> Result<(Arc<TransferMirror>, ArtifactRecord), TransferError> {
         let preset_info = artifact.name.kind.about();
         let path = &artifact.route.settings.path;
         let kind =
@@ -121,7 +121,7 @@ impl ArtifactReader {
             route: Some(artifact.route.name().to_string()),
             ..self.operator.clone()
         };
-        let main_site = self.proxy.site(&self.operator, kind, Some(preset_info.path));
+        let main_site = self.proxy.select_mirror(&self.operator, kind, Some(preset_info.path));
         let record = ArtifactRecord {
             tags: artifact.pointers.iter().cloned().collect(),
             mirror: Some(path.clone()),
@@ -133,14 +133,14 @@ impl ArtifactReader {
                 artifact.revision.clone().unwrap_or_default(),
             )
         };
-        Ok((Arc::new(self.proxy.site(&route_operator, kind, None)?), record))
+        Ok((Arc::new(self.proxy.select_mirror(&route_operator, kind, None)?), record))
     }
 
     /// Builds the records (file lists and metadata) of a model or package. With `include_blobs`, also registers each stored file as a
     /// bundle blob, and computes its SHA-256 if necessary.
-    async fn describe(
+    async fn build_file_records(
         &mut self,
-        site: &Arc<MirrorSite>,
+        site: &Arc<TransferMirror>,
         record: ArtifactRecord,
         artifact: &Artifact,
         include_blobs: bool,
@@ -175,7 +175,7 @@ impl ArtifactReader {
     /// Reads the stored variants of a version's metadata: index pages, file lists and descriptions.
     async fn read_pages(
         &self,
-        site: &MirrorSite,
+        site: &TransferMirror,
         artifact: &Artifact,
     ) -> Result<Vec<StoredPage>, TransferError> {
         let paths: BTreeSet<_> =
@@ -183,7 +183,7 @@ impl ArtifactReader {
         let mut pages = Vec::new();
         let mut remaining_bytes = MAX_PAGE_BYTES;
         for path in paths {
-            let request = site.request(&path, &ResponseForm::Any)?;
+            let request = site.request(&path, &EntrySelector::Any)?;
             for skip in 0..MAX_PAGES {
                 let body = match self
                     .holders
@@ -215,7 +215,7 @@ impl ArtifactReader {
     /// A cache key does not reveal which credentials fetched the page, so each page is looked up again without credentials.
     async fn mark_anonymous(
         &self,
-        site: &MirrorSite,
+        site: &TransferMirror,
         pages: &mut Vec<StoredPage>,
         mut remaining_bytes: u64,
     ) {
@@ -241,7 +241,7 @@ impl ArtifactReader {
 
     async fn add_file(
         &mut self,
-        site: &Arc<MirrorSite>,
+        site: &Arc<TransferMirror>,
         file: &ArtifactFile,
         algorithm: Algorithm,
     ) -> Result<RecordedFile, TransferError> {
@@ -276,12 +276,12 @@ impl ArtifactReader {
     /// Adds a container image to the bundle `layout`. The manifests are copied byte for byte, so that the image's digest does not change.
     async fn add_image(
         &mut self,
-        site: &Arc<MirrorSite>,
+        site: &Arc<TransferMirror>,
         image: &ArtifactRecord,
         artifact: &Artifact,
         layout: &mut LayoutWriter,
     ) -> Result<(), TransferError> {
-        let mut left_out = LeftOut::default();
+        let mut left_out = AbsentBlobs::default();
         let mut seen_blobs = BTreeSet::new();
         let mut manifests = BTreeMap::new();
         for file in &artifact.files {
@@ -336,15 +336,15 @@ impl ArtifactReader {
     /// Opens the stored body of a file. Looks first for a blob, which is keyed by its digest, and then for a body that is keyed by its URL.
     pub(super) async fn open(
         &self,
-        site: &MirrorSite,
+        site: &TransferMirror,
         file: &SourceFile,
     ) -> Result<FoundBody, TransferError> {
         let blob_form =
             file.digest.clone().filter(|digest| digest.algorithm() == Algorithm::Sha256);
         let blob_form =
-            blob_form.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
-        for form in blob_form.into_iter().chain([ResponseForm::Any]) {
-            let wanted_file = WantedFile {
+            blob_form.map(|digest| EntrySelector::Bytes(digest, file.len.unwrap_or_default()));
+        for form in blob_form.into_iter().chain([EntrySelector::Any]) {
+            let wanted_file = ExpectedFile {
                 digest: file.digest.as_ref().map(ToString::to_string),
                 len: file.len,
                 seen_at: file.key.clone(),

@@ -7,7 +7,7 @@ use straightway_ledger::File;
 use straightway_mirrors::bundle::ImportMode;
 use straightway_proxy::ProxyRequest;
 use straightway_proxy::transfer::{
-    FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError, WantedFile,
+    EntrySelector, ExpectedFile, FileShare, HolderCall, HolderClient, TransferError, TransferMirror,
 };
 
 use crate::keep::Keeps;
@@ -21,9 +21,9 @@ const FREE_SPACE_FACTOR: u64 = 2;
 /// Where an import stores one response: the mirror, the path within it, and the form of the response.
 #[derive(Debug, Clone)]
 pub(super) struct ImportDestination {
-    pub(super) site: Arc<MirrorSite>,
+    pub(super) site: Arc<TransferMirror>,
     pub(super) path: String,
-    pub(super) form: ResponseForm,
+    pub(super) form: EntrySelector,
 }
 
 impl ImportDestination {
@@ -34,7 +34,7 @@ impl ImportDestination {
     /// Builds the call that checks whether the response is stored. With `is_use`, the check counts as an access, which delays eviction.
     pub(super) fn presence_call(&self, is_use: bool) -> HolderCall {
         let file = match &self.form {
-            ResponseForm::Bytes(digest, len) => Some(WantedFile {
+            EntrySelector::Bytes(digest, len) => Some(ExpectedFile {
                 digest: Some(digest.to_string()),
                 len: Some(*len),
                 seen_at: None,
@@ -46,7 +46,7 @@ impl ImportDestination {
 
     /// The length of the response's body.
     pub(super) fn len(&self) -> u64 {
-        if let ResponseForm::Bytes(_, len) = self.form { len } else { 0 }
+        if let EntrySelector::Bytes(_, len) = self.form { len } else { 0 }
     }
 }
 
@@ -55,7 +55,7 @@ impl ImportDestination {
 /// # Errors
 /// The bodies do not fit, or a member does not respond.
 pub(super) async fn place_bodies(
-    holders: &mut ResponseHolders,
+    holders: &mut HolderClient,
     keeps: &Keeps,
     bodies: &[&ImportDestination],
     mode: ImportMode,
@@ -64,9 +64,9 @@ pub(super) async fn place_bodies(
     // Only check for room if the bodies cannot be reassigned. A blobs-only import writes no artifact records, so requests will look for
     // each body only on the member that owns its key.
     if holders.placement.is_none() || mode == ImportMode::Blobs {
-        return check_room(holders, keeps, bodies, 1).await;
+        return check_capacity(holders, keeps, bodies, 1).await;
     }
-    match check_room(holders, keeps, bodies, FREE_SPACE_FACTOR).await {
+    match check_capacity(holders, keeps, bodies, FREE_SPACE_FACTOR).await {
         Err(error) if error.status() == StatusCode::INSUFFICIENT_STORAGE => {}
         outcome => return outcome,
     }
@@ -74,7 +74,7 @@ pub(super) async fn place_bodies(
     for body in bodies {
         let request = body.request()?;
         if !is_kept(keeps, &request) {
-            let key = MirrorSite::stem_of(&request).into();
+            let key = TransferMirror::stem_of(&request).into();
             unkept_files.push(File {
                 key,
                 bytes: body.len().saturating_add(OVERHEAD_BYTES),
@@ -84,12 +84,12 @@ pub(super) async fn place_bodies(
         tokio::task::consume_budget().await;
     }
     holders.placement = keeps.import_placement(unkept_files).await;
-    check_room(holders, keeps, bodies, 1).await
+    check_capacity(holders, keeps, bodies, 1).await
 }
 
 /// Checks that each member has room for the bytes assigned to it, multiplied by `headroom_factor`.
-async fn check_room(
-    holders: &ResponseHolders,
+async fn check_capacity(
+    holders: &HolderClient,
     keeps: &Keeps,
     bodies: &[&ImportDestination],
     headroom_factor: u64,

@@ -55,7 +55,7 @@ impl BundleExport {
     }
 
     /// The number of the bundle's artifacts.
-    pub fn artifacts(&self) -> usize {
+    pub fn artifact_count(&self) -> usize {
         self.contents.artifacts.len()
     }
 

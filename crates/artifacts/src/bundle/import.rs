@@ -17,15 +17,15 @@ use straightway_mirrors::bundle::{
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
 use straightway_mirrors::{Algorithm, Preset};
 use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
-    TransferError, TransferStream, file_fields,
+    BodyHasher, BundleOperator, EntrySelector, HolderCall, HolderClient, TransferError,
+    TransferMirror, TransferStream, file_headers,
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 
 use super::destination::{ImportDestination, place_bodies};
 use super::input::BundleInput;
 use super::reuse::{
-    ReuseSource, SitedRecord, find_sources, image_name, missing_files_error, needed_sources,
+    RecordWithMirror, ReuseSource, find_sources, image_name, missing_files_error, needed_sources,
     site_for,
 };
 use super::update::skip_removed;
@@ -78,7 +78,7 @@ pub struct ImportedArtifact {
 }
 
 struct Import {
-    holders: ResponseHolders,
+    holders: HolderClient,
     keeps: Arc<Keeps>,
     /// The keys of the bodies that were kept or imported before this import.
     known_keys: HashSet<String>,
@@ -90,7 +90,7 @@ struct Import {
 
 /// A bundle in the middle of an import: its artifact list has been read, but its files are not stored yet.
 pub(crate) struct OpenBundle<'a> {
-    pub(crate) artifacts: Vec<SitedRecord>,
+    pub(crate) artifacts: Vec<RecordWithMirror>,
     /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
     /// Versions and lock file holds repeated from earlier bundles. If one is removed meanwhile, the import must not restore it.
@@ -107,7 +107,7 @@ pub(crate) struct OpenBundle<'a> {
 }
 
 /// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
-type Unfinished = Mutex<Option<String>>;
+type UnfinishedKey = Mutex<Option<String>>;
 
 impl<'a> OpenBundle<'a> {
     /// Reads a bundle's metadata, and stops before the first file. With `skips_missing`, a version that needs a missing file from an
@@ -122,7 +122,7 @@ impl<'a> OpenBundle<'a> {
     ) -> Result<Self, TransferError> {
         let mut input = BundleInput::new(stream);
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
-        let contents = reader.take_contents().ok_or(BundleError::Cut)?;
+        let contents = reader.take_contents().ok_or(BundleError::Truncated)?;
         let digest = contents.digest();
         let BundleContents { artifacts, documents, reused: reused_blobs, .. } = contents;
         let mut import = Import {
@@ -134,7 +134,7 @@ impl<'a> OpenBundle<'a> {
             bodies: BTreeMap::new(),
         };
         let mut artifacts = find_sites(proxy, operator, artifacts)?;
-        import.note_known_keys(&artifacts, mode).await;
+        import.record_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused_blobs))
                 .await?;
@@ -164,7 +164,7 @@ impl<'a> OpenBundle<'a> {
     /// Stores the bundle's files. Returns once they would survive a crash of the process.
     pub(crate) async fn store(
         &mut self,
-        unfinished_key: &Unfinished,
+        unfinished_key: &UnfinishedKey,
     ) -> Result<ImportReport, TransferError> {
         let Self { artifacts, import, mode, input, reused_blobs: reused, .. } = self;
         let bytes = import.plan(artifacts, *mode).await?;
@@ -209,7 +209,7 @@ fn find_sites(
     proxy: &Proxy,
     operator: &BundleOperator,
     records: Vec<ArtifactRecord>,
-) -> Result<Vec<SitedRecord>, TransferError> {
+) -> Result<Vec<RecordWithMirror>, TransferError> {
     let mut sites = BTreeMap::new();
     let sited_records = records.into_iter().map(|record| {
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
@@ -229,7 +229,7 @@ fn find_sites(
 impl Import {
     /// Records in `known_keys` which of the bundle's cache keys the ledger (the list of kept and imported versions) already has. Call this
     /// before taking the import's lease (eviction protection), which adds all the keys to the ledger.
-    async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
+    async fn record_known_keys(&mut self, artifacts: &[RecordWithMirror], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
         {
@@ -245,7 +245,7 @@ impl Import {
     /// Decides where to store each body, and checks that all bodies fit. Returns the total size of the distinct blobs.
     async fn plan(
         &mut self,
-        artifacts: &[SitedRecord],
+        artifacts: &[RecordWithMirror],
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
         let mut seen_keys = HashSet::new();
@@ -274,7 +274,7 @@ impl Import {
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
         source: &ReuseSource,
-        unfinished_key: &Unfinished,
+        unfinished_key: &UnfinishedKey,
     ) -> Result<(), TransferError> {
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             if self.has_intact_copy(destination).await? {
@@ -301,13 +301,13 @@ impl Import {
         &self,
         blob: &BundleBlob,
         bytes: TransferStream<'_>,
-        unfinished_key: &Unfinished,
+        unfinished_key: &UnfinishedKey,
     ) -> Result<(), TransferError> {
-        let blob_digest = blob.digest().ok_or(BundleError::Cut)?;
+        let blob_digest = blob.digest().ok_or(BundleError::Truncated)?;
         let mut unread_stream = Some(bytes);
         let mut first_request = None;
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            let ResponseForm::Bytes(digest, _) = &destination.form else { continue };
+            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
             if self.has_intact_copy(destination).await? {
                 continue;
             }
@@ -322,7 +322,7 @@ impl Import {
                 }
                 (None, None) => return Err(TransferError::Interrupted),
             };
-            let path_digest = MirrorSite::digest_in(&request);
+            let path_digest = TransferMirror::digest_in(&request);
             let mut digests = vec![blob_digest.clone()];
             digests.extend(
                 [digest.clone()]
@@ -330,11 +330,11 @@ impl Import {
                     .chain(path_digest)
                     .filter(|digest| *digest != blob_digest),
             );
-            let mut headers = file_fields(digest, blob.len);
+            let mut headers = file_headers(digest, blob.len);
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
-            let _import_guard = self.keeps.announce_import(MirrorSite::stem_of(&request));
+            let _import_guard = self.keeps.register_import(TransferMirror::stem_of(&request));
             *unfinished_key.lock() = Some(request.key().to_owned());
             self.holders.store(&request, (&headers, &digests), (blob.len, bytes)).await?;
             *unfinished_key.lock() = None;
@@ -352,17 +352,17 @@ impl Import {
     /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
     async fn store_names(
         &self,
-        artifacts: &[SitedRecord],
+        artifacts: &[RecordWithMirror],
     ) -> Result<Vec<ImportDestination>, TransferError> {
         // Invalidate the cached branches and 404s of these repositories, including the copies on other members. While fresh, they would
         // hide the imported files.
         let mut roots = BTreeSet::new();
         for destination in self.bodies.values().flatten() {
-            roots.extend(MirrorSite::root_of(&self.request(destination)?));
+            roots.extend(TransferMirror::root_of(&self.request(destination)?));
             tokio::task::coop::consume_budget().await;
         }
         for root in roots {
-            self.holders.outdate_pointers(&root).await;
+            self.holders.mark_mutable_stale(&root).await;
         }
         let mut running_stores = FuturesUnordered::new();
         let mut destinations = Vec::new();
@@ -377,7 +377,7 @@ impl Import {
                     let destination = ImportDestination {
                         site: site.clone(),
                         path: record.path_of(file),
-                        form: ResponseForm::Name,
+                        form: EntrySelector::Name,
                     };
                     running_stores.push(self.store_name(destination, file, extra_headers));
                 }
@@ -395,7 +395,7 @@ impl Import {
         file: &RecordedFile,
         extra_headers: Vec<(&'static str, String)>,
     ) -> Result<ImportDestination, TransferError> {
-        let mut headers = file_fields(&file.digest, file.size);
+        let mut headers = file_headers(&file.digest, file.size);
         headers.insert(
             CONTENT_TYPE,
             HeaderValue::from_static(file.media_type.unwrap_or("application/octet-stream")),
@@ -444,7 +444,7 @@ impl Import {
             Ok(true) => self.is_stored(destination).await,
             Ok(false) => self.is_stored_at_holder(destination, false).await,
             Err(reason) => {
-                Err(TransferError::Unchecked(destination.path.clone(), reason.to_string()))
+                Err(TransferError::Unverifiable(destination.path.clone(), reason.to_string()))
             }
         }
     }
@@ -485,7 +485,7 @@ impl Import {
     fn request(&self, destination: &ImportDestination) -> Result<ProxyRequest, TransferError> {
         let request = destination.request()?;
         if self.is_for_one_route {
-            destination.site.require_own(&request)?;
+            destination.site.require_unshared(&request)?;
         }
         Ok(request)
     }
@@ -493,7 +493,7 @@ impl Import {
 
 /// Lists the bodies to store for an artifact, as `(hex digest, destination, length)`.
 fn body_destinations(
-    (site, artifact): &SitedRecord,
+    (site, artifact): &RecordWithMirror,
     mode: ImportMode,
 ) -> Vec<(String, ImportDestination, u64)> {
     let kind = artifact.kind;
@@ -518,7 +518,7 @@ fn body_destinations(
             }
         }
         let destination =
-            |path| ImportDestination { site: site.clone(), path, form: ResponseForm::of(file) };
+            |path| ImportDestination { site: site.clone(), path, form: EntrySelector::of(file) };
         destinations
             .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }

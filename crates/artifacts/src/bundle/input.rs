@@ -51,7 +51,7 @@ impl<'a> BundleInput<'a> {
             if remaining == 0 {
                 return Ok(None);
             }
-            let chunk = input.next(remaining).await?.ok_or(BundleError::Cut)?;
+            let chunk = input.next(remaining).await?.ok_or(BundleError::Truncated)?;
             let remaining = remaining - chunk.len() as u64;
             Ok(Some((chunk, (input, remaining))))
         });

@@ -8,19 +8,19 @@ use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
 use straightway_proxy::Proxy;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
-    BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError,
-    TransferStream, WantedFile,
+    BundleOperator, EntrySelector, ExpectedFile, HolderCall, HolderClient, TransferError,
+    TransferMirror, TransferStream,
 };
 
 /// Maximum number of artifacts listed in an error message.
 const MAX_NAMES_IN_ERROR: usize = 20;
 
 /// An artifact and its mirror.
-pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
+pub(crate) type RecordWithMirror = (Arc<TransferMirror>, ArtifactRecord);
 
 /// A cache location that may hold a file which an incremental bundle omits.
 pub(super) struct ReuseSource {
-    site: Arc<MirrorSite>,
+    site: Arc<TransferMirror>,
     path: String,
     digest: Digest,
     len: u64,
@@ -35,23 +35,24 @@ pub(super) fn site_for(
     operator: &BundleOperator,
     kind: RecordKind,
     path: Option<&str>,
-) -> Result<MirrorSite, TransferError> {
-    let default_path = straightway_mirrors::named(kind.name()).map(|preset| preset.about().path);
-    proxy.site(operator, kind, path.or(default_path))
+) -> Result<TransferMirror, TransferError> {
+    let default_path =
+        straightway_mirrors::find_preset(kind.name()).map(|preset| preset.about().path);
+    proxy.select_mirror(operator, kind, path.or(default_path))
 }
 
 /// Returns an image's repository name in the mirror's canonical form. Bundles from other tools may include the registry host or omit
 /// `library/`.
-pub(super) fn image_name(site: &MirrorSite, record: &ArtifactRecord) -> Option<String> {
+pub(super) fn image_name(site: &TransferMirror, record: &ArtifactRecord) -> Option<String> {
     let file = record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image)?;
-    KeepablePath::below(site.route(), &record.path_of(file))?.repository()
+    KeepablePath::relative_to(site.route(), &record.path_of(file))?.repository()
 }
 
 /// Searches the caches for each blob in `reused_blobs`. Blobs that are not found are missing from the result.
 pub(super) async fn find_sources(
-    (proxy, holders): (&Proxy, &ResponseHolders),
+    (proxy, holders): (&Proxy, &HolderClient),
     operator: &BundleOperator,
-    artifacts: &[SitedRecord],
+    artifacts: &[RecordWithMirror],
     reused_blobs: &[ReusedBlob],
 ) -> Result<ReuseSources, TransferError> {
     // Try the paths of the bundle's own versions before the paths of earlier versions. The bundle can then be imported again after the
@@ -100,7 +101,7 @@ pub(super) async fn find_sources(
 /// Pairs each file that an incremental bundle omits with its stored copy in `sources`. Skips files that `artifacts` do not need. If a
 /// needed file has no stored copy, the error lists the artifacts to import first.
 pub(super) fn needed_sources(
-    artifacts: &[SitedRecord],
+    artifacts: &[RecordWithMirror],
     reused: Vec<ReusedBlob>,
     mut sources: ReuseSources,
 ) -> Result<Vec<(ReusedBlob, ReuseSource)>, TransferError> {
@@ -139,30 +140,31 @@ impl ReuseSource {
     /// Opens the blob on any member that stores it. Returns `None` if the blob is not found.
     pub(super) async fn open(
         &self,
-        holders: &ResponseHolders,
+        holders: &HolderClient,
     ) -> Result<Option<TransferStream<'static>>, TransferError> {
-        self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted_file()), skip: 0 }).await
+        self.call_holder(holders, HolderCall::ReadAny { file: Some(self.wanted_file()), skip: 0 })
+            .await
     }
 
     /// Whether any member stores the blob. Starts with a cheap existence check on the member assigned to the key. Falls back to opening the
     /// blob on any member, because the assignment may have changed.
-    async fn is_stored(&self, holders: &ResponseHolders) -> Result<bool, TransferError> {
+    async fn is_stored(&self, holders: &HolderClient) -> Result<bool, TransferError> {
         let check = HolderCall::Check { file: Some(self.wanted_file()), is_use: true };
-        let is_at_owner = self.ask(holders, check).await?.is_some();
+        let is_at_owner = self.call_holder(holders, check).await?.is_some();
         Ok(is_at_owner || self.open(holders).await?.is_some())
     }
 
-    async fn ask(
+    async fn call_holder(
         &self,
-        holders: &ResponseHolders,
+        holders: &HolderClient,
         call: HolderCall,
     ) -> Result<Option<TransferStream<'static>>, TransferError> {
-        let form = ResponseForm::Bytes(self.digest.clone(), self.len);
+        let form = EntrySelector::Bytes(self.digest.clone(), self.len);
         let Ok(request) = self.site.request(&self.path, &form) else { return Ok(None) };
         Ok(holders.ask(&request, call).await?.map(|(_, bytes)| bytes))
     }
 
-    fn wanted_file(&self) -> WantedFile {
-        WantedFile { digest: Some(self.digest.to_string()), len: Some(self.len), seen_at: None }
+    fn wanted_file(&self) -> ExpectedFile {
+        ExpectedFile { digest: Some(self.digest.to_string()), len: Some(self.len), seen_at: None }
     }
 }

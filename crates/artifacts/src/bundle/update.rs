@@ -5,13 +5,13 @@
 //! arrived.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{Item, Ledger, MirrorId, Owner, Precondition, RepositoryId};
+use straightway_ledger::{HoldOwner, Item, Ledger, MirrorId, Precondition, RepositoryId};
 use straightway_mirrors::Preset;
 use straightway_mirrors::bundle::ReusedBlob;
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
-use straightway_proxy::transfer::MirrorSite;
+use straightway_proxy::transfer::TransferMirror;
 
-use super::reuse::{ReuseSources, SitedRecord, image_name};
+use super::reuse::{RecordWithMirror, ReuseSources, image_name};
 
 /// What the predecessors of an incremental bundle say about one version. `locks` names the lock files that listed the version.
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct EarlierListing<'a> {
 pub(super) fn skip_removed(
     ledger: &Ledger,
     digest: &str,
-    artifacts: &mut Vec<SitedRecord>,
+    artifacts: &mut Vec<RecordWithMirror>,
     reused: &[ReusedBlob],
     sources: &ReuseSources,
     skips_missing: bool,
@@ -88,7 +88,7 @@ pub(super) fn skip_removed(
                 .locks
                 .retain(|lock| !earlier_listing.locks.contains(lock) || is_held_by(item, lock));
             for lock in record.locks.iter().filter(|lock| earlier_listing.locks.contains(*lock)) {
-                let owner = Owner::Lock(lock.as_str().into());
+                let owner = HoldOwner::Lock(lock.as_str().into());
                 preconditions.push(Precondition::Hold(id.clone(), owner));
             }
         }
@@ -107,7 +107,7 @@ pub(super) fn skip_removed(
 /// earlier release, and after an import without `--keep`.
 fn adds_only_known_versions(
     ledger: &Ledger,
-    artifacts: &[SitedRecord],
+    artifacts: &[RecordWithMirror],
     listings: &BTreeMap<&str, EarlierListing<'_>>,
 ) -> bool {
     let mut added_versions = artifacts
@@ -131,7 +131,7 @@ fn earlier_listings<'a>(
 ) -> BTreeMap<&'a str, EarlierListing<'a>> {
     let mut imported_bundles = BTreeSet::<&str>::new();
     for hold in ledger.items().flat_map(|(_, item)| item.holds()) {
-        if let Owner::Bundle(bundle) = &hold.owner {
+        if let HoldOwner::Bundle(bundle) = &hold.owner {
             imported_bundles.insert(bundle);
         }
     }
@@ -166,11 +166,11 @@ fn blobs_of(record: &ArtifactRecord) -> impl Iterator<Item = &String> {
 }
 
 fn is_held_by(item: Option<&Item>, lock: &str) -> bool {
-    let owner = Owner::Lock(lock.into());
+    let owner = HoldOwner::Lock(lock.into());
     item.into_iter().flat_map(Item::holds).any(|hold| hold.owner == owner)
 }
 
-fn repository_of(site: &MirrorSite, record: &ArtifactRecord) -> RepositoryId {
+fn repository_of(site: &TransferMirror, record: &ArtifactRecord) -> RepositoryId {
     let mirror = MirrorId::new(record.kind.name(), &site.route().root().unwrap_or_default());
     let name = image_name(site, record);
     RepositoryId::new(mirror, name.as_deref().unwrap_or(&record.repository))

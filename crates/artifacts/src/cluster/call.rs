@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use straightway_ledger::Snapshot;
 use straightway_proxy::ProxyCall;
-use straightway_proxy::keep::{KeySecret, Replica, ReplicaObject, ReplicaStream, StemContent};
-use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
+use straightway_proxy::keep::{KeySecret, Replica, ReplicaObjectId, ReplicaStream, StemSummary};
+use straightway_proxy::probe::{CacheQuery, CacheQueryResponse};
 
 /// A request from one cluster member to another. The response is the [`MemberAnswer`] variant of the same name.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub enum MemberCall {
     /// Asks which replicas the member has under each of these key prefixes.
     Holdings(Vec<String>),
     /// Asks for the bytes of one object of a replica.
-    Object(ReplicaObject),
+    Object(ReplicaObjectId),
     /// Asks the member to verify its objects under a key prefix by reading them from disk, and to drop damaged objects. One call works for
     /// a few seconds.
     ReadBack {
@@ -72,14 +72,14 @@ pub enum MemberCall {
     /// Asks when the member last verified the files under each of these key prefixes on disk.
     LastChecks(Vec<String>),
     /// Asks the member to hash one stored object of a replica.
-    Fingerprint(ReplicaObject),
+    Fingerprint(ReplicaObjectId),
     /// Asks the member to remove corrupt parts of a replica, given by slice index.
     DropWrong(Box<Replica>, Vec<u64>),
     /// Asks the member to remove orphaned body slices under these key prefixes. A slice is orphaned if its response headers will never be
     /// stored.
     DropStrays(Vec<String>),
     /// Asks which models, images and packages the member has stored.
-    Inventory(CacheQuestion),
+    Inventory(CacheQuery),
     /// Asks whether the member's copy of the ledger is up to date.
     LedgerStatus,
     /// Asks for the member's copy of the ledger. Fails unless the copy is up to date.
@@ -108,7 +108,7 @@ pub enum MemberAnswer {
     /// The member's pending response writes have finished, or the wait has timed out.
     Stores,
     /// A summary of the member's stored responses under each requested key prefix.
-    Content(Vec<StemContent>),
+    Content(Vec<StemSummary>),
     /// The lost files, grouped by the keep that protects them from eviction. Covers only the files that the member is assigned to monitor.
     Losses(Vec<KeepLoss>),
     /// One page of the member's kept keys that carry the requested purge tag.
@@ -119,15 +119,15 @@ pub enum MemberAnswer {
         cursor: Option<u64>,
     },
     /// The member's capacity for kept files, and the secrets from which it derives cache keys.
-    Offer(MemberOffer),
+    Offer(CapacityOffer),
     /// The result of the replication pass, or `None` if the pass is still running.
-    Pass(Option<PassReport>),
+    Pass(Option<ReplicationPassReport>),
     /// Whether the member has flushed its whole cache to durable storage.
     Flush(bool),
     /// The keeps that have too few replicas, by name.
     Shortages(BTreeMap<String, ReplicaShortage>),
     /// The member's replicas under each requested key prefix.
-    Holdings(Vec<StemHolding>),
+    Holdings(Vec<StemReplicaReport>),
     /// The requested object, sent as a raw byte stream instead of JSON.
     #[serde(skip)]
     Object(ReplicaObjectStream),
@@ -143,7 +143,7 @@ pub enum MemberAnswer {
     /// The member has tried to remove the orphaned body slices.
     DropStrays,
     /// The member's response to a query about its stored models, images and packages.
-    Inventory(CacheAnswer),
+    Inventory(CacheQueryResponse),
     /// Whether the member's copy of the ledger is up to date.
     LedgerStatus(LedgerStatus),
     /// The member's copy of the ledger.
@@ -162,7 +162,7 @@ impl MemberAnswer {
 /// Whether a member's copy of the ledger (the list of kept and imported versions) is in sync with the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum LedgerSyncState {
     /// The cluster has not migrated to the ledger format yet. The member derives its ledger from the eviction protection entries (keeps)
     /// that an earlier release wrote to the Raft log.
     Unswitched,
@@ -178,7 +178,7 @@ pub enum Standing {
 /// The status of a member's ledger copy, as reported to other members.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LedgerStatus {
-    pub(crate) standing: Standing,
+    pub(crate) standing: LedgerSyncState,
     /// The priority of this copy. If no member is up to date, the cluster adopts the copy with the highest rank. A copy with rank 0 is
     /// never adopted.
     pub(crate) rank: u64,
@@ -249,7 +249,7 @@ pub struct ReadBackCursor {
 
 /// The capacity and replication settings that a voting member advertises, from which members compute where replicas go.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct MemberOffer {
+pub struct CapacityOffer {
     /// The member's capacity for files that are protected from eviction. `None` if the member has not loaded its routes yet.
     pub(crate) capacity: Option<KeepCapacity>,
     /// The voter's capacity in bytes for files that are not kept. `None` if the voter runs the previous release, which omits this field.
@@ -268,7 +268,7 @@ pub struct KeepCapacity {
 
 /// One member's report about a key prefix: the replicas that it stores, and the byte ranges that it is assigned to store.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct StemHolding {
+pub struct StemReplicaReport {
     /// For each extent (byte range) of the file, whether the member is assigned to store it. The member computes this just before it lists
     /// `replicas`.
     pub(crate) duties: Vec<bool>,
@@ -283,7 +283,7 @@ pub struct StemHolding {
 
 /// The result of one replication pass, in which a member fetches its missing replicas and releases surplus ones.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct PassReport {
+pub struct ReplicationPassReport {
     /// Whether the replication pass fetched or released any replica.
     pub(crate) has_changed: bool,
     /// Whether work remains, so that another replication pass may make progress.
@@ -294,7 +294,7 @@ pub struct PassReport {
     pub(crate) at_stake: u64,
 }
 
-impl PassReport {
+impl ReplicationPassReport {
     pub(crate) fn add(&mut self, other: Self) {
         self.has_changed |= other.has_changed;
         self.is_unsettled |= other.is_unsettled;

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::call::{MemberAnswer, MemberCall};
 
 /// Timeout for a request to another member about kept files.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const MEMBER_CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The cluster operations that this crate and the proxy need. Members are identified by numeric IDs, which are never reused.
 ///
@@ -75,12 +75,12 @@ pub trait ClusterLink: Debug + Send + Sync {
 
     /// Lists the legacy keep records in the applied part of the Raft log, possibly including expired ones. Earlier Straightway releases,
     /// which have no ledger, use these records to protect files from eviction.
-    fn records(&self) -> Vec<RecordEntry>;
+    fn records(&self) -> Vec<LegacyRecordEntry>;
 
     /// Reads the body of a record listed by [`Self::records`].
     fn read_record<'a>(
         &'a self,
-        entry: &'a RecordEntry,
+        entry: &'a LegacyRecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
     /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new_record`, or removes it for `None`. Returns
@@ -89,7 +89,7 @@ pub trait ClusterLink: Debug + Send + Sync {
         &'a self,
         name: &'a str,
         expected_index: u64,
-        new_record: Option<NewLogRecord>,
+        new_record: Option<LegacyRecordContent>,
     ) -> BoxFuture<'a, Result<bool, LogError>>;
 
     /// Purges on all members. Returns once each member has applied the purge or has lost its permission to serve reads. The result counts
@@ -130,13 +130,13 @@ pub enum KeeperChoice {
     /// All reachable members.
     AnyMember,
     /// The reachable [voters](ClusterLink::is_lasting), or all reachable members if no voter is reachable.
-    LastingFirst,
+    VotersFirst,
 }
 
 /// The Raft log's metadata for one version of a legacy keep record, with which earlier releases protect files from eviction. The record's
 /// body is stored in the members' caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordEntry {
+pub struct LegacyRecordEntry {
     /// The name of the record.
     pub name: String,
     /// The index of the log entry that wrote this version.
@@ -151,7 +151,7 @@ pub struct RecordEntry {
     pub expires_ms: Option<u64>,
 }
 
-impl RecordEntry {
+impl LegacyRecordEntry {
     pub(crate) fn is_live(&self, now_ms: u64) -> bool {
         self.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms)
     }
@@ -159,7 +159,7 @@ impl RecordEntry {
 
 /// The new content of a legacy keep record, for [`ClusterLink::write_record`].
 #[derive(Debug, Clone)]
-pub struct NewLogRecord {
+pub struct LegacyRecordContent {
     /// The record's content.
     pub body: Vec<u8>,
     /// When the record expires, in milliseconds since the Unix epoch. `None` means never.
@@ -187,10 +187,10 @@ pub struct CallError(pub String);
 
 impl CallError {
     /// The suffix of the error message when the member runs a release that does not support the call.
-    pub const UPGRADE: &str = "; upgrade it";
+    pub const UPGRADE_SUFFIX: &str = "; upgrade it";
 
     pub(crate) fn is_unknown_call(&self) -> bool {
-        self.0.ends_with(Self::UPGRADE)
+        self.0.ends_with(Self::UPGRADE_SUFFIX)
     }
 }
 
@@ -201,12 +201,12 @@ impl From<&str> for CallError {
 }
 
 /// Makes a best-effort call to a member. On failure, logs the error and returns `None`.
-pub(crate) async fn ask(
+pub(crate) async fn try_call(
     cluster: &dyn ClusterLink,
     member: u64,
     call: MemberCall,
 ) -> Option<MemberAnswer> {
-    let result = cluster.call(member, call, ANSWER_TIMEOUT).await;
+    let result = cluster.call(member, call, MEMBER_CALL_TIMEOUT).await;
     result
         .inspect_err(
             |error| tracing::debug!(member, %error, "a member does not answer about keeps"),

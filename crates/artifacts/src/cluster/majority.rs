@@ -1,4 +1,4 @@
-//! [`MajorityWatch`]: detects a network partition in the background, so that requests and commands can fail without waiting for a timeout.
+//! [`MajorityMonitor`]: detects a network partition in the background, so that requests and commands can fail without waiting for a timeout.
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-pub(crate) struct MajorityWatch {
+pub(crate) struct MajorityMonitor {
     has_probe_failed: AtomicBool,
 }
 
-impl MajorityWatch {
+impl MajorityMonitor {
     /// Probes the leader whenever this member appears to be partitioned. Runs until the future is dropped.
     pub(crate) async fn run(&self, cluster: &dyn ClusterLink) {
         loop {
-            let has_failed = seems_cut_off(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
+            let has_failed = seems_partitioned(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
             self.has_probe_failed.store(has_failed, Ordering::Relaxed);
             sleep_until(next_check(CHECK_INTERVAL)).await;
         }
@@ -30,11 +30,11 @@ impl MajorityWatch {
     /// Whether this member is known to be cut off from the majority, so that waiting for a quorum is pointless. Returns `false` during an
     /// election among members that can reach each other.
     pub(crate) fn is_lost(&self, cluster: &dyn ClusterLink) -> bool {
-        self.has_probe_failed.load(Ordering::Relaxed) && seems_cut_off(cluster)
+        self.has_probe_failed.load(Ordering::Relaxed) && seems_partitioned(cluster)
     }
 }
 
-fn seems_cut_off(cluster: &dyn ClusterLink) -> bool {
+fn seems_partitioned(cluster: &dyn ClusterLink) -> bool {
     if cluster.may_serve() {
         return false;
     }

@@ -13,12 +13,13 @@ mod link;
 mod majority;
 
 pub use call::{
-    Fingerprint, KeepCapacity, KeepLoss, LastCheck, LedgerStatus, LedgerTransfer, MemberAnswer,
-    MemberCall, MemberOffer, PassReport, ReadBackCursor, ReadBackReport, ReplicaObjectStream,
-    ReplicaShortage, Standing, StemHolding,
+    CapacityOffer, Fingerprint, KeepCapacity, KeepLoss, LastCheck, LedgerStatus, LedgerSyncState,
+    LedgerTransfer, MemberAnswer, MemberCall, ReadBackCursor, ReadBackReport, ReplicaObjectStream,
+    ReplicaShortage, ReplicationPassReport, StemReplicaReport,
 };
-pub(crate) use link::{ANSWER_TIMEOUT, ask};
 pub use link::{
-    CallError, ClusterLink, KeeperChoice, LogError, NewLogRecord, RecordEntry, ReplicationSettings,
+    CallError, ClusterLink, KeeperChoice, LegacyRecordContent, LegacyRecordEntry, LogError,
+    ReplicationSettings,
 };
-pub(crate) use majority::MajorityWatch;
+pub(crate) use link::{MEMBER_CALL_TIMEOUT, try_call};
+pub(crate) use majority::MajorityMonitor;

@@ -9,7 +9,7 @@ use straightway_mirrors::record::{
 };
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders, WantedFile, collect,
+    BundleOperator, EntrySelector, ExpectedFile, HolderCall, HolderClient, TransferMirror, collect,
 };
 use tokio::task::spawn_blocking;
 
@@ -45,7 +45,7 @@ impl ModelCard {
         Box::pin(async move {
             let route = Some(model.route.name().to_string());
             let operator = BundleOperator { route, ..operator.clone() };
-            let site = proxy.site(&operator, RecordKind::HuggingFace, None).ok()?;
+            let site = proxy.select_mirror(&operator, RecordKind::HuggingFace, None).ok()?;
             let holders = proxy.holders();
             let reader = ArtifactReader::new(proxy, &operator);
             if !is_admin && !is_public(&holders, &site, model).await {
@@ -109,7 +109,7 @@ impl ModelCard {
 }
 
 /// Whether the model is public, that is, whether the cache would serve a file of this commit to a client without hub credentials.
-async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
+async fn is_public(holders: &HolderClient, site: &TransferMirror, model: &Artifact) -> bool {
     let commit = model.revision.as_deref().unwrap_or_default();
     let paths: Vec<_> = model
         .files
@@ -121,7 +121,7 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
         })
         .collect();
     for path in paths {
-        let Ok(request) = site.request(&path, &ResponseForm::Name) else { continue };
+        let Ok(request) = site.request(&path, &EntrySelector::Name) else { continue };
         if matches!(holders.ask(&request, HolderCall::Read).await, Ok(Some(_))) {
             return true;
         }
@@ -131,13 +131,18 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
 
 /// Whether an anonymous client can get the model's `README.md` from the cache. Looks under the model's branches and tags for a `README.md`
 /// with the same digest. Finding another public file there would prove nothing, because that file may be from an earlier commit.
-async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
+async fn has_public_readme(
+    holders: &HolderClient,
+    site: &TransferMirror,
+    model: &Artifact,
+) -> bool {
     let readme = model.files.iter().find(|file| file.name == README);
     let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };
     for pointer in model.pointers.iter().take(MAX_TRIES) {
         let path = encoded_path(&format!("{}/resolve/{pointer}/{README}", model.name.repository));
-        let Ok(request) = site.request(&path, &ResponseForm::Name) else { continue };
-        let file = Some(WantedFile { digest: Some(digest.to_string()), len: None, seen_at: None });
+        let Ok(request) = site.request(&path, &EntrySelector::Name) else { continue };
+        let file =
+            Some(ExpectedFile { digest: Some(digest.to_string()), len: None, seen_at: None });
         let call = HolderCall::Check { file, is_use: false };
         if matches!(holders.ask(&request, call).await, Ok(Some(_))) {
             return true;
@@ -148,8 +153,8 @@ async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: 
 
 /// Builds the card from the hub's stored API descriptions of this commit. Returns `None` if the user may read no such description.
 async fn card_from_descriptions(
-    holders: &ResponseHolders,
-    site: &MirrorSite,
+    holders: &HolderClient,
+    site: &TransferMirror,
     model: &Artifact,
     is_admin: bool,
 ) -> Option<ModelCard> {
@@ -159,7 +164,7 @@ async fn card_from_descriptions(
     paths.truncate(MAX_TRIES);
     let mut card = None;
     for path in paths {
-        let Ok(request) = site.request(&path, &ResponseForm::Any) else { continue };
+        let Ok(request) = site.request(&path, &EntrySelector::Any) else { continue };
         let call =
             if is_admin { HolderCall::ReadAny { file: None, skip: 0 } } else { HolderCall::Read };
         let body = holders.ask(&request, call).await.ok().flatten();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use straightway_cluster::timer::next_check;
-use straightway_ledger::{Action, Command, Expiry, ExpiryWatch, ItemId};
+use straightway_ledger::{Action, Command, Expiry, ExpiryTracker, ItemId};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::clock::now_ms;
@@ -23,10 +23,10 @@ use crate::ledger::{Requester, address_changes};
 use crate::service::Artifacts;
 
 /// The key that is hashed to choose the member responsible for background maintenance.
-const CHORE_KEY: &str = "records";
-const TIDY_INTERVAL: Duration = Duration::from_hours(1);
+const MAINTENANCE_KEY: &str = "records";
+const CLEANUP_INTERVAL: Duration = Duration::from_hours(1);
 /// How often a member checks whether it has become responsible for background maintenance.
-const CHORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const MAINTENANCE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member checks whether all members are reachable, which is required to free the blobs of removed artifacts.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks for expired keeps and leases, both of which protect files from eviction.
@@ -52,7 +52,7 @@ impl Artifacts {
     async fn run_expiry(&self) {
         let ledger = &self.ledger;
         let mut ledger_changes = ledger.copy.change_sender.subscribe();
-        let mut expiry_watch = ExpiryWatch::default();
+        let mut expiry_watch = ExpiryTracker::default();
         let started_at = Instant::now();
         loop {
             while !ledger.read().has_deadlines() {
@@ -62,8 +62,8 @@ impl Artifacts {
             if let Err(error) = self.keeps.end_abandoned_leases().await {
                 tracing::debug!(%error, "the lease of a command that has left has not ended yet");
             }
-            if !self.keeps.should_run_chore(CHORE_KEY) {
-                expiry_watch = ExpiryWatch::default();
+            if !self.keeps.should_run_task(MAINTENANCE_KEY) {
+                expiry_watch = ExpiryTracker::default();
                 continue;
             }
             if expiry_watch.due(&ledger.read(), now_ms(), started_at.elapsed()).is_empty() {
@@ -76,7 +76,7 @@ impl Artifacts {
             let due_expiries = expiry_watch.due(&ledger.read(), time_ms, started_at.elapsed());
             if let Err(error) = self.commit_expiries(due_expiries, time_ms).await {
                 tracing::debug!(%error, "holds and leases that are over have not ended yet");
-                sleep(CHORE_CHECK_INTERVAL).await;
+                sleep(MAINTENANCE_CHECK_INTERVAL).await;
             }
         }
     }
@@ -109,7 +109,7 @@ impl Artifacts {
 
     fn note_members(&self, members: &[u64]) {
         if let Some(proxy) = self.keeps.proxy() {
-            proxy.pulls().note_members(members);
+            proxy.pulls().record_members(members);
         }
     }
 
@@ -136,7 +136,7 @@ impl Artifacts {
             {
                 tracing::debug!(%error, "the files of removed artifacts are not freed yet");
                 unnamed_blobs.add(blobs);
-                interval = TIDY_INTERVAL.min(2 * interval);
+                interval = CLEANUP_INTERVAL.min(2 * interval);
             } else {
                 interval = REMOVAL_CHECK_INTERVAL;
             }
@@ -148,7 +148,7 @@ impl Artifacts {
         loop {
             let changes = address_changes(&ledger.read(), &self.keeps.routes());
             if !changes.is_empty()
-                && self.keeps.should_run_chore(CHORE_KEY)
+                && self.keeps.should_run_task(MAINTENANCE_KEY)
                 && ledger.are_peers_current().await
             {
                 for command in changes {
@@ -160,21 +160,22 @@ impl Artifacts {
                     }
                 }
             }
-            sleep_until(next_check(CHORE_CHECK_INTERVAL)).await;
+            sleep_until(next_check(MAINTENANCE_CHECK_INTERVAL)).await;
         }
     }
 
     async fn run_ledger_cleanup(&self) {
         let log_error = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
         loop {
-            while !self.keeps.should_run_chore(CHORE_KEY) || !self.ledger.are_peers_current().await
+            while !self.keeps.should_run_task(MAINTENANCE_KEY)
+                || !self.ledger.are_peers_current().await
             {
-                sleep_until(next_check(CHORE_CHECK_INTERVAL)).await;
+                sleep_until(next_check(MAINTENANCE_CHECK_INTERVAL)).await;
             }
-            self.record_keeps().await.unwrap_or_else(log_error);
+            self.create_missing_records().await.unwrap_or_else(log_error);
             self.ledger.drop_legacy_keeps().await.unwrap_or_else(log_error);
-            sleep(TIDY_INTERVAL).await;
-            if self.keeps.should_run_chore(CHORE_KEY) {
+            sleep(CLEANUP_INTERVAL).await;
+            if self.keeps.should_run_task(MAINTENANCE_KEY) {
                 self.forget_evicted_versions().await.unwrap_or_else(log_error);
             }
         }
@@ -182,7 +183,7 @@ impl Artifacts {
 
     /// Creates the missing records (file lists and metadata) of kept versions. A record is missing if the version was kept before its files
     /// were stored, or was kept by an earlier release that wrote no records.
-    async fn record_keeps(&self) -> Result<(), KeepError> {
+    async fn create_missing_records(&self) -> Result<(), KeepError> {
         let ledger = &self.ledger;
         let has_records = |name: &ArtifactName| {
             RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
@@ -203,7 +204,7 @@ impl Artifacts {
         }
         let mut additions = LedgerAdditions::default();
         for (route, record) in
-            self.describe(&BundleOperator::default(), names, &BTreeSet::new()).await?
+            self.build_records(&BundleOperator::default(), names, &BTreeSet::new()).await?
         {
             let mut candidates = path_items
                 .get(&(record.kind.name(), Some(record.version.clone())))

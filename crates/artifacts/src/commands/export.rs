@@ -71,7 +71,7 @@ pub struct PreparedExport {
 
 /// The artifacts selected for an export, and the names of the artifacts left out.
 #[derive(Default)]
-struct ExportChoice {
+struct ExportSelection {
     artifacts: Vec<Artifact>,
     omitted_names: Vec<String>,
     missing_members: BTreeSet<u64>,
@@ -94,12 +94,12 @@ impl Artifacts {
             if request.kept && !self.ledger.wait_for_catch_up().await {
                 self.ledger.require_current().await?;
             }
-            let mut selection = choose(self, &request).await?;
+            let mut selection = select_artifacts(self, &request).await?;
             let reader = ArtifactReader::new(proxy, operator);
             let dependency_warnings =
                 Box::pin(needed::follow_dependencies(self, &reader, &request, &mut selection))
                     .await?;
-            let ExportChoice { mut artifacts, omitted_names, missing_members, warnings } =
+            let ExportSelection { mut artifacts, omitted_names, missing_members, warnings } =
                 selection;
             kept::add_locks(&self.ledger.read(), &mut artifacts);
             // The digests of earlier bundles let the importing site skip versions that it has removed. Omit them when exporting only models
@@ -140,25 +140,28 @@ fn force_requested_content(
 }
 
 /// Selects the stored artifacts that `request` asks for.
-async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<ExportChoice, KeepError> {
+async fn select_artifacts(
+    artifacts: &Artifacts,
+    request: &ExportRequest,
+) -> Result<ExportSelection, KeepError> {
     let exports_all = request.names.is_empty() && request.locked.is_empty();
     if exports_all && !request.kept {
         return Err(KeepError::Invalid(
             "names is empty; give at least one, or set kept".to_owned(),
         ));
     }
-    let mut selection = ExportChoice::default();
+    let mut selection = ExportSelection::default();
     let mut first_error = None;
     let mut names = Vec::new();
     for input in &request.names {
-        names.push((input.clone(), artifacts.required_name(input, true)?));
+        names.push((input.clone(), artifacts.parse_required_name(input, true)?));
     }
     if exports_all {
         let ledger = artifacts.keeps.ledger.read();
         selection.warnings.extend(kept::unexportable_warning(&ledger));
         // Include the mirror kinds that have no route, so that their kept versions are not left out silently.
         let kinds =
-            RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::named(kind.name()));
+            RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::find_preset(kind.name()));
         names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
     }
     for (input, name) in names {
@@ -167,7 +170,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
             KeepError::Invalid(detail.to_owned())
         })?;
         let (matches, missing_members) = if request.kept {
-            choose_kept(artifacts, request, (&input, &name), &mut selection).await?
+            select_kept(artifacts, request, (&input, &name), &mut selection).await?
         } else {
             artifacts.select(&input, Artifact::is_default).await?
         };
@@ -178,7 +181,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         let may_be_incomplete =
             has_nothing || !request.partial && !matches.iter().all(is_kept_and_complete);
         if let Some(member) = missing_members.first().filter(|_| may_be_incomplete) {
-            return Err(member_away_error(member, has_nothing));
+            return Err(member_unreachable_error(member, has_nothing));
         }
         if matches.is_empty() {
             return Err(KeepError::NotFound(no_match_text(&name)));
@@ -207,7 +210,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         }
         check_size(&selection.artifacts)?;
     }
-    choose_locked(artifacts, request, &mut selection).await?;
+    select_locked(artifacts, request, &mut selection).await?;
     if selection.artifacts.is_empty() {
         return Err(first_error.unwrap_or_else(|| {
             KeepError::NotFound(format!("there is no kept artifact to export; {KEEP_ADVICE}"))
@@ -218,11 +221,11 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
 
 /// Selects the kept versions that match `name`, which was parsed from the user's `input`. Fails if nothing matches, unless the name selects
 /// a whole mirror kind such as `npm:`.
-async fn choose_kept(
+async fn select_kept(
     artifacts: &Artifacts,
     request: &ExportRequest,
     (input, name): (&str, &ArtifactName),
-    export_selection: &mut ExportChoice,
+    export_selection: &mut ExportSelection,
 ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
     let (selection, missing_members) = kept::select(artifacts, input, name).await?;
     if let Some(absent_name) = selection.absent_names.first().filter(|_| !request.partial) {
@@ -255,10 +258,10 @@ fn check_size(artifacts: &[Artifact]) -> Result<(), KeepError> {
 
 /// Selects the packages of the request's lock files. Scans the cache keys only once per package kind, because a lock file may list
 /// thousands of packages.
-async fn choose_locked(
+async fn select_locked(
     artifacts: &Artifacts,
     request: &ExportRequest,
-    selection: &mut ExportChoice,
+    selection: &mut ExportSelection,
 ) -> Result<(), KeepError> {
     let mut stored_artifacts = Vec::new();
     let mut missing_members = Vec::new();
@@ -268,7 +271,7 @@ async fn choose_locked(
         }
         let kind = kind.name();
         if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
-            let kind_prefix = artifacts.required_name(&format!("{kind}:"), true)?;
+            let kind_prefix = artifacts.parse_required_name(&format!("{kind}:"), true)?;
             let (mut matches, missing) = artifacts.find(&kind_prefix).await?;
             if request.kept {
                 matches = kept::select_from_stored(
@@ -287,7 +290,7 @@ async fn choose_locked(
         !missing_packages.is_empty() || !matches.iter().all(is_kept_and_complete);
     if let Some(member) = missing_members.first().filter(|_| may_be_incomplete && !request.partial)
     {
-        return Err(member_away_error(member, false));
+        return Err(member_unreachable_error(member, false));
     }
     selection.missing_members.extend(missing_members.iter().map(|member| member.id));
     // If a version was also selected by name, all its files are already included. Only add its lock files.
@@ -316,13 +319,13 @@ fn is_kept_and_complete(artifact: &Artifact) -> bool {
     artifact.files.iter().any(|file| file.is_kept) && artifact.has_all_parts()
 }
 
-fn member_away_error(
+fn member_unreachable_error(
     MissingMember { id, name, reason }: &MissingMember,
     has_nothing: bool,
 ) -> KeepError {
     let alternative =
         if has_nothing { "" } else { ", or export what the others have with --partial" };
-    KeepError::MemberAway(format!(
+    KeepError::MemberUnreachable(format!(
         "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{alternative}"
     ))
 }
@@ -336,7 +339,8 @@ fn can_export_partially(artifact: &Artifact) -> bool {
 }
 
 fn incomplete_error(artifact: &Artifact, kind: RecordKind) -> KeepError {
-    let missing_file = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
+    let missing_file =
+        artifact.files.iter().find_map(|file| Some((&file.name, file.incomplete_reason()?)));
     let missing_part = match (missing_file.filter(|_| artifact.is_listed), kind.shape()) {
         (Some((name, reason)), _) => format!("{name}, which {}", reason.cause()),
         (None, ArtifactShape::Model) => "the list of its files".to_owned(),

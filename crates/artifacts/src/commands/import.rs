@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, File, HoldEnd, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold, Owner,
+    Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold,
     Precondition, RepositoryId,
 };
 use straightway_mirrors::HubRequest;
@@ -18,10 +18,10 @@ use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{ImportReport, OpenBundle};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
-use crate::keep::{CommandLease, IncompleteBodies, ResolvedPaths, WantedPaths, resolve};
+use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
 use crate::ledger::Requester;
 use crate::service::Artifacts;
-use crate::warm::KeepTime;
+use crate::warm::KeepDuration;
 
 /// How a bundle is imported.
 #[derive(Debug, Clone, Copy)]
@@ -33,7 +33,7 @@ pub struct ImportRequest<'a> {
     /// Whether the import stores whole artifacts, or only their blobs.
     pub mode: ImportMode,
     /// How long to keep the imported files. With `None`, the files are not replicated and may be evicted.
-    pub keep: Option<KeepTime>,
+    pub keep: Option<KeepDuration>,
     /// An incremental bundle omits files that earlier bundles delivered. If a version needs such a file and the file is missing, `true`
     /// skips that version and `false` fails the import.
     pub skips_missing: bool,
@@ -43,7 +43,7 @@ impl Artifacts {
     /// Imports a bundle. Returns a report of the stored content, and the keeps that were created to protect it from eviction.
     ///
     /// # Errors
-    /// [`KeepError::NoRoom`] if there is no room to keep the files. The bundle may still have been imported without keeps, which the
+    /// [`KeepError::NoSpace`] if there is no room to keep the files. The bundle may still have been imported without keeps, which the
     /// message says. After any other error, either all or none of the bundle's versions, tags and keeps are committed.
     ///
     /// # Cancel safety
@@ -107,13 +107,13 @@ impl Artifacts {
                 .begin_lease(request.requester, LeasePhase::Storing, files.clone())
                 .await
             {
-                Err(error @ KeepError::NoRoom(_)) => keep_error = Some(error),
+                Err(error @ KeepError::NoSpace(_)) => keep_error = Some(error),
                 lease_result => return Ok((lease_result?, None)),
             }
         }
         let mut lease_result =
             self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files.clone()).await;
-        if matches!(lease_result, Err(KeepError::NoRoom(_)))
+        if matches!(lease_result, Err(KeepError::NoSpace(_)))
             && self.forget_evicted_versions().await.is_ok()
         {
             lease_result =
@@ -126,7 +126,7 @@ impl Artifacts {
         &self,
         lease: &mut CommandLease,
         mut bundle: OpenBundle<'_>,
-        keep: Option<KeepTime>,
+        keep: Option<KeepDuration>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
         if keep.is_none() {
             bundle
@@ -135,10 +135,10 @@ impl Artifacts {
         }
         // The end of the lease frees the files of a later removal. Those of an earlier one would be stored again, and stay.
         self.keeps.ledger.read().check_preconditions(&bundle.preconditions)?;
-        let owner = Owner::Bundle(bundle.digest.as_str().into());
+        let owner = HoldOwner::Bundle(bundle.digest.as_str().into());
         let store_files = async {
             if keep.is_some() {
-                Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodies::Drop)).await?;
+                Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodyPolicy::Drop)).await?;
             }
             let report = Box::pin(bundle.store(&lease.unfinished_key)).await?;
             let resolved_paths =
@@ -217,11 +217,11 @@ fn lock_holds(
         time_ms: now_ms().saturating_add(length_ms),
         length_ms,
     });
-    let holds_longer = |owner: &Owner| {
+    let holds_longer = |owner: &HoldOwner| {
         let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
         holds.any(|existing_hold| existing_hold.owner == *owner && existing_hold.end > end)
     };
-    let owners = locks.into_iter().map(|lock| Owner::Lock(lock.into()));
+    let owners = locks.into_iter().map(|lock| HoldOwner::Lock(lock.into()));
     let addition = |owner| Addition {
         hold: Some(NewHold { owner, ..hold.clone() }),
         ..Addition::to(id.clone())
@@ -231,7 +231,7 @@ fn lock_holds(
 
 /// Builds the hold, the ledger entry that protects an imported version from eviction. The hold is named as `warm --keep` would name it, so
 /// that `warm --keep 0` can release it.
-fn hold_of(record: &ArtifactRecord, owner: Owner, keep_time: KeepTime) -> NewHold {
+fn hold_of(record: &ArtifactRecord, owner: HoldOwner, keep_time: KeepDuration) -> NewHold {
     let tag = record
         .tags
         .first()
@@ -244,7 +244,7 @@ fn hold_of(record: &ArtifactRecord, owner: Owner, keep_time: KeepTime) -> NewHol
         tag.unwrap_or_default()
     ));
     let length_ms =
-        if let KeepTime::Millis(length_ms) = keep_time { Some(length_ms) } else { None };
+        if let KeepDuration::Millis(length_ms) = keep_time { Some(length_ms) } else { None };
     NewHold {
         owner,
         name: normalize_name(record.name()).into(),

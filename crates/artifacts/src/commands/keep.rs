@@ -25,7 +25,7 @@ impl Artifacts {
     /// members require for private paths.
     ///
     /// # Errors
-    /// [`KeepError::Invalid`], [`KeepError::NoRoom`], or a failure after which the request may still take effect, as a whole.
+    /// [`KeepError::Invalid`], [`KeepError::NoSpace`], or a failure after which the request may still take effect, as a whole.
     ///
     /// # Cancel safety
     /// The request goes on if the future is dropped.
@@ -39,7 +39,7 @@ impl Artifacts {
         Box::pin(async move {
             request.check()?;
             if request.keeps.is_empty() {
-                self.keeps.wait_for_stores().await;
+                self.keeps.wait_for_writes().await;
                 return Ok(KeepList::default());
             }
             let artifacts = self.clone();
@@ -59,7 +59,7 @@ impl Artifacts {
     ) -> Result<KeepList, KeepError> {
         let KeepRequest { host, mut keeps, lease } = request;
         self.ledger.require_current().await?;
-        self.keeps.wait_for_stores().await;
+        self.keeps.wait_for_writes().await;
         let holds: Vec<_> = keeps.iter().map(hold_of).collect();
         let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {
             name: hold.name.to_string(),
@@ -124,7 +124,7 @@ impl Artifacts {
     ) -> (LedgerAdditions, BTreeSet<Text>) {
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved_paths.iter().flat_map(|paths| paths.files.keys()).collect();
-        let records = self.describe(operator, names, &stems).await.unwrap_or_else(|error| {
+        let records = self.build_records(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
@@ -205,7 +205,8 @@ fn removed_version<'a>(
     let lease = ledger.leases().get(&lease)?;
     let recorded_items = additions.entries.iter().filter(|addition| !addition.records.is_empty());
     let recorded_items: BTreeSet<_> = recorded_items.map(|addition| &addition.item).collect();
-    let is_removed = |file: &File| file.role == FileRole::Distinct && lease.withholds(file);
+    let is_removed =
+        |file: &File| file.role == FileRole::Distinct && lease.defers_deletion_of(file);
     let mut versions =
         additions.entries.iter().filter(|addition| addition.item.repository().is_some());
     let removed = versions.find(|addition| {

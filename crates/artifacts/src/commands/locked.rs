@@ -110,7 +110,7 @@ pub(super) fn verify(
         let files: Vec<OfferedFile<'_>> =
             files.map(|file| (&*file.name, Some(&file.digest))).collect();
         package
-            .choose(&files)
+            .select_files(&files)
             .map_err(|reason| KeepError::Conflict(format!("{} {reason}", package.name)))?;
         let names: Vec<_> = files.iter().map(|(name, _)| *name).collect();
         wheel_gaps.extend(package.find_wheel_gap(&names));
@@ -130,7 +130,7 @@ fn stored_positions(
     offered_files: &[OfferedFile<'_>],
     is_stored: impl Fn(usize) -> bool,
 ) -> Result<Vec<usize>, String> {
-    let is_chosen = package.choose(offered_files)?;
+    let is_chosen = package.select_files(offered_files)?;
     let chosen_indices = (0..offered_files.len()).filter(|index| is_chosen[*index]);
     let names: Vec<_> = chosen_indices.clone().map(|index| offered_files[index].0).collect();
     let mut stored_indices = Vec::new();
@@ -149,7 +149,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::lock::{LockFormat, Machine};
+    use crate::lock::{LockFormat, TargetMachine};
 
     #[test]
     fn an_export_may_lack_only_the_source_for_a_second_c_library() {
@@ -162,7 +162,7 @@ mod tests {
             (None, [false, true], Err(format!("lacks {wheel}"))),
             (Some("musl"), [true, false], Err(format!("lacks {source}"))),
         ] {
-            let machines = [Machine::new("linux", "amd64", libc, None).unwrap()];
+            let machines = [TargetMachine::new("linux", "amd64", libc, None).unwrap()];
             let load = |_: &Path| Ok(String::new());
             let format = LockFormat::of(text).unwrap();
             let lock = format.read(Path::new("lock"), text, &machines, &load).unwrap();

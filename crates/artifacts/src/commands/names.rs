@@ -20,23 +20,31 @@ impl Artifacts {
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
-    pub fn name_in(&self, input: &str, is_prefix: bool) -> Result<Option<ArtifactName>, KeepError> {
+    pub fn parse_name(
+        &self,
+        input: &str,
+        is_prefix: bool,
+    ) -> Result<Option<ArtifactName>, KeepError> {
         let kind = input
             .split_once(':')
-            .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
+            .and_then(|(kind, _)| ArtifactName::parse_prefix(&format!("{kind}:")).ok());
         let kinds = self.keeps.proxy().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
         if !kind.is_some_and(|name| kinds.contains(&name.kind)) {
             return Ok(None);
         }
-        let name = if is_prefix { ArtifactName::beginning(input) } else { input.parse() };
+        let name = if is_prefix { ArtifactName::parse_prefix(input) } else { input.parse() };
         name.map(Some).map_err(|error| KeepError::Invalid(error.to_string()))
     }
 
     /// Parses `input` as an artifact name, or as a name prefix if `is_prefix` is set. Fails if the name is malformed or the node has no
     /// mirror of its kind.
-    pub fn required_name(&self, input: &str, is_prefix: bool) -> Result<ArtifactName, KeepError> {
-        self.name_in(input, is_prefix)?.ok_or_else(|| {
-            KeepError::Invalid(match ArtifactName::beginning(input) {
+    pub fn parse_required_name(
+        &self,
+        input: &str,
+        is_prefix: bool,
+    ) -> Result<ArtifactName, KeepError> {
+        self.parse_name(input, is_prefix)?.ok_or_else(|| {
+            KeepError::Invalid(match ArtifactName::parse_prefix(input) {
                 Ok(name) => format!(
                     "the node has no {0} mirror; start it with --mirror {0}",
                     name.kind.about().name
@@ -59,7 +67,9 @@ impl Artifacts {
             let name = name.clone();
             let search = self.with_inventory(move |inventory| {
                 let mut matches = Vec::new();
-                inventory.each(&name, |artifact| matches.push(artifact)).map(|()| matches)
+                inventory
+                    .for_each_artifact(&name, |artifact| matches.push(artifact))
+                    .map(|()| matches)
             });
             Ok(search.await?)
         })
@@ -70,7 +80,7 @@ impl Artifacts {
     /// # Errors
     /// [`KeepError::Conflict`] if the abbreviation is ambiguous, and the errors of [`Self::find`].
     #[inline(never)]
-    pub fn with_whole_revision<'a>(
+    pub fn expand_revision<'a>(
         &'a self,
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Result<ArtifactName, KeepError>> {
@@ -114,7 +124,7 @@ impl Artifacts {
         input: &str,
         is_preferred: fn(&Artifact) -> bool,
     ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-        let prefix = self.required_name(input, true)?;
+        let prefix = self.parse_required_name(input, true)?;
         let exact_name =
             input.parse::<ArtifactName>().ok().filter(|_| !input.ends_with(['/', '-']));
         let (mut matches, mut missing_members) = match &exact_name {

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_cache::{Purge, Purged};
-use straightway_ledger::{self as ledger, Action, Change, Command, Note, Stamp};
+use straightway_ledger::{self as ledger, Action, Change, ChangeStamp, Command, HistoryNote};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::may_cover_responses;
 
@@ -49,7 +49,7 @@ impl Artifacts {
     #[inline(never)]
     pub fn preview_purge(&self, purge: Purge) -> BoxFuture<'_, Result<KeptNames, KeepError>> {
         Box::pin(async move {
-            self.ledger.has_switched().await?;
+            self.ledger.has_migrated().await?;
             let tagged_keys = self.tagged_keys(&purge).await;
             let cache_purges = self.expand_purge(purge);
             Ok(KeptNames::from_purge(&self.ledger.read(), &cache_purges, &tagged_keys))
@@ -73,10 +73,10 @@ impl Artifacts {
     ) -> Result<(Purged, KeptNames), KeepError> {
         let tagged_keys = self.tagged_keys(purge).await;
         let kept_names = KeptNames::from_purge(&self.ledger.read(), &cache_purges, &tagged_keys);
-        Ok((self.purge_forms(purge, cache_purges, tagged_keys, requester).await?, kept_names))
+        Ok((self.purge_expanded(purge, cache_purges, tagged_keys, requester).await?, kept_names))
     }
 
-    async fn purge_forms(
+    async fn purge_expanded(
         self: &Arc<Self>,
         purge: &Purge,
         cache_purges: Vec<Purge>,
@@ -90,7 +90,7 @@ impl Artifacts {
         }
         let is_for_history = may_concern_mirror(purge, &self.keeps.routes())
             || self.touches_ledger(&ledger_purges, &tagged_keys);
-        let note = if is_for_history { purge_note(purge) } else { Note::default() };
+        let note = if is_for_history { purge_note(purge) } else { HistoryNote::default() };
         let stamp = requester.stamp(now_ms()).with_note(note);
         if self.keeps.cluster().is_none() {
             let artifacts = self.clone();
@@ -108,11 +108,11 @@ impl Artifacts {
         // Purges normally go through the ledger, so that a member whose cache is restored notices the purges that it missed. A plain proxy,
         // which has no other use for the ledger, skips that cost.
         let is_ledger_unused = || {
-            ledger.read().number() == 0
+            ledger.read().last_change_number() == 0
                 && !ledger.protects_any()
                 && !self.keeps.routes().has_mirror()
         };
-        let has_switched = ledger.has_switched().await;
+        let has_switched = ledger.has_migrated().await;
         if is_ledger_unused() {
             return self.purge_each(&cache_purges).await;
         }
@@ -122,7 +122,7 @@ impl Artifacts {
                 .purge_legacy_keeps(&cache_purges.iter().cloned().chain(keys).collect::<Vec<_>>())
                 .await;
             let purged = self.purge_each(&cache_purges).await?;
-            if !ledger.has_switched().await? {
+            if !ledger.has_migrated().await? {
                 return legacy_result.map(|()| purged);
             }
         }
@@ -149,7 +149,7 @@ impl Artifacts {
         cache_purges: Vec<Purge>,
         ledger_purges: Vec<ledger::Purge>,
         tagged_keys: Vec<String>,
-        stamp: Stamp,
+        stamp: ChangeStamp,
     ) -> Result<Purged, KeepError> {
         let ledger_copy = &self.ledger.copy;
         let freeze_guard = ledger_copy.freeze().await;
@@ -170,7 +170,7 @@ impl Artifacts {
             purges: ledger_purges,
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
-        let mut write_guard = ledger_copy.write_turn().await;
+        let mut write_guard = ledger_copy.write_lock().await;
         // Purge the cache even if this ledger write fails, so that the responses are no longer served.
         let write_result =
             write_guard.write(Change { stamp, action: Action::Commit(None, command) }).await;
@@ -242,7 +242,7 @@ impl Artifacts {
             Some(cluster) => cluster.purge_softly(purge).await.map_err(KeepError::from),
             None => {
                 let responses = &self.keeps.storage().responses;
-                responses.purge_softly(purge).await.map_err(KeepError::Unrecorded)
+                responses.purge_softly(purge).await.map_err(KeepError::SoftPurgeNotPersisted)
             }
         };
         if let Some(proxy) = self.keeps.proxy() {
@@ -256,7 +256,7 @@ impl Artifacts {
         let Some(routes) = self.keeps.proxy().map(|proxy| proxy.routes.load()) else {
             return vec![purge];
         };
-        let spellings = |input: String| routes.identities(&input).into_iter().chain([input]);
+        let spellings = |input: String| routes.normalized_keys(&input).into_iter().chain([input]);
         let purges_for_key = |key: String| {
             // A file behind a signed URL is stored under `URL#link-...`, without the signature in the query. Purge that key too.
             let link_prefix = key.split_once('?').map(|(url, _)| format!("{url}#link-"));

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Action, Addition, Address, Command, ItemId, Ledger, MirrorId, NewTag, Position, Precondition,
-    Record, RepositoryId, Text,
+    Action, Addition, Command, ItemId, Ledger, MirrorAddress, MirrorId, NewTag, Precondition,
+    Record, RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{ArtifactName, PRESETS};
@@ -23,17 +23,17 @@ use crate::ledger::{Requester, address_of, mirror_of};
 use crate::service::Artifacts;
 
 /// An artifact's record (file list and metadata), with the route of its mirror.
-pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
+pub(crate) type RecordWithRoute = (Arc<Route>, ArtifactRecord);
 
 /// The entries that one command adds to the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct LedgerAdditions {
     pub(crate) entries: Vec<Addition>,
     pub(crate) preconditions: Vec<Precondition>,
-    addresses: BTreeSet<(MirrorId, Address)>,
+    addresses: BTreeSet<(MirrorId, MirrorAddress)>,
     /// The ledger position when this command added its first record, or `None` before that. New records are merged with existing ones, so
     /// they depend on the ledger's state at this position.
-    as_of: Option<Position>,
+    as_of: Option<VersionVector>,
 }
 
 impl Artifacts {
@@ -43,7 +43,7 @@ impl Artifacts {
     /// # Errors
     /// A cache cannot be read, or the ledger cannot take a change now.
     #[inline(never)]
-    pub fn choose<'a>(
+    pub fn mark_omitted_files<'a>(
         &'a self,
         operator: &'a BundleOperator,
         names: Vec<ArtifactName>,
@@ -51,7 +51,7 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<(), KeepError>> {
         Box::pin(async move {
             self.ledger.require_current().await?;
-            let records = self.describe(operator, names, &BTreeSet::new()).await?;
+            let records = self.build_records(operator, names, &BTreeSet::new()).await?;
             let wanted_paths: Vec<_> = records
                 .iter()
                 .map(|(route, record)| {
@@ -89,12 +89,12 @@ impl Artifacts {
     /// `selected_keys` has the keys of the files that the command selected. A model's file is marked as deliberately omitted if it is
     /// neither selected nor kept (protected from eviction). If `selected_keys` has no file of a model, all stored files of that model count
     /// as selected.
-    pub(crate) async fn describe(
+    pub(crate) async fn build_records(
         &self,
         operator: &BundleOperator,
         names: Vec<ArtifactName>,
         selected_keys: &BTreeSet<&Text>,
-    ) -> Result<Vec<RoutedRecord>, KeepError> {
+    ) -> Result<Vec<RecordWithRoute>, KeepError> {
         let Some(proxy) = self.keeps.proxy().filter(|_| !names.is_empty()) else {
             return Ok(Vec::new());
         };
@@ -102,7 +102,7 @@ impl Artifacts {
         let mut records = Vec::new();
         for mut artifact in self.find_all(names).await? {
             let is_selected = |path: &str| {
-                KeepablePath::below(&artifact.route, path).is_some_and(|keepable_path| {
+                KeepablePath::relative_to(&artifact.route, path).is_some_and(|keepable_path| {
                     selected_keys.contains(&Text::from(keepable_path.stem()))
                 })
             };
@@ -152,7 +152,7 @@ impl Artifacts {
                     |repository: &str| names_by_repository.contains_key(&key(repository));
                 let mut inventory = inventory;
                 inventory.is_wanted = &is_wanted;
-                inventory.each(&scope, |artifact| {
+                inventory.for_each_artifact(&scope, |artifact| {
                     let mut names = names_by_repository
                         .get(&key(&artifact.name.repository))
                         .into_iter()
@@ -190,7 +190,7 @@ impl LedgerAdditions {
             let paths = record.kind.rules().pointer_paths(&record.repository, &name);
             let keys = paths
                 .iter()
-                .filter_map(|path| KeepablePath::below(route, path))
+                .filter_map(|path| KeepablePath::relative_to(route, path))
                 .map(|keepable_path| keepable_path.stem().into())
                 .collect();
             NewTag { name: name.into(), signature: signature.map(Text::from), keys }

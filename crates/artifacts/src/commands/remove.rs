@@ -6,8 +6,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
-    self as ledger, Action, Command, Discard, File, HistoryItem, HistoryTarget, Item, ItemId,
-    Ledger, NamedDiscard, Note, Removal,
+    self as ledger, Action, Command, Discard, File, HistoryItem, HistoryNote, HistoryTarget, Item,
+    ItemId, Ledger, NamedDiscard, Removal,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
@@ -65,9 +65,9 @@ impl Artifacts {
     ) -> BoxFuture<'a, Result<ArtifactRemoval, KeepError>> {
         Box::pin(async move {
             let ledger = &self.ledger;
-            let has_ledger = is_soft || ledger.has_switched().await?;
+            let has_ledger = is_soft || ledger.has_migrated().await?;
             let as_of = ledger.read().position().clone();
-            let name = &self.with_whole_revision(name).await?;
+            let name = &self.expand_revision(name).await?;
             let target_name = name.clone();
             let (mut plan, mut missing_members) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, is_soft))
@@ -156,8 +156,8 @@ impl Artifacts {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Result<KeptNames, KeepError>> {
         Box::pin(async move {
-            self.ledger.has_switched().await?;
-            let name = &self.with_whole_revision(name).await?;
+            self.ledger.has_migrated().await?;
+            let name = &self.expand_revision(name).await?;
             let target_name = name.clone();
             let (plan, _) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, false))
@@ -201,7 +201,7 @@ impl Artifacts {
         let (referenced_blobs, missing_members) =
             self.with_inventory(|inventory| inventory.referenced_blobs()).await?;
         if let Some(member) = missing_members.into_iter().next() {
-            return Err(KeepError::MemberAway(member.reason));
+            return Err(KeepError::MemberUnreachable(member.reason));
         }
         let unreferenced_blobs = blobs.iter().filter(|blob| !referenced_blobs.contains(*blob));
         let discards = unreferenced_blobs.map(|blob| Discard::Stem(blob.as_str().into())).collect();
@@ -276,14 +276,14 @@ pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &Remova
     removal
 }
 
-pub(super) fn note_of(name: Option<&ArtifactName>, plan: &RemovalPlan) -> Note {
+pub(super) fn note_of(name: Option<&ArtifactName>, plan: &RemovalPlan) -> HistoryNote {
     let items = plan.artifacts.iter().map(|artifact| HistoryItem {
         name: artifact.versioned_name().to_string().into(),
         tags: artifact.pointers.iter().map(|tag| tag.as_str().into()).collect(),
         ..HistoryItem::default()
     });
     let target = name.map(|name| HistoryTarget::Name(name.to_string().into()));
-    Note { target, items: items.collect() }
+    HistoryNote { target, items: items.collect() }
 }
 
 fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {

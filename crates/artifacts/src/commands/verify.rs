@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::File;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::keep::{KeepablePath, StoredPart};
+use straightway_proxy::keep::{Completeness, KeepablePath};
 use straightway_proxy::key::ResponseKey;
 
 use super::names::no_match_text;
@@ -51,7 +51,7 @@ impl Artifacts {
     /// # Errors
     /// A name is malformed or matches nothing, or this member is not in touch with a majority.
     #[inline(never)]
-    pub fn verification(
+    pub fn prepare_verification(
         self: &Arc<Self>,
         names: Vec<String>,
     ) -> BoxFuture<'_, Result<Verification, KeepError>> {
@@ -61,14 +61,14 @@ impl Artifacts {
             }
             self.ledger.require_current().await?;
             self.keeps.detect_unreachable().await;
-            self.keeps.wait_for_stores().await;
+            self.keeps.wait_for_writes().await;
             let mut selected_versions = Versions::new();
             for input in &names {
-                let name = self.required_name(input, true)?;
+                let name = self.parse_required_name(input, true)?;
                 let (matches, missing_members) = self.select(input, |_| true).await?;
                 if matches.is_empty() && !name.repository.is_empty() {
                     return Err(match missing_members.first() {
-                        Some(MissingMember { id, .. }) => KeepError::MemberAway(format!(
+                        Some(MissingMember { id, .. }) => KeepError::MemberUnreachable(format!(
                             "no member that answers has {name}; try again when member {id} is back"
                         )),
                         None => KeepError::NotFound(no_match_text(&name)),
@@ -111,10 +111,10 @@ impl Verification {
                 (current_versions, missing_members) = self.list().await?;
             }
             let judge = |(id, before)| {
-                self.judge(before, current_versions.get(id), !missing_members.is_empty())
+                self.artifact_report(before, current_versions.get(id), !missing_members.is_empty())
             };
             let artifacts: Vec<_> = self.selected_versions.iter().map(judge).collect();
-            let is_sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
+            let is_sound = artifacts.iter().all(|artifact| artifact.state.is_intact());
             Ok(VerifyReport { sound: is_sound, artifacts, missing_members })
         })
     }
@@ -216,8 +216,8 @@ impl Verification {
                     .histories
                     .get(stem)
                     .is_some_and(|history| !history.first.damaged_members.is_empty())
-                && let Some(keepable_path) = KeepablePath::below(&artifact.route, path)
-                && let Err(error) = keepable_path.refetch(proxy, StoredPart::Body, None).await
+                && let Some(keepable_path) = KeepablePath::relative_to(&artifact.route, path)
+                && let Err(error) = keepable_path.refetch(proxy, Completeness::Body, None).await
             {
                 tracing::debug!(%error, "a damaged file cannot be fetched again");
             }
@@ -244,7 +244,7 @@ impl Verification {
 
     /// Builds the report for one version from its state `before` and `after` the checks. `after` is `None` if nothing of the version is
     /// left. `lacks_member` says that a cluster member did not respond.
-    fn judge(
+    fn artifact_report(
         &self,
         before: &Artifact,
         after: Option<&Artifact>,
@@ -256,7 +256,7 @@ impl Verification {
             .flat_map(|artifact| self.stems_of(artifact))
             .collect();
         let histories = || stems.keys().filter_map(|stem| self.histories.get(stem));
-        let files = self.judge_files(before, after);
+        let files = self.file_reports(before, after);
         let presence = if self.must_be_complete(before) {
             CheckState::from_presence(
                 before.is_complete(),
@@ -300,7 +300,7 @@ impl Verification {
         VerifiedArtifact { name, state, advice, files }
     }
 
-    fn judge_files(&self, before: &Artifact, after: Option<&Artifact>) -> Vec<VerifiedFile> {
+    fn file_reports(&self, before: &Artifact, after: Option<&Artifact>) -> Vec<VerifiedFile> {
         let earlier: HashMap<_, _> = before.files.iter().map(|file| (&file.name, file)).collect();
         let current_files = after.map(|after| &after.files[..]).unwrap_or_default();
         let listed_names: HashSet<_> = current_files.iter().map(|file| &file.name).collect();

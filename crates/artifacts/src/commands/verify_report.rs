@@ -73,7 +73,7 @@ pub(super) struct StemHistory {
 
 impl CheckState {
     /// Whether the data is intact now, either from the start or after a repair.
-    pub fn is_sound(self) -> bool {
+    pub fn is_intact(self) -> bool {
         self <= Self::Mended
     }
 

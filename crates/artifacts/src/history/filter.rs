@@ -6,7 +6,7 @@ use straightway_proxy::Routes;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
-use straightway_proxy::route::KeyOwners;
+use straightway_proxy::route::KeyRouteResolver;
 
 /// Minimum number of hex digits in an abbreviated commit or digest, as in git.
 const MIN_REVISION_DIGITS: usize = 7;
@@ -30,7 +30,7 @@ impl HistoryFilter {
     ) -> Result<Self, NameError> {
         // Strip `sha256:` to allow an abbreviated digest. The name parser requires a full digest after that prefix.
         let normalized_input = input.replace("@sha256:", "@");
-        let prefix = match ArtifactName::beginning(&normalized_input) {
+        let prefix = match ArtifactName::parse_prefix(&normalized_input) {
             Err(NameError::NoKind) => {
                 return Ok(Self::Text(input.to_lowercase(), key_of(input, routes)));
             }
@@ -110,7 +110,7 @@ fn has_version(name: &ArtifactName, version: &str) -> bool {
 }
 
 fn overlaps(name: &ArtifactName, removed_name: &str) -> bool {
-    ArtifactName::beginning(removed_name).is_ok_and(|removed_name| {
+    ArtifactName::parse_prefix(removed_name).is_ok_and(|removed_name| {
         removed_name.kind == name.kind
             && (removed_name.selects(&name.repository) || name.selects(&removed_name.repository))
             && removed_name.version.as_deref().is_none_or(|version| has_version(name, version))
@@ -149,7 +149,9 @@ fn key_prefixes_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
 }
 
 fn is_key_of(key: &str, name: &ArtifactName, routes: &Routes) -> bool {
-    let Some(owner) = KeyOwners::new(routes).of(&ResponseKey::parse(key)) else { return false };
+    let Some(owner) = KeyRouteResolver::new(routes).of(&ResponseKey::parse(key)) else {
+        return false;
+    };
     let key = StoredKey { key: key.to_owned(), base: owner.base, is_elsewhere: owner.is_elsewhere };
     owner.route.preset() == Some(name.kind)
         && name.kind.subject(&key.place()).is_some_and(|subject| {

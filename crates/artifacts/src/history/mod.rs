@@ -129,7 +129,7 @@ fn redact_entry(mut entry: HistoryEntry) -> HistoryEntry {
     entry.client = None;
     entry
         .items
-        .retain(|item| !matches!(ArtifactName::beginning(&item.name), Err(NameError::NoKind)));
+        .retain(|item| !matches!(ArtifactName::parse_prefix(&item.name), Err(NameError::NoKind)));
     if let Some(HistoryTarget::Purge(Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text))) =
         &mut entry.target
         && !text.is_empty()
@@ -154,7 +154,7 @@ fn to_listed_change(entry: HistoryEntry) -> ListedChange {
 
 #[cfg(test)]
 mod tests {
-    use straightway_ledger::{Action, Change, Command, Ledger, LedgerId, Note, Stamp};
+    use straightway_ledger::{Action, Change, ChangeStamp, Command, HistoryNote, Ledger, LedgerId};
     use straightway_proxy::route::RouteSettings;
 
     use super::*;
@@ -162,14 +162,14 @@ mod tests {
 
     fn routes() -> Routes {
         let origins = |url: &str| vec![url.parse().expect("an origin")];
-        let hub = straightway_mirrors::named("huggingface").expect("a preset");
+        let hub = straightway_mirrors::find_preset("huggingface").expect("a preset");
         let mirror = RouteSettings::for_mirror(hub, origins("http://hub.test")).expect("a mirror");
         Routes::new(vec![mirror, RouteSettings::new(origins("http://site.test"))])
     }
 
     /// What `history NAME` shows of the purge of a prefix that has taken one item.
     fn shown(prefix: &str, item: &str, name: &str, shows_clients: bool) -> Vec<ListedChange> {
-        let stamp = Stamp::default().with_note(Note {
+        let stamp = ChangeStamp::default().with_note(HistoryNote {
             target: Some(HistoryTarget::Purge(Purge::Prefix(prefix.into()))),
             items: vec![HistoryItem { name: item.into(), ..HistoryItem::default() }],
         });

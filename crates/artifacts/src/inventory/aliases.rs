@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Deserialize;
-use straightway_mirrors::{ArtifactName, HubQuestion, HubRepository, HubRequest};
+use straightway_mirrors::{ArtifactName, HubQuery, HubRepository, HubRequest};
 use straightway_proxy::probe::{InventoryError, KeyForm, Probe};
 
 use super::artifact::Artifact;
@@ -97,7 +97,7 @@ fn description_key(repository: &StoredRepository) -> Option<String> {
     let descriptions = repository.keys.iter().filter(|key| {
         let request = HubRequest::of(repository.preset, &key.place());
         key.form() == KeyForm::Whole
-            && request.is_some_and(|request| matches!(request.question, HubQuestion::Info { .. }))
+            && request.is_some_and(|request| matches!(request.question, HubQuery::Info { .. }))
     });
     Some(descriptions.max_by_key(|key| key.target().ends_with("/revision/main"))?.key.clone())
 }
@@ -110,5 +110,5 @@ fn parse_new_name(name: &str, description: &str) -> Option<String> {
         id: String,
     }
     let Description { id } = serde_json::from_str(description).ok()?;
-    HubRepository::named(name).name_for(&id).filter(|current_name| current_name != name)
+    HubRepository::from_name(name).name_for(&id).filter(|current_name| current_name != name)
 }

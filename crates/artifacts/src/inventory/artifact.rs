@@ -7,7 +7,7 @@ use straightway_ledger::{ItemId, MirrorId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind};
 use straightway_mirrors::{ArtifactName, Digest};
 use straightway_proxy::key::ResponseKey;
-use straightway_proxy::probe::{PullCount, StoredKey};
+use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::Route;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -56,7 +56,7 @@ pub struct Artifact {
     /// When the first response for this version was stored, in milliseconds since the Unix epoch.
     pub(crate) stored_ms: Option<u64>,
     /// Statistics on how clients have pulled this version.
-    pub pulls: PullCount,
+    pub pulls: PullStats,
     /// The cache keys of this version's URL-to-file mappings, metadata documents and URL-keyed bodies, including keys shared with other
     /// versions. Bodies keyed by digest are not listed.
     pub(super) keys: Vec<String>,
@@ -154,7 +154,7 @@ impl ArtifactFile {
 
     /// Returns why this file is missing, if that makes its artifact incomplete. Returns `None` if the file is stored or deliberately
     /// omitted.
-    pub fn fault(&self) -> Option<MissingReason> {
+    pub fn incomplete_reason(&self) -> Option<MissingReason> {
         self.missing.filter(|reason| *reason != MissingReason::NotChosen)
     }
 }
@@ -204,11 +204,11 @@ impl Artifact {
     pub(crate) fn has_all_parts(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists
-            && self.files.iter().all(|file| file.fault().is_none())
+            && self.files.iter().all(|file| file.incomplete_reason().is_none())
     }
 
     /// Returns the number of kept files that are missing.
-    pub fn lost_files(&self) -> usize {
+    pub fn lost_file_count(&self) -> usize {
         self.files.iter().filter(|file| file.missing == Some(MissingReason::Lost)).count()
     }
 

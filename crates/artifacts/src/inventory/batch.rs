@@ -4,19 +4,21 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, Probe, ProbeResult};
+use straightway_proxy::probe::{
+    CacheQuery, CacheQueryResponse, InventoryError, Probe, ProbeResult,
+};
 use tokio::sync::oneshot;
 
 use super::caches::SiteCaches;
 
-/// The total [weight](Probe::weight) at which a batch of cache lookups is full. Keeps a request to another member within its 64 KiB limit.
+/// The total [weight](Probe::estimated_json_len) at which a batch of cache lookups is full. Keeps a request to another member within its 64 KiB limit.
 const MAX_BATCH_WEIGHT: usize = 40 << 10;
 
-type Waiting = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
+type PendingProbes = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
 
 /// A queue of probes (cache lookups) that are sent together.
 #[derive(Default)]
-pub(super) struct ProbeBatch(RefCell<Vec<Waiting>>);
+pub(super) struct ProbeBatch(RefCell<Vec<PendingProbes>>);
 
 impl ProbeBatch {
     /// Queues cache lookups and waits for their results. Must be called from a task driven by [`Self::run`].
@@ -63,18 +65,19 @@ pub(super) fn send_probes(
         let mut weight = 0;
         let next_probes = remaining.iter().take_while(|probe| {
             let has_room = weight < MAX_BATCH_WEIGHT;
-            weight += probe.weight();
+            weight += probe.estimated_json_len();
             has_room
         });
         let batch: Vec<_> = next_probes.cloned().collect();
         let count = batch.len();
-        let responses = caches.ask(&CacheQuestion::Probes(batch))?.into_iter();
+        let responses = caches.query_all(&CacheQuery::Probes(batch))?.into_iter();
         let lists = responses.filter_map(|response| match response {
-            CacheAnswer::Probes(list) if (1..=count).contains(&list.len()) => Some(list),
+            CacheQueryResponse::Probes(list) if (1..=count).contains(&list.len()) => Some(list),
             _ => None,
         });
-        let best_results = lists
-            .reduce(|merged, other| merged.into_iter().zip(other).map(|(a, b)| a.or(b)).collect());
+        let best_results = lists.reduce(|merged, other| {
+            merged.into_iter().zip(other).map(|(a, b)| a.merge(b)).collect()
+        });
         results.extend(best_results.ok_or(InventoryError::Unreadable)?);
     }
     Ok(results)

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, LocalCache};
+use straightway_proxy::probe::{CacheQuery, CacheQueryResponse, InventoryError, LocalCache};
 use tokio::runtime::Handle;
 
 use crate::cluster::{CallError, ClusterLink, MemberAnswer, MemberCall};
 
 /// Timeout for each 64 KiB of a member's response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Access to the caches of a node or cluster for one artifact listing. After a request to a member fails, the listing skips that member.
 pub(crate) struct SiteCaches {
@@ -45,14 +45,17 @@ impl SiteCaches {
     ///
     /// # Errors
     /// No cache responded.
-    pub(super) fn ask(&self, request: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
+    pub(super) fn query_all(
+        &self,
+        request: &CacheQuery,
+    ) -> Result<Vec<CacheQueryResponse>, InventoryError> {
         let Some(cluster) = self.cluster.as_deref() else {
-            return Ok(vec![self.local.answer(request)?]);
+            return Ok(vec![self.local.run_query(request)?]);
         };
         let mut missing_members = self.missing_members.borrow_mut();
         let mut members = cluster.members();
         members.retain(|member| missing_members.iter().all(|other| other.id != *member));
-        let calls = members.into_iter().map(|member| ask_member(cluster, member, request));
+        let calls = members.into_iter().map(|member| query_member(cluster, member, request));
         let mut responses = Vec::new();
         for response in Handle::current().block_on(join_all(calls)) {
             match response {
@@ -69,14 +72,14 @@ impl SiteCaches {
     }
 }
 
-async fn ask_member(
+async fn query_member(
     cluster: &dyn ClusterLink,
     id: u64,
-    request: &CacheQuestion,
-) -> Result<CacheAnswer, MissingMember> {
+    request: &CacheQuery,
+) -> Result<CacheQueryResponse, MissingMember> {
     let name = cluster.member(id).map(|member| member.name).unwrap_or_default();
     let reason =
-        match cluster.call(id, MemberCall::Inventory(request.clone()), ANSWER_TIMEOUT).await {
+        match cluster.call(id, MemberCall::Inventory(request.clone()), RESPONSE_TIMEOUT).await {
             Ok(MemberAnswer::Inventory(response)) => return Ok(response),
             Ok(_) => "it has answered another call".to_owned(),
             Err(CallError(reason)) => reason,

@@ -106,7 +106,7 @@ pub(super) async fn measure(
                     path = repository.path_of(stored_key);
                     body_key = Some(stored_key.key.clone());
                 }
-                best_result = best_result.or(result);
+                best_result = best_result.merge(result);
             }
             let len = file.content.len.or(best_result.len);
             let missing = match () {

@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ImageManifest, ImagePart};
+use straightway_mirrors::{ImageDescriptor, ImageManifest};
 use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 
 use super::artifact::{Artifact, ArtifactDocument, Attachment};
@@ -209,7 +209,7 @@ impl ImageKeys<'_> {
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
             let pulled_parts = self.pulled_parts(parts, &recorded_digests);
-            let images = || pulled_parts.iter().filter(|part| part.attested().is_none());
+            let images = || pulled_parts.iter().filter(|part| part.attested_digest().is_none());
             artifact.is_listed &= parts.is_empty() || images().next().is_some();
             artifact
                 .platforms
@@ -228,12 +228,12 @@ impl ImageKeys<'_> {
     /// fetch manifests just to inspect them. If no platform qualifies, returns all entries with a cached manifest.
     fn pulled_parts<'p>(
         &self,
-        parts: &'p [ImagePart],
+        parts: &'p [ImageDescriptor],
         recorded_digests: &BTreeSet<String>,
-    ) -> Vec<&'p ImagePart> {
+    ) -> Vec<&'p ImageDescriptor> {
         let cached_parts: Vec<_> =
             parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
-        let layers_of = |part: &ImagePart| -> Vec<_> {
+        let layers_of = |part: &ImageDescriptor| -> Vec<_> {
             let manifest =
                 self.manifests.get(&part.digest).and_then(|manifest| manifest.parsed.as_ref());
             let layers = manifest
@@ -243,13 +243,13 @@ impl ImageKeys<'_> {
         };
         let is_pulled =
             |layer: &&String| self.blobs.contains_key(*layer) || recorded_digests.contains(*layer);
-        let is_complete = |part: &ImagePart| layers_of(part).iter().all(is_pulled);
+        let is_complete = |part: &ImageDescriptor| layers_of(part).iter().all(is_pulled);
         let attributed_layers: BTreeSet<_> = cached_parts
             .iter()
             .filter(|part| is_complete(part))
             .flat_map(|part| layers_of(part))
             .collect();
-        let is_partly_pulled = |part: &ImagePart| {
+        let is_partly_pulled = |part: &ImageDescriptor| {
             layers_of(part)
                 .iter()
                 .any(|layer| is_pulled(layer) && !attributed_layers.contains(layer))
@@ -260,7 +260,7 @@ impl ImageKeys<'_> {
             is_complete(part) || recorded_digests.is_empty() && is_partly_pulled(part)
         });
         let pulled_parts: Vec<_> = pulled_parts.collect();
-        if pulled_parts.iter().any(|part| part.attested().is_none()) {
+        if pulled_parts.iter().any(|part| part.attested_digest().is_none()) {
             pulled_parts
         } else {
             cached_parts
@@ -389,5 +389,5 @@ impl ImageKeys<'_> {
 }
 
 fn parse_manifest(result: &ProbeResult) -> Option<ImageManifest> {
-    serde_json::from_str(result.text()?).ok().filter(ImageManifest::is_known)
+    serde_json::from_str(result.text()?).ok().filter(ImageManifest::has_manifest_fields)
 }

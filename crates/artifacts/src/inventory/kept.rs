@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{ArtifactName, Preset, Subject};
+use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact};
 use straightway_proxy::RepositoryRecords;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
-use straightway_proxy::route::{KeyOwners, Route, Routes, place_of};
+use straightway_proxy::route::{KeyRouteResolver, Route, Routes, place_of};
 
 /// Access to the artifact data that a node has besides its cached responses: the versions protected from eviction, and their recorded file
 /// lists. All methods may block.
@@ -51,18 +51,18 @@ pub struct KeptResponse {
 /// The paths of a kept version that belong to one repository at one mirror.
 pub(super) struct RepositoryKeep {
     pub(super) route: Arc<Route>,
-    /// The repository's name, as parsed from request paths into [`Subject::repository`].
+    /// The repository's name, as parsed from request paths into [`RequestedArtifact::repository`].
     pub(super) repository: String,
     /// The name of the repository as it was typed.
     pub(super) typed_name: String,
     pub(super) version: String,
-    pub(super) paths: Vec<KeptPlace>,
+    pub(super) paths: Vec<KeptRepositoryPath>,
 }
 
 /// A kept path, with the repository, version and file that it refers to.
-pub(super) struct KeptPlace {
+pub(super) struct KeptRepositoryPath {
     pub(super) response: KeptResponse,
-    pub(super) subject: Subject,
+    pub(super) subject: RequestedArtifact,
     /// The path's cache key prefix. It starts with the origin's root URL, whose length is `key.base`. If no configured route serves that
     /// origin any more, `key.base` is 0.
     pub(super) key: StoredKey,
@@ -73,7 +73,7 @@ impl KeptVersion {
     pub(super) fn split_by_repository(
         self,
         routes: &Routes,
-        owners: &mut KeyOwners<'_>,
+        owners: &mut KeyRouteResolver<'_>,
     ) -> Vec<RepositoryKeep> {
         let name = self.name;
         let mut paths_by_repository = BTreeMap::<_, Vec<_>>::new();
@@ -100,7 +100,7 @@ impl KeptVersion {
                 let paths = paths_by_repository
                     .entry((route_index, subject.repository.clone()))
                     .or_default();
-                paths.push(KeptPlace { response, subject, key });
+                paths.push(KeptRepositoryPath { response, subject, key });
             }
         }
         let to_keep = |((route_index, repository), paths)| {
@@ -120,20 +120,23 @@ impl KeptVersion {
 
 impl RepositoryKeep {
     /// Returns the paths that were stored when the version was kept. Only these can count as lost.
-    pub(super) fn stored_places(&self) -> impl Iterator<Item = &KeptPlace> {
+    pub(super) fn stored_paths(&self) -> impl Iterator<Item = &KeptRepositoryPath> {
         self.paths.iter().filter(|path| path.response.was_stored)
     }
 
     /// Returns the branches and tags under which the version was kept. They may point to another version by now.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
-        let versioned_paths = self.stored_places().filter(|path| path.subject.version.is_some());
+        let versioned_paths = self.stored_paths().filter(|path| path.subject.version.is_some());
         versioned_paths.filter_map(|path| pointer_in(preset, &path.subject)).collect()
     }
 }
 
 /// Returns the branch or tag that a request path refers to. A model path without a revision refers to the default branch. Returns `None`
 /// for commits, digests, signature tags and packages.
-pub(super) fn pointer_in<'a>(preset: &dyn Preset, subject: &'a Subject) -> Option<&'a str> {
+pub(super) fn pointer_in<'a>(
+    preset: &dyn Preset,
+    subject: &'a RequestedArtifact,
+) -> Option<&'a str> {
     let version = subject.version.as_deref();
     if preset.is_hub() {
         version.or(preset.default_version()).filter(|version| !is_commit(version))

@@ -2,7 +2,7 @@
 //! listing.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use straightway_mirrors::Subject;
+use straightway_mirrors::RequestedArtifact;
 use straightway_mirrors::record::{ArtifactShape, RecordReason};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
@@ -10,7 +10,7 @@ use straightway_proxy::probe::{KeyForm, StoredKey};
 use super::artifact::{Artifact, MissingReason};
 use super::batch::ProbeBatch;
 use super::files::{FileContent, UnmeasuredFile, measure};
-use super::kept::{KeptPlace, RepositoryKeep, pointer_in};
+use super::kept::{KeptRepositoryPath, RepositoryKeep, pointer_in};
 use super::repository::StoredRepository;
 
 struct LossSearch<'a> {
@@ -57,11 +57,11 @@ pub(super) async fn add_lost(
 impl LossSearch<'_> {
     /// Whether a kept path has a stored response or name entry (URL-to-file mapping). A body alone does not count, because clients cannot
     /// reach it.
-    fn is_stored(&self, path: &KeptPlace) -> bool {
+    fn is_stored(&self, path: &KeptRepositoryPath) -> bool {
         self.keys_of(path).iter().any(|key| key.form() != KeyForm::Body)
     }
 
-    fn keys_of(&self, path: &KeptPlace) -> &[&StoredKey] {
+    fn keys_of(&self, path: &KeptRepositoryPath) -> &[&StoredKey] {
         self.keys.get(path.key.url()).map(Vec::as_slice).unwrap_or_default()
     }
 
@@ -69,7 +69,7 @@ impl LossSearch<'_> {
         // Add no entry if all kept paths are stored. A complete version may have no entry of its own, for example one platform of a
         // multi-platform image.
         if versions.iter().any(|artifact| is_same_version(keep, artifact))
-            || keep.stored_places().all(|path| self.is_stored(path))
+            || keep.stored_paths().all(|path| self.is_stored(path))
         {
             return;
         }
@@ -104,7 +104,7 @@ impl LossSearch<'_> {
             return;
         };
         let mut paths =
-            keep.stored_places().filter(|path| pointer_in(*preset, &path.subject) == Some(pointer));
+            keep.stored_paths().filter(|path| pointer_in(*preset, &path.subject) == Some(pointer));
         let is_lost = target.is_none() && paths.any(|path| !self.is_stored(path));
         let is_other_candidate = |other: &Artifact| {
             let mut kept_paths = keeps.iter().flat_map(|keep| &keep.paths);
@@ -136,8 +136,8 @@ impl LossSearch<'_> {
         // For models and packages, skip paths that have a stored response. If such a path yielded no file, it is a redirect or belongs to a
         // branch that has moved.
         let kept_paths =
-            keep.stored_places().filter(|kept_path| self.is_image || !self.is_stored(kept_path));
-        let to_file = |kept_path: &'a KeptPlace| {
+            keep.stored_paths().filter(|kept_path| self.is_image || !self.is_stored(kept_path));
+        let to_file = |kept_path: &'a KeptRepositoryPath| {
             let name = kept_path.subject.file.as_ref().filter(|name| seen_names.insert(*name))?;
             let response = &kept_path.response;
             let base = &self.repository.route.settings.path;
@@ -162,7 +162,7 @@ impl LossSearch<'_> {
 
     /// Whether a path that is protected from eviction might still be served after its cached response is lost. The substitute would be a
     /// ledger record or another cached response. Does not check that the substitute is usable.
-    fn may_have_substitute(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
+    fn may_have_substitute(&self, keep: &RepositoryKeep, subject: &RequestedArtifact) -> bool {
         let StoredRepository { preset, records, .. } = self.repository;
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
         let is_digest = subject.version.as_ref().is_some_and(|version| version.contains(':'));
@@ -180,7 +180,7 @@ impl LossSearch<'_> {
     /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
     fn mark_kept_and_lost(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for path in &keep.paths {
-            let KeptPlace { response, subject, key } = path;
+            let KeptRepositoryPath { response, subject, key } = path;
             let files = &mut artifact.files;
             let is_absent = response.was_stored && !self.is_stored(path);
             if let Some(name) = &subject.file {

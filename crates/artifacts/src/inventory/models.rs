@@ -13,7 +13,7 @@ use super::batch::ProbeBatch;
 use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::is_commit;
 use super::repository::StoredRepository;
-use super::tags::{self, TagSightings};
+use super::tags::{self, ObservedTagTargets};
 
 /// The characters to percent-encode in a file name, because [`spelling::path`] would treat them as URL syntax.
 const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
@@ -50,7 +50,7 @@ struct ModelKeys<'a> {
     /// The latest known target of each branch or tag, as `(time in milliseconds, commit)`.
     pointers: BTreeMap<String, (u64, String)>,
     /// All targets of each branch and tag that appear in stored origin responses.
-    sightings: TagSightings,
+    sightings: ObservedTagTargets,
     /// For each commit, when its first file list or file response was stored.
     stored_ms: BTreeMap<String, u64>,
 }
@@ -60,7 +60,7 @@ struct ModelKeys<'a> {
 pub(super) async fn list_versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-) -> (Vec<Artifact>, BTreeMap<String, String>, TagSightings) {
+) -> (Vec<Artifact>, BTreeMap<String, String>, ObservedTagTargets) {
     let mut keys = ModelKeys::default();
     for (key, subject) in repository.subjects() {
         let revision = subject.version.unwrap_or_else(|| HubRequest::MAIN.to_owned());
@@ -144,7 +144,7 @@ impl<'a> ModelKeys<'a> {
         let results =
             batch.probe(pages.iter().map(|(key, _)| Probe::Document(key.key.clone()))).await;
         for ((key, commit), result) in pages.into_iter().zip(results) {
-            let Some(Ok(files)) = result.text().map(|page| ListedFile::all_in(page.as_bytes()))
+            let Some(Ok(files)) = result.text().map(|page| ListedFile::parse_page(page.as_bytes()))
             else {
                 continue;
             };
@@ -162,7 +162,7 @@ impl<'a> ModelKeys<'a> {
             list.cursors.insert(cursor_in(key.target()));
             let link = result.head.and_then(|head| head.link?.try_into().ok());
             let headers = link.map(|link| (LINK, link)).into_iter().collect();
-            let next_page = HubRepository::named(&repository.name).next_page(commit, &headers);
+            let next_page = HubRepository::from_name(&repository.name).next_page(commit, &headers);
             list.next_cursors.extend(next_page.map(|path| cursor_in(&path)));
         }
     }
@@ -346,7 +346,7 @@ fn record_first_stored(stored_ms: &mut BTreeMap<String, u64>, commit: &str, resu
 /// Records that the branch or tag `revision` points to `commit`. In `pointers`, the most recently stored response wins.
 fn record_pointer(
     pointers: &mut BTreeMap<String, (u64, String)>,
-    sightings: &mut TagSightings,
+    sightings: &mut ObservedTagTargets,
     revision: &str,
     result: &ProbeResult,
     commit: &str,

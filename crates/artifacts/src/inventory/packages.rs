@@ -42,7 +42,7 @@ pub(super) async fn list_versions(
     let kept_paths: HashSet<_> = repository
         .keeps
         .iter()
-        .flat_map(RepositoryKeep::stored_places)
+        .flat_map(RepositoryKeep::stored_paths)
         .map(|path| repository.path_of(&path.key))
         .collect();
     let mut versions = Vec::new();

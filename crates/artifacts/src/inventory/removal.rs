@@ -130,7 +130,7 @@ impl Inventory<'_> {
     ) -> Result<RemovalPlan, InventoryError> {
         let kind_prefix = ArtifactName::all(name.kind);
         let mut other_repositories = if name.kind.has_blobs() {
-            self.with_unkept_names(&kind_prefix)?
+            self.evictable_repositories(&kind_prefix)?
         } else {
             HashSet::new()
         };
@@ -180,7 +180,7 @@ impl Inventory<'_> {
         let kind_prefix = ArtifactName::all(first_name.kind);
         let is_selected = |repository: &str| names.iter().any(|name| name.selects(repository));
         let mut other_repositories = if kind_prefix.kind.has_blobs() {
-            self.with_unkept_names(&kind_prefix)?
+            self.evictable_repositories(&kind_prefix)?
         } else {
             HashSet::new()
         };
@@ -408,11 +408,11 @@ impl RemovalPlanner<'_> {
                     .filter(|_| !removed_revisions.contains(&artifact.version));
                 for file in files {
                     let Some(path) =
-                        KeepablePath::below(&repository.route, &artifact.path_of(file))
+                        KeepablePath::relative_to(&repository.route, &artifact.path_of(file))
                     else {
                         continue;
                     };
-                    self.plan.blobs.extend(path.blob(Some(&file.digest.to_string())));
+                    self.plan.blobs.extend(path.blob_key(Some(&file.digest.to_string())));
                     urls.insert(path.stem());
                 }
             }

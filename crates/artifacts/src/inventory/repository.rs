@@ -3,8 +3,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
-use straightway_mirrors::{ArtifactName, Preset, Subject};
-use straightway_proxy::probe::{PullCount, StoredKey};
+use straightway_mirrors::{ArtifactName, Preset, RequestedArtifact};
+use straightway_proxy::probe::{PullStats, StoredKey};
 use straightway_proxy::route::{Route, place_of};
 
 use super::artifact::{Artifact, ArtifactDocument};
@@ -14,21 +14,21 @@ use super::kept::RepositoryKeep;
 pub(super) struct StoredRepository {
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,
-    /// The repository's name, as parsed from request paths into [`Subject::repository`].
+    /// The repository's name, as parsed from request paths into [`RequestedArtifact::repository`].
     pub(super) name: String,
     /// The repository's stored keys, sorted.
     pub(super) keys: Vec<StoredKey>,
     pub(super) keeps: Vec<RepositoryKeep>,
     pub(super) records: Vec<StoredRecord>,
     /// The pull statistics of each version.
-    pub(super) pulls: HashMap<String, PullCount>,
+    pub(super) pulls: HashMap<String, PullStats>,
     /// The mirror's size limit for one file, in bytes.
     pub(super) max_len: u64,
 }
 
 impl StoredRepository {
     /// Iterates over the keys, each with the repository, version and file that it refers to.
-    pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, Subject)> {
+    pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, RequestedArtifact)> {
         self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
     }
 

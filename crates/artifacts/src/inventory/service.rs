@@ -7,10 +7,10 @@ use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, PullCoverage,
-    StoredKey, address_of,
+    CacheQuery, CacheQueryResponse, InventoryError, KeyForm, Probe, PullCoverage, PullStats,
+    RepositoryKeys, StoredKey, address_of,
 };
-use straightway_proxy::route::KeyOwners;
+use straightway_proxy::route::KeyRouteResolver;
 
 use super::artifact::Artifact;
 use super::batch::{ProbeBatch, send_probes};
@@ -18,7 +18,7 @@ use super::caches::SiteCaches;
 use super::files::FileContent;
 use super::kept::Holdings;
 use super::repository::StoredRepository;
-use super::tags::TagSightings;
+use super::tags::ObservedTagTargets;
 use super::{images, losses, models, packages, tags};
 
 /// The number of repositories processed per batch, which bounds the file lists held in memory.
@@ -61,7 +61,7 @@ impl<'a> Inventory<'a> {
     ///
     /// # Errors
     /// A cache cannot be read, or too many keys match the name.
-    pub fn each(
+    pub fn for_each_artifact(
         &self,
         name: &ArtifactName,
         mut visit: impl FnMut(Artifact),
@@ -81,7 +81,7 @@ impl<'a> Inventory<'a> {
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys of this kind.
-    pub fn each_among(
+    pub fn for_each_artifact_in(
         &self,
         kind: &'static dyn Preset,
         repositories: &HashSet<String>,
@@ -91,7 +91,8 @@ impl<'a> Inventory<'a> {
             return Ok(());
         }
         let is_wanted = |repository: &str| repositories.contains(repository);
-        Inventory { is_wanted: &is_wanted, ..*self }.each(&ArtifactName::all(kind), visit)
+        Inventory { is_wanted: &is_wanted, ..*self }
+            .for_each_artifact(&ArtifactName::all(kind), visit)
     }
 
     /// Whether the version with the ledger ID `id` is fully stored. An image with several tags must be complete under every tag.
@@ -105,7 +106,7 @@ impl<'a> Inventory<'a> {
             is_beginning: false,
         };
         let mut completeness = Vec::new();
-        self.each(&name, |artifact| {
+        self.for_each_artifact(&name, |artifact| {
             let is_at_mirror = artifact.route.root().is_some_and(|root| root == *mirror.root);
             completeness.extend(is_at_mirror.then(|| artifact.is_complete()));
         })?;
@@ -125,8 +126,8 @@ impl<'a> Inventory<'a> {
     ///
     /// # Errors
     /// A cache cannot be read.
-    pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
-        let mut owners = KeyOwners::new(self.caches.local.routes());
+    pub fn file_states(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
+        let mut owners = KeyRouteResolver::new(self.caches.local.routes());
         let batch = ProbeBatch::default();
         let names = keys.iter().map(|key| {
             let owner = owners.of(&ResponseKey::parse(key))?;
@@ -180,7 +181,7 @@ impl<'a> Inventory<'a> {
                 if let Some((records, root)) =
                     self.holdings.records(&exact_name).zip(repository.route.root())
                 {
-                    repository.records = records.at(&root).cloned().collect();
+                    repository.records = records.for_root(&root).cloned().collect();
                 }
             }
             let version_lists = batch.run(
@@ -199,13 +200,13 @@ impl<'a> Inventory<'a> {
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.
-    pub fn with_unkept_names(
+    pub fn evictable_repositories(
         &self,
         name: &ArtifactName,
     ) -> Result<HashSet<String>, InventoryError> {
         let mut names = HashSet::new();
-        for response in self.caches.ask(&self.keys_question(name, true))? {
-            let CacheAnswer::Keys { repositories, .. } = response else { continue };
+        for response in self.caches.query_all(&self.keys_query(name, true))? {
+            let CacheQueryResponse::Keys { repositories, .. } = response else { continue };
             names.extend(repositories.into_iter().map(|entry| entry.repository));
         }
         Ok(names)
@@ -219,8 +220,8 @@ impl<'a> Inventory<'a> {
     ) -> Result<(LastPulls, Vec<PullCoverage>), InventoryError> {
         let mut last_pulls = LastPulls::new();
         let mut coverages = Vec::new();
-        for response in self.caches.ask(&self.keys_question(&ArtifactName::all(kind), true))? {
-            let CacheAnswer::Keys { pulls, coverage, .. } = response else { continue };
+        for response in self.caches.query_all(&self.keys_query(&ArtifactName::all(kind), true))? {
+            let CacheQueryResponse::Keys { pulls, coverage, .. } = response else { continue };
             coverages.push(coverage);
             for (repository, version, count) in pulls {
                 let last_ms = last_pulls.entry((repository, version)).or_default();
@@ -235,8 +236,8 @@ impl<'a> Inventory<'a> {
         !self.caches.missing_members().is_empty()
     }
 
-    fn keys_question(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuestion {
-        CacheQuestion::Keys {
+    fn keys_query(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuery {
+        CacheQuery::Keys {
             kind: name.kind.about().name.to_owned(),
             repository: name.repository.clone(),
             is_beginning: name.is_beginning,
@@ -250,17 +251,17 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
     ) -> Result<Vec<StoredRepository>, InventoryError> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
-        let mut pull_counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
-        for response in self.caches.ask(&self.keys_question(name, false))? {
-            let CacheAnswer::Keys { repositories, pulls, .. } = response else { continue };
-            for HeldKeys { route, repository, keys: member_keys } in repositories {
+        let mut pull_counts: HashMap<String, HashMap<String, PullStats>> = HashMap::new();
+        for response in self.caches.query_all(&self.keys_query(name, false))? {
+            let CacheQueryResponse::Keys { repositories, pulls, .. } = response else { continue };
+            for RepositoryKeys { route, repository, keys: member_keys } in repositories {
                 keys.entry((repository, route)).or_default().0.extend(member_keys);
             }
             for (repository, version, count) in pulls {
                 pull_counts.entry(repository).or_default().entry(version).or_default().add(&count);
             }
         }
-        let mut owners = KeyOwners::new(self.caches.local.routes());
+        let mut owners = KeyRouteResolver::new(self.caches.local.routes());
         let keeps = self
             .holdings
             .keeps(name)
@@ -315,12 +316,12 @@ async fn list_versions(
         Some(ArtifactShape::Image) => (
             images::list_versions(repository, batch).await,
             BTreeMap::new(),
-            TagSightings::default(),
+            ObservedTagTargets::default(),
         ),
         Some(ArtifactShape::Package) | None => (
             packages::list_versions(repository, batch).await,
             BTreeMap::new(),
-            TagSightings::default(),
+            ObservedTagTargets::default(),
         ),
     };
     losses::add_lost(repository, batch, &mut versions, &branch_commits).await;

@@ -9,9 +9,9 @@ use super::repository::StoredRepository;
 
 /// The tag targets seen in stored origin responses. Maps a branch or tag to its versions, and each version to the time it was last seen.
 #[derive(Debug, Default)]
-pub(super) struct TagSightings(HashMap<String, BTreeMap<String, u64>>);
+pub(super) struct ObservedTagTargets(HashMap<String, BTreeMap<String, u64>>);
 
-impl TagSightings {
+impl ObservedTagTargets {
     pub(super) fn add(&mut self, tag: &str, version: &str, sent_ms: u64) {
         let last_ms =
             self.0.entry(tag.to_owned()).or_default().entry(version.to_owned()).or_default();
@@ -88,7 +88,7 @@ pub(super) fn assign_fallbacks(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
     branch_commits: &BTreeMap<String, String>,
-    sightings: &TagSightings,
+    sightings: &ObservedTagTargets,
     lacks_member: bool,
 ) {
     let mut index_by_name = HashMap::new();

@@ -32,12 +32,12 @@ impl Keeps {
     ) -> Result<MemberAnswer, CallError> {
         match self.cluster().filter(|cluster| cluster.id() != member) {
             Some(cluster) => cluster.call(member, call, timeout).await,
-            None => Box::pin(self.answer(call)).await,
+            None => Box::pin(self.handle_call(call)).await,
         }
     }
 
     /// Executes a request from a cluster member on this node, and returns the response.
-    pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
+    pub(crate) async fn handle_call(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         let members = &self.members;
         let call_error = |error: KeepError| CallError(error.to_string());
         Ok(match call {
@@ -45,10 +45,10 @@ impl Keeps {
                 self.ledger.catch_up().await;
                 MemberAnswer::Follow { refusal: None }
             }
-            MemberCall::LedgerStatus => self.ledger.answer_status()?,
-            MemberCall::LedgerCopy => self.ledger.answer_copy().await?,
+            MemberCall::LedgerStatus => self.ledger.handle_status_call()?,
+            MemberCall::LedgerCopy => self.ledger.handle_copy_call().await?,
             MemberCall::Stores => {
-                members.wait_for_local_stores().await;
+                members.wait_for_local_writes().await;
                 MemberAnswer::Stores
             }
             MemberCall::Content { stems } => {
@@ -75,7 +75,7 @@ impl Keeps {
                 MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
             }
             MemberCall::Holdings(stems) => {
-                let holdings = self.replicator()?.holdings_for_member(&stems).await?;
+                let holdings = self.replicator()?.replica_reports_for_member(&stems).await?;
                 MemberAnswer::Holdings(holdings)
             }
             MemberCall::Object(replica_object) => {
@@ -105,7 +105,7 @@ impl Keeps {
                 },
             ),
             MemberCall::DropWrong(replica, parts) => {
-                self.storage().responses.drop_wrong_parts(&replica, parts).await;
+                self.storage().responses.drop_corrupt_parts(&replica, parts).await;
                 MemberAnswer::DropWrong
             }
             MemberCall::DropStrays(stems) => {
@@ -114,13 +114,13 @@ impl Keeps {
             }
             MemberCall::Inventory(request) => {
                 let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
-                let response = tokio::task::spawn_blocking(move || cache.answer(&request)).await;
+                let response = tokio::task::spawn_blocking(move || cache.run_query(&request)).await;
                 let response = response.map_err(|_| "it is being stopped")?;
                 MemberAnswer::Inventory(response.map_err(|error| CallError(error.to_string()))?)
             }
             MemberCall::Proxy(call) => {
                 let proxy: &Proxy = self.proxy().ok_or("it has no routes")?;
-                let response = proxy.answer_member(call).await;
+                let response = proxy.handle_member_call(call).await;
                 MemberAnswer::Proxy(response.ok_or("it cannot read the call; upgrade it")?)
             }
         })

@@ -2,8 +2,8 @@
 use futures_util::future::BoxFuture;
 use straightway_ledger::{LeaseId, LeasePhase, LedgerError};
 
-use super::leftovers::IncompleteBodies;
-use super::messages::{LeaseAnswer, LeaseRequest};
+use super::leftovers::IncompleteBodyPolicy;
+use super::messages::{LeaseRequest, LeaseResponse};
 use super::resolve::{WantedPaths, resolve};
 use super::service::Keeps;
 use crate::error::KeepError;
@@ -19,7 +19,7 @@ impl Keeps {
         &'a self,
         request: LeaseRequest,
         requester: &'a Requester,
-    ) -> BoxFuture<'a, Result<LeaseAnswer, KeepError>> {
+    ) -> BoxFuture<'a, Result<LeaseResponse, KeepError>> {
         Box::pin(async move {
             request.check()?;
             self.ledger.require_current().await?;
@@ -36,9 +36,11 @@ impl Keeps {
                 let lease =
                     self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
                 lease
-                    .renew_during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move)))
+                    .renew_during(Box::pin(
+                        self.clear_leftovers(&lease, IncompleteBodyPolicy::Move),
+                    ))
                     .await?;
-                return Ok(LeaseAnswer { lease: lease.hand_to_client().id.0 });
+                return Ok(LeaseResponse { lease: lease.hand_to_client().id.0 });
             };
             // Hand the lease to the client before renewing it, so that cancelling this request does not end the lease.
             let lease = self.resume_lease(requester, id).hand_to_client();
@@ -50,7 +52,7 @@ impl Keeps {
                 )
                 .await;
 
-            result.map(|()| LeaseAnswer { lease: id.0 })
+            result.map(|()| LeaseResponse { lease: id.0 })
         })
     }
 

@@ -26,7 +26,7 @@ impl PartHasher {
                 body_hasher.update(bytes);
             }
         });
-        let mut hasher = hasher.in_long_batches();
+        let mut hasher = hasher.with_large_batches();
         while let Some(chunk) = bytes.next().await {
             hasher.update(chunk).await.ok()?;
         }

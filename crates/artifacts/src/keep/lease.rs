@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::KeepError;
 use crate::ledger::{Requester, SiteLedger};
 
-/// How often a command renews its lease, which lasts [`LEASE_TIME`](straightway_ledger::LEASE_TIME).
+/// How often a command renews its lease, which lasts [`LEASE_TTL`](straightway_ledger::LEASE_TIME).
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a failed command waits for the release of its lease to be committed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,7 +94,7 @@ impl CommandLease {
     pub(super) fn uncovered_files<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
         let ledger = self.leases.ledger.read();
         let lease = ledger.leases().get(&self.id);
-        files.filter(|file| !lease.is_some_and(|lease| lease.has(file))).cloned().collect()
+        files.filter(|file| !lease.is_some_and(|lease| lease.covers(file))).cloned().collect()
     }
 
     pub(super) async fn renew(&self, phase: LeasePhase, files: Vec<File>) -> Result<(), KeepError> {

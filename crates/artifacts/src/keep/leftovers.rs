@@ -10,14 +10,14 @@ use straightway_proxy::keep::Replica;
 
 use super::lease::CommandLease;
 use super::members::split_into_batches;
-use super::replicas::{StemCensus, is_whole, lease_name};
+use super::replicas::{ReplicaListing, is_complete, lease_name};
 use super::service::Keeps;
 use crate::error::KeepError;
 use crate::placement::{Placement, extent_at};
 
 /// How to treat a partly stored body that an earlier import or download has left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IncompleteBodies {
+pub(crate) enum IncompleteBodyPolicy {
     /// Drop the partial body, because the new import contains the whole file anyway.
     Drop,
     /// Move the stored slices to their assigned members, because a download fetches only the missing slices.
@@ -33,7 +33,7 @@ impl Keeps {
     pub(crate) async fn clear_leftovers(
         &self,
         lease: &CommandLease,
-        incomplete_bodies: IncompleteBodies,
+        incomplete_bodies: IncompleteBodyPolicy,
     ) -> Result<(), KeepError> {
         self.drop_leased_strays(lease).await;
         let Some(replicator) = &self.replicator else { return Ok(()) };
@@ -43,12 +43,12 @@ impl Keeps {
         let mut must_move = false;
         for stems in split_into_batches(&stems) {
             let change_before = self.last_change_if_sole_lease();
-            for census in replicator.take_census(&mut other_members, stems).await {
+            for census in replicator.list_replicas(&mut other_members, stems).await {
                 // Drop incomplete bodies only if all members responded and no other command has run since the listing began. An unreachable
                 // member or another command may have the missing slices.
                 let is_ledger_unchanged =
                     change_before.is_some() && change_before == self.last_change_if_sole_lease();
-                if incomplete_bodies == IncompleteBodies::Drop
+                if incomplete_bodies == IncompleteBodyPolicy::Drop
                     && census.0.len() == member_count
                     && is_ledger_unchanged
                 {
@@ -68,7 +68,7 @@ impl Keeps {
     /// show that no other command ran in between.
     fn last_change_if_sole_lease(&self) -> Option<u64> {
         let ledger = self.ledger.read();
-        (ledger.leases().len() == 1).then(|| ledger.number())
+        (ledger.leases().len() == 1).then(|| ledger.last_change_number())
     }
 
     /// Returns the key prefixes of the files in `lease` that may have to move to their assigned members. Excludes files that background
@@ -84,25 +84,26 @@ impl Keeps {
         stems.into_iter().collect()
     }
 
-    async fn drop_incomplete(&self, census: &StemCensus) {
+    async fn drop_incomplete(&self, census: &ReplicaListing) {
         let mut versions = census.versions();
-        versions.retain(|sources| !is_whole(sources));
+        versions.retain(|sources| !is_complete(sources));
         for (member, replica) in versions.concat() {
-            let parts: Vec<_> = held_parts(replica).collect();
+            let parts: Vec<_> = present_parts(replica).collect();
             self.drop_parts_at(member, replica, &parts).await;
         }
     }
 }
 
-fn has_misplaced_parts(census: &StemCensus) -> bool {
+fn has_misplaced_parts(census: &ReplicaListing) -> bool {
     census.0.values().any(|holding| {
         holding.replicas.iter().filter(|replica| replica.len > 0).any(|replica| {
-            held_parts(replica)
-                .any(|part| extent_at(&holding.duties, replica.place_of(part)) == Some(false))
+            present_parts(replica).any(|part| {
+                extent_at(&holding.duties, replica.placement_offset(part)) == Some(false)
+            })
         })
     })
 }
 
-fn held_parts(replica: &Replica) -> impl Iterator<Item = u64> {
+fn present_parts(replica: &Replica) -> impl Iterator<Item = u64> {
     replica.parts().filter(|part| replica.has(*part))
 }

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::StemContent;
+use straightway_proxy::keep::StemSummary;
 use tokio::time::{sleep, timeout};
 
 use super::losses::KnownLosses;
 use super::messages::KeepLoss;
-use crate::cluster::{MemberAnswer, MemberCall, ask};
+use crate::cluster::{MemberAnswer, MemberCall, try_call};
 use crate::error::KeepError;
 use crate::ledger::SiteLedger;
 use crate::storage::KeepStorage;
@@ -39,7 +39,7 @@ const PROBE_KEEP_NAME: &str = "\u{1}room";
 
 /// Gives commands access to the caches of this node and of the other members.
 #[derive(Debug)]
-pub(super) struct KeepMembers {
+pub(super) struct MemberCaches {
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) storage: KeepStorage,
     /// The node's proxy, set once the node has routes.
@@ -49,7 +49,7 @@ pub(super) struct KeepMembers {
     pub(super) imported_stems: Mutex<Vec<Weak<str>>>,
 }
 
-impl KeepMembers {
+impl MemberCaches {
     /// Whether an import running on this node is writing a body under the key prefix `stem`, to any member.
     pub(super) fn is_importing(&self, stem: &str) -> bool {
         self.imported_stems.lock().iter().filter_map(Weak::upgrade).any(|other| *other == *stem)
@@ -57,13 +57,13 @@ impl KeepMembers {
 
     /// Waits until all members have finished storing the responses that clients have received. A single slow download makes this wait for
     /// the full [`SETTLE_TIMEOUT`], so call it only once per request.
-    pub(super) async fn wait_for_stores(&self) {
-        tokio::join!(self.wait_for_local_stores(), self.ask_others(|| MemberCall::Stores));
+    pub(super) async fn wait_for_writes(&self) {
+        tokio::join!(self.wait_for_local_writes(), self.call_other_members(|| MemberCall::Stores));
     }
 
-    pub(super) async fn wait_for_local_stores(&self) {
+    pub(super) async fn wait_for_local_writes(&self) {
         if let Some(proxy) = self.proxy.get() {
-            drop(timeout(SETTLE_TIMEOUT, proxy.stores_finished()).await);
+            drop(timeout(SETTLE_TIMEOUT, proxy.wait_for_pending_writes()).await);
         }
     }
 
@@ -86,12 +86,12 @@ impl KeepMembers {
 
     /// Returns a summary of the stored responses under each stem (key prefix), merged over all members. For a body spread over several
     /// members, the summary does not show which slices exist.
-    pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
+    pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemSummary> {
         let mut all_contents = Vec::new();
         for stems in split_into_batches(stems) {
             let call = || MemberCall::Content { stems: stems.to_vec() };
             let (mut merged_contents, responses) =
-                tokio::join!(self.local_contents(stems), self.ask_others(call));
+                tokio::join!(self.local_contents(stems), self.call_other_members(call));
             for response in responses {
                 let MemberAnswer::Content(contents) = response else { continue };
                 for (summary, content) in merged_contents.iter_mut().zip(contents) {
@@ -103,15 +103,15 @@ impl KeepMembers {
         all_contents
     }
 
-    pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
+    pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemSummary> {
         let responses = &self.storage.responses;
         let mut contents = Vec::new();
         for stems in stems.chunks(MAX_CONCURRENT_READS) {
-            let results = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
+            let results = join_all(stems.iter().map(|stem| responses.summarize_stem(stem))).await;
             contents.extend(
                 results
                     .into_iter()
-                    .map(|content| content.unwrap_or_else(|_| StemContent::unknown())),
+                    .map(|content| content.unwrap_or_else(|_| StemSummary::unknown())),
             );
         }
         contents
@@ -119,7 +119,7 @@ impl KeepMembers {
 
     /// Asks the other members which kept files they have found to be lost.
     pub(super) async fn losses_of_others(&self) -> Vec<KeepLoss> {
-        let responses = self.ask_others(|| MemberCall::Losses).await.into_iter();
+        let responses = self.call_other_members(|| MemberCall::Losses).await.into_iter();
         let losses = responses.filter_map(|response| match response {
             MemberAnswer::Losses(losses) => Some(losses),
             _ => None,
@@ -153,7 +153,8 @@ impl KeepMembers {
         cursor: u64,
     ) -> Option<MemberAnswer> {
         if let Some((cluster, member)) = self.ledger.cluster().map(Arc::as_ref).zip(member) {
-            return ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await;
+            return try_call(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor })
+                .await;
         }
         let warn = |error: &KeepError| {
             tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
@@ -186,7 +187,7 @@ impl KeepMembers {
 
     /// Returns an error message for the operator if `error` means that the cache has no room to protect more files from eviction, and
     /// `None` otherwise.
-    pub(super) fn no_room_message(&self, error: &CacheError) -> Option<String> {
+    pub(super) fn no_space_message(&self, error: &CacheError) -> Option<String> {
         let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
             member.map_or("the cache".to_owned(), |member| format!("the cache of {}", member.name));
@@ -207,11 +208,11 @@ impl KeepMembers {
         }
     }
 
-    /// Converts a cache capacity error into [`KeepError::NoRoom`] with advice from [`Self::no_room_message`]. Returns other errors
+    /// Converts a cache capacity error into [`KeepError::NoSpace`] with advice from [`Self::no_space_message`]. Returns other errors
     /// unchanged.
-    pub(super) fn explain_no_room(&self, error: KeepError) -> KeepError {
+    pub(super) fn explain_no_space(&self, error: KeepError) -> KeepError {
         let KeepError::Cache(cause) = &error else { return error };
-        self.no_room_message(cause).map_or(error, KeepError::NoRoom)
+        self.no_space_message(cause).map_or(error, KeepError::NoSpace)
     }
 
     /// Checks that this node has room for `bytes` of ledger metadata from an import without `--keep`, and returns an error message if not.
@@ -242,7 +243,7 @@ impl KeepMembers {
             stems,
             note: Bytes::new(),
         };
-        self.no_room_message(&storage.keep(probe).await.err()?)
+        self.no_space_message(&storage.keep(probe).await.err()?)
     }
 
     fn other_members(&self) -> Vec<u64> {
@@ -251,10 +252,13 @@ impl KeepMembers {
     }
 
     /// Sends a request to all other members, and returns the successful responses.
-    async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
+    async fn call_other_members(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return Vec::new() };
-        let calls: Vec<_> =
-            self.other_members().into_iter().map(|member| ask(cluster, member, call())).collect();
+        let calls: Vec<_> = self
+            .other_members()
+            .into_iter()
+            .map(|member| try_call(cluster, member, call()))
+            .collect();
         join_all(calls).await.into_iter().flatten().collect()
     }
 }

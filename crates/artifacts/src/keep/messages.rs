@@ -32,7 +32,7 @@ pub struct KeepRequest {
 }
 
 /// The body of `POST /api/leases`. A lease temporarily protects files from eviction, for five minutes unless renewed. The response is a
-/// [`LeaseAnswer`].
+/// [`LeaseResponse`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
@@ -50,7 +50,7 @@ pub struct LeaseRequest {
 
 /// The response to `POST /api/leases`, which identifies the started or renewed lease.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct LeaseAnswer {
+pub struct LeaseResponse {
     /// The lease ID, which is used to renew or end the lease.
     pub lease: u64,
 }

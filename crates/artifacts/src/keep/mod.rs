@@ -39,7 +39,7 @@ mod views;
 mod watch;
 
 pub(crate) use lease::{CommandLease, RENEWAL_INTERVAL};
-pub(crate) use leftovers::IncompleteBodies;
+pub(crate) use leftovers::IncompleteBodyPolicy;
 pub(crate) use names::{add_removed, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
 pub use service::Keeps;

@@ -1,5 +1,5 @@
 //! Finds the holds (the ledger entries that keep a version) that a name refers to. It does no I/O.
-use straightway_ledger::{Hold, HoldSelector, Item, ItemId, Ledger, Owner, Removal};
+use straightway_ledger::{Hold, HoldOwner, HoldSelector, Item, ItemId, Ledger, Removal};
 use straightway_mirrors::ArtifactName;
 
 use super::views::versions_of;
@@ -12,11 +12,11 @@ const COMMIT_DIGITS: usize = 40;
 
 /// Determines on whose behalf the version `name` is protected from eviction. The owner is the lock file `lock` if given, or else the branch
 /// or tag that the user typed, or else the exact version.
-pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>) -> Owner {
+pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>) -> HoldOwner {
     match (lock, typed_name) {
-        (Some(lock), _) => Owner::Lock(lock.into()),
+        (Some(lock), _) => HoldOwner::Lock(lock.into()),
         (None, Some(typed)) if !is_same_name(name, typed) => tag_owner(typed),
-        _ => Owner::Exact,
+        _ => HoldOwner::Exact,
     }
 }
 
@@ -52,9 +52,9 @@ pub(super) fn holds_released_by(
         );
     }
     let is_exact = |hold: &Hold| lock.is_none() && is_same_name(&hold.name, name);
-    let owner = lock.map_or_else(|| tag_owner(name), |lock| Owner::Lock(lock.into()));
+    let owner = lock.map_or_else(|| tag_owner(name), |lock| HoldOwner::Lock(lock.into()));
     let is_selected =
-        |hold: &Hold| is_exact(hold) || hold.owner == owner || hold.owner == Owner::Unknown;
+        |hold: &Hold| is_exact(hold) || hold.owner == owner || hold.owner == HoldOwner::Unknown;
     if lock.is_some() || matching_holds.iter().any(|(_, hold)| is_selected(hold)) {
         matching_holds.retain(|(_, hold)| is_selected(hold));
     }

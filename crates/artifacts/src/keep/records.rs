@@ -1,4 +1,4 @@
-//! [`RecentRecords`]: an in-memory cache of the parsed ledger records of recently requested repositories.
+//! [`RecordCache`]: an in-memory cache of the parsed ledger records of recently requested repositories.
 use std::sync::Arc;
 
 use quick_cache::Weighter;
@@ -20,25 +20,25 @@ const FILE_BYTES: usize = 400;
 const MEMORY_PER_JSON_BYTE: usize = 10;
 
 #[derive(Debug)]
-pub(crate) struct RecentRecords {
+pub(crate) struct RecordCache {
     ledger: Arc<SiteLedger>,
-    by_name: Cache<String, (Arc<RepositoryRecords>, u64), ByBytes>,
+    by_name: Cache<String, (Arc<RepositoryRecords>, u64), RecordWeighter>,
 }
 
 #[derive(Clone)]
-struct ByBytes;
+struct RecordWeighter;
 
-impl<K, V> Weighter<K, (V, u64)> for ByBytes {
+impl<K, V> Weighter<K, (V, u64)> for RecordWeighter {
     fn weight(&self, _name: &K, (_, bytes): &(V, u64)) -> u64 {
         *bytes
     }
 }
 
-impl RecentRecords {
+impl RecordCache {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Self {
         // The low item estimate gives the cache a single shard, so that one large repository is not limited to a small shard's share of the
         // memory.
-        Self { ledger, by_name: Cache::with_weighter(32, MAX_CACHED_BYTES, ByBytes) }
+        Self { ledger, by_name: Cache::with_weighter(32, MAX_CACHED_BYTES, RecordWeighter) }
     }
 
     /// Returns a repository's parsed records, and caches them for later client requests. Returns `None` if the repository has no records,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use straightway_ledger::{File, FileRole, Text};
-use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
+use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary};
 use straightway_proxy::{Route, Routes};
 
 use super::messages::WantedFile;
@@ -39,10 +39,10 @@ pub(crate) struct ResolvedPaths {
 }
 
 /// Memoizes what the members store under each stem (key prefix), so that each stem is queried only once.
-struct Contents<'a> {
+struct StemContentCache<'a> {
     /// The handle for querying the members. If `None`, every file is treated as not stored.
     keeps: Option<&'a Keeps>,
-    by_stem: HashMap<String, StemContent>,
+    by_stem: HashMap<String, StemSummary>,
 }
 
 /// Resolves the URL paths in `wanted_paths` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks
@@ -52,7 +52,7 @@ pub(crate) async fn resolve(
     routes: &Routes,
     wanted_paths: &[WantedPaths],
 ) -> Vec<ResolvedPaths> {
-    let mut contents = Contents { keeps, by_stem: HashMap::new() };
+    let mut contents = StemContentCache { keeps, by_stem: HashMap::new() };
     let mut resolved_paths: Vec<_> =
         wanted_paths.iter().map(|_| ResolvedPaths::default()).collect();
     let mut pending_files: Vec<_> = wanted_paths
@@ -78,7 +78,7 @@ pub(crate) async fn resolve(
         contents.load(new_files.keys().map(|(_, stem)| stem.as_str()).collect()).await;
         for ((index, stem), (keepable_path, wanted_file)) in new_files {
             let content =
-                if wanted_file.is_tag { StemContent::default() } else { contents.get(&stem) };
+                if wanted_file.is_tag { StemSummary::default() } else { contents.get(&stem) };
             // Add related paths for each requested path. For a path that was itself added, do so only if it links to the next page of a
             // file list.
             if depth == 0 || content.link.is_some() {
@@ -111,7 +111,7 @@ pub(crate) async fn resolve(
     for file in resolved_paths.iter_mut().flat_map(|paths| paths.files.values_mut()) {
         let Some(content) = file.blob.as_ref().map(|blob| contents.get(blob)) else { continue };
         file.is_indivisible |= is_indivisible(&content);
-        file.stored.blob = content.part == StoredPart::Body;
+        file.stored.blob = content.part == Completeness::Body;
         file.bytes = file.bytes.max(content.bytes);
     }
     resolved_paths
@@ -120,7 +120,9 @@ pub(crate) async fn resolve(
 impl WantedPaths {
     fn locate(&self, routes: &Routes, path: &str) -> Option<KeepablePath> {
         match &self.route {
-            Some(route) => KeepablePath::below(route, path.strip_prefix(&route.settings.path)?),
+            Some(route) => {
+                KeepablePath::relative_to(route, path.strip_prefix(&route.settings.path)?)
+            }
             None => KeepablePath::new(routes, &self.host, path),
         }
     }
@@ -130,7 +132,7 @@ impl WantedPaths {
         stem: &str,
         path: &KeepablePath,
         wanted_file: &WantedFile,
-        content: &StemContent,
+        content: &StemSummary,
     ) -> File {
         let digest = wanted_file
             .digest
@@ -139,7 +141,7 @@ impl WantedPaths {
             .or(content.digest.as_deref());
         File {
             key: stem.into(),
-            blob: path.blob(digest).map(Text::from),
+            blob: path.blob_key(digest).map(Text::from),
             bytes: wanted_file.bytes.unwrap_or_default().max(content.bytes),
             url: format!("{}{}", self.host, wanted_file.path).into(),
             role: role_of(&self.name, stem, &wanted_file.path, path.is_document()),
@@ -169,7 +171,7 @@ impl ResolvedPaths {
     }
 }
 
-impl Contents<'_> {
+impl StemContentCache<'_> {
     async fn load(&mut self, stems: BTreeSet<&str>) {
         let Some(keeps) = self.keeps else { return };
         let uncached_stems: Vec<_> = stems
@@ -181,11 +183,11 @@ impl Contents<'_> {
         self.by_stem.extend(uncached_stems.into_iter().zip(contents));
     }
 
-    fn get(&self, stem: &str) -> StemContent {
+    fn get(&self, stem: &str) -> StemSummary {
         self.by_stem.get(stem).cloned().unwrap_or_default()
     }
 }
 
-fn is_indivisible(content: &StemContent) -> bool {
+fn is_indivisible(content: &StemSummary) -> bool {
     content.is_indivisible && content.bytes > MAX_UNSPLIT_BYTES
 }

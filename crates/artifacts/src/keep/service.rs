@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use straightway_cache::Disks;
 use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::{StemContent, StoredPart};
+use straightway_proxy::keep::{Completeness, StemSummary};
 use straightway_proxy::transfer::ImportPlacement;
 use straightway_proxy::{Proxy, Routes, redacted};
 use tokio::sync::Mutex;
@@ -16,16 +16,16 @@ use tokio::time::timeout;
 
 use super::lease::{CommandLease, LocalLeases};
 use super::losses::KnownLosses;
-use super::members::KeepMembers;
+use super::members::MemberCaches;
 use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
 use super::names::holds_released_by;
-use super::records::RecentRecords;
+use super::records::RecordCache;
 use super::replicas::{Replicator, StemShortages};
 use super::scrub::Scrubber;
-use super::stored::{StoredStem, stored_parts};
+use super::stored::{StoredStem, stored_stems};
 use super::versions::KeptVersions;
 use super::views::{HeldItem, items_kept_as, summaries, summary};
-use crate::cluster::{ClusterLink, KeeperChoice, Standing};
+use crate::cluster::{ClusterLink, KeeperChoice, LedgerSyncState};
 use crate::error::KeepError;
 use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
@@ -44,8 +44,8 @@ const MAX_AWAITED_LEDGER_SIZE: usize = 50_000;
 #[derive(Debug)]
 pub struct Keeps {
     pub(crate) ledger: Arc<SiteLedger>,
-    pub(crate) records: RecentRecords,
-    pub(super) members: Arc<KeepMembers>,
+    pub(crate) records: RecordCache,
+    pub(super) members: Arc<MemberCaches>,
     /// Replicates kept files between cluster members. `None` on a standalone node.
     pub(super) replicator: Option<Arc<Replicator>>,
     pub(super) scrubber: Scrubber,
@@ -56,7 +56,7 @@ pub struct Keeps {
 
 impl Keeps {
     pub(crate) async fn open(ledger: Arc<SiteLedger>) -> Arc<Self> {
-        let members = Arc::new(KeepMembers {
+        let members = Arc::new(MemberCaches {
             storage: ledger.copy.storage.clone(),
             ledger: ledger.clone(),
             proxy: OnceLock::new(),
@@ -65,7 +65,7 @@ impl Keeps {
         });
         let replicator = Replicator::start(&members).await;
         Arc::new(Self {
-            records: RecentRecords::new(ledger.clone()),
+            records: RecordCache::new(ledger.clone()),
             leases: LocalLeases::new(ledger.clone()),
             scrubber: Scrubber::new(ledger.copy.storage.clone()),
             ledger,
@@ -94,7 +94,7 @@ impl Keeps {
     }
 
     /// Returns the longest time that any kept object on this node has gone without being verified on disk.
-    pub fn oldest_check(&self) -> Duration {
+    pub fn oldest_check_age(&self) -> Duration {
         if self.ledger.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
     }
 
@@ -119,16 +119,16 @@ impl Keeps {
 
     /// Waits until this member has fetched the replicas assigned to it, or has made no progress for a minute. Cancel-safe.
     #[inline(never)]
-    pub fn fetch_share(&self) -> BoxFuture<'_, ()> {
+    pub fn fetch_assigned_replicas(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(replicator) = &self.replicator {
-                replicator.fetch_share().await;
+                replicator.fetch_assigned_replicas().await;
             }
         })
     }
 
     /// Waits briefly for the first scan for lost files, so that a starting node does not report a wrong health status.
-    pub async fn first_survey(&self) {
+    pub async fn wait_for_first_scan(&self) {
         if self.ledger.protects_any() && self.ledger.read().size() <= MAX_AWAITED_LEDGER_SIZE {
             let mut losses = self.members.losses.local.subscribe();
             drop(timeout(FIRST_SCAN_TIMEOUT, losses.wait_for(Option::is_some)).await);
@@ -201,7 +201,7 @@ impl Keeps {
     /// Takes a lease, which registers `files` in the ledger as in use by a running command.
     ///
     /// # Errors
-    /// [`KeepError::NoRoom`] if the files are to be protected, and do not fit.
+    /// [`KeepError::NoSpace`] if the files are to be protected, and do not fit.
     pub(crate) async fn begin_lease(
         &self,
         requester: &Requester,
@@ -210,15 +210,15 @@ impl Keeps {
     ) -> Result<CommandLease, KeepError> {
         let needs_space = phase == LeasePhase::Storing && !files.is_empty();
         let reservation_guard = self.reservation_lock.lock().await;
-        self.check_room(phase, &files).await?;
+        self.check_capacity(phase, &files).await?;
         let lease = self
             .leases
             .begin(requester, phase, files)
             .await
-            .map_err(|error| self.members.explain_no_room(error))?;
+            .map_err(|error| self.members.explain_no_space(error))?;
         drop(reservation_guard);
         if let Some(replicator) = self.replicator.as_ref().filter(|_| needs_space) {
-            lease.renew_during(replicator.make_room()).await;
+            lease.renew_during(replicator.reserve_space()).await;
         }
         Ok(lease)
     }
@@ -269,7 +269,7 @@ impl Keeps {
             // Check again that the files are stored. They were looked up before the lease covered them, so they may have been evicted
             // since.
             if let Some(lost_stem) = self
-                .lost_everywhere(required_files.into_iter().flat_map(stored_parts).collect())
+                .lost_everywhere(required_files.into_iter().flat_map(stored_stems).collect())
                 .await
                 .first()
             {
@@ -301,8 +301,8 @@ impl Keeps {
     }
 
     /// Waits, with a short timeout, until the responses that clients have received are stored.
-    pub(crate) async fn wait_for_stores(&self) {
-        self.members.wait_for_stores().await;
+    pub(crate) async fn wait_for_writes(&self) {
+        self.members.wait_for_writes().await;
     }
 
     pub(super) async fn extend_lease(
@@ -313,24 +313,24 @@ impl Keeps {
     ) -> Result<(), KeepError> {
         let needs_space = phase == LeasePhase::Storing && !files.is_empty();
         let reservation_guard = self.reservation_lock.lock().await;
-        self.check_room(phase, &files).await?;
-        lease.renew(phase, files).await.map_err(|error| self.members.explain_no_room(error))?;
+        self.check_capacity(phase, &files).await?;
+        lease.renew(phase, files).await.map_err(|error| self.members.explain_no_space(error))?;
         drop(reservation_guard);
         if let Some(replicator) = self.replicator.as_ref().filter(|_| needs_space) {
-            lease.renew_during(replicator.make_room()).await;
+            lease.renew_during(replicator.reserve_space()).await;
         }
         Ok(())
     }
 
     /// Checks that there is room for `files`. Checks them together, so that the error message can suggest a cache size that fits them all.
-    async fn check_room(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
+    async fn check_capacity(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
         let ledger_bytes = LEDGER_BYTES_PER_COMMAND + files.len() as u64 * LEDGER_BYTES_PER_FILE;
         let capacity_error = match &self.replicator {
             _ if files.is_empty() => None,
             _ if phase == LeasePhase::Unprotected => {
                 self.members.records_capacity_error(ledger_bytes).await
             }
-            Some(replicator) => return replicator.check_room(files).await,
+            Some(replicator) => return replicator.check_capacity(files).await,
             None => match self.extra_claim_bytes(files) {
                 0 => None,
                 extra_bytes => {
@@ -338,7 +338,7 @@ impl Keeps {
                 }
             },
         };
-        capacity_error.map_or(Ok(()), |message| Err(KeepError::NoRoom(message)))
+        capacity_error.map_or(Ok(()), |message| Err(KeepError::NoSpace(message)))
     }
 
     /// Returns how many more bytes the cache must reserve to keep `files`, beyond the existing reservations.
@@ -385,15 +385,15 @@ impl Keeps {
     }
 
     /// Returns a summary of the stored responses under each stem (key prefix), merged over all reachable members.
-    pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
+    pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemSummary> {
         let mut contents = self.members.contents(stems).await;
         let Some(replicator) = &self.replicator else { return contents };
         for (stem, content) in stems.iter().zip(&mut contents) {
             if content.is_striped
-                && content.part < StoredPart::Body
+                && content.part < Completeness::Body
                 && !replicator.lacks_slices(stem).await
             {
-                content.part = StoredPart::Body;
+                content.part = Completeness::Body;
             }
         }
         contents
@@ -425,16 +425,16 @@ impl Keeps {
     /// the file, or runs the task. Always `true` on a standalone node.
     pub(super) fn owns(&self, stem: &str) -> bool {
         self.cluster()
-            .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::LastingFirst).is_none())
+            .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::VotersFirst).is_none())
     }
 
     /// Whether this node should run the background task `task_name` now: the task is assigned to this node, and the node's ledger is up to
     /// date.
-    pub(crate) fn should_run_chore(&self, task_name: &str) -> bool {
+    pub(crate) fn should_run_task(&self, task_name: &str) -> bool {
         self.owns(task_name)
-            && self.ledger.standing() == Standing::Current
+            && self.ledger.sync_state() == LedgerSyncState::Current
             && self.cluster().is_none_or(|cluster| {
-                cluster.may_serve() && self.storage().responses.doubt().is_none()
+                cluster.may_serve() && self.storage().responses.missed_purge_count().is_none()
             })
     }
 

@@ -1,7 +1,7 @@
 //! [`StoredStem`]: defines which parts of a kept file must be in the cache. Shared by commands, health checks and repair. It does no I/O.
 use straightway_ledger::{File, FileParts, Text};
 use straightway_proxy::Routes;
-use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
+use straightway_proxy::keep::{Completeness, KeepablePath, StemSummary};
 
 /// A cache key prefix under which part of a kept file is expected to be stored. A file has at most two such prefixes: one derived from its
 /// URL, and one from its content digest.
@@ -23,13 +23,13 @@ impl StoredStem<'_> {
         }
     }
 
-    pub(super) fn is_stored_in(&self, content: &StemContent) -> bool {
+    pub(super) fn is_stored_in(&self, content: &StemSummary) -> bool {
         self.needed_parts().without(parts_under_key(content)).is_empty()
     }
 
     /// Returns what must be refetched if this entry is lost: the body, or only the bodiless entry that maps the URL to the body.
-    pub(super) fn part_to_refetch(&self) -> StoredPart {
-        if self.needed_parts().body { StoredPart::Body } else { StoredPart::Name }
+    pub(super) fn part_to_refetch(&self) -> Completeness {
+        if self.needed_parts().body { Completeness::Body } else { Completeness::Name }
     }
 }
 
@@ -50,7 +50,7 @@ pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> 
 
 /// Returns the key prefixes under which the ledger says that `file` was stored. There are at most two: one for its digest and one for its
 /// URL. A prefix under which nothing was ever stored is omitted, so that it is not reported as lost.
-pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> {
+pub(super) fn stored_stems(file: &File) -> impl Iterator<Item = StoredStem<'_>> {
     let blob = file.blob.as_ref().filter(|_| file.stored.blob).map(|stem| StoredStem {
         file,
         stem,
@@ -65,6 +65,10 @@ pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> 
 }
 
 /// Returns which parts of a file (URL mapping, body) are stored under its URL key, according to `content`.
-pub(super) fn parts_under_key(content: &StemContent) -> FileParts {
-    FileParts { name: content.opens_path(), body: content.part == StoredPart::Body, blob: false }
+pub(super) fn parts_under_key(content: &StemSummary) -> FileParts {
+    FileParts {
+        name: content.is_reachable_by_url(),
+        body: content.part == Completeness::Body,
+        blob: false,
+    }
 }

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use straightway_ledger::File;
-use straightway_proxy::keep::StraySlices;
+use straightway_proxy::keep::OrphanedSlices;
 
 use super::lease::CommandLease;
 use super::members::split_into_batches;
-use super::replicas::StemCensus;
+use super::replicas::ReplicaListing;
 use super::service::Keeps;
-use crate::cluster::{ANSWER_TIMEOUT, MemberCall};
+use crate::cluster::{MEMBER_CALL_TIMEOUT, MemberCall};
 use crate::error::KeepError;
 
 impl Keeps {
     /// Registers a running import under the key prefix `stem`, so that no member frees its slices as orphans. The registration lasts until
     /// the returned value is dropped.
     #[must_use]
-    pub(crate) fn announce_import(&self, stem: &str) -> Arc<str> {
+    pub(crate) fn register_import(&self, stem: &str) -> Arc<str> {
         let stem = Arc::from(stem);
         let mut imported_stems = self.members.imported_stems.lock();
         imported_stems.retain(|stem| stem.strong_count() > 0);
@@ -38,8 +38,9 @@ impl Keeps {
             sliced_bodies.map(|(stem, _)| stem.to_string()).collect()
         };
         for stems in split_into_batches(&stems) {
-            let call_member =
-                |member| self.call(member, MemberCall::DropStrays(stems.to_vec()), ANSWER_TIMEOUT);
+            let call_member = |member| {
+                self.call(member, MemberCall::DropStrays(stems.to_vec()), MEMBER_CALL_TIMEOUT)
+            };
             if join_all(self.reachable_members().into_iter().map(call_member))
                 .await
                 .iter()
@@ -68,17 +69,17 @@ impl Keeps {
         let responses = &self.storage().responses;
         // List the slices before asking the members. Any import that wrote one of these slices is then either reported as running or has
         // already ended.
-        let orphaned_slices = responses.stray_slices(stem).await;
+        let orphaned_slices = responses.find_orphaned_slices(stem).await;
         if orphaned_slices.is_empty() {
             return;
         }
-        let census = self.take_census(stem).await;
+        let census = self.list_replicas(stem).await;
         let members =
             self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
         for slices in &orphaned_slices {
             let is_held = self.ledger.read().is_held(&stem.into());
             if !is_held && !self.ledger.is_behind() && !may_get_head(slices, &census, &members) {
-                responses.drop_stray_slices(slices).await;
+                responses.drop_orphaned_slices(slices).await;
             }
         }
     }
@@ -86,7 +87,7 @@ impl Keeps {
 
 /// Whether these body `slices` may still get their response headers, in which case they must not be freed. True if any member has the
 /// headers, may be importing the file, or has not responded.
-fn may_get_head(slices: &StraySlices, census: &StemCensus, members: &[u64]) -> bool {
+fn may_get_head(slices: &OrphanedSlices, census: &ReplicaListing, members: &[u64]) -> bool {
     members.iter().any(|member| {
         census.0.get(member).is_none_or(|holding| {
             holding.is_importing != Some(false)

@@ -42,7 +42,7 @@ impl KeptVersions {
 
     /// Returns the sequence number of the ledger's latest change.
     pub fn last_change(&self) -> u64 {
-        self.ledger.read().number()
+        self.ledger.read().last_change_number()
     }
 
     /// Returns the time until which `artifact` is kept, in milliseconds since the Unix epoch. `u64::MAX` means forever, and `None` means

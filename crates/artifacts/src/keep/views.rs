@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use straightway_ledger::{
-    File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, Owner, RepositoryId, Text,
+    File, Hold, HoldEnd, HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId, Text,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{StoredRecord, TagTarget};
@@ -90,11 +90,11 @@ pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
 
 pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
     let (kind, owner) = match &hold.owner {
-        Owner::Exact => ("exact", None),
-        Owner::Name(name) => ("name", Some(name)),
-        Owner::Lock(digest) => ("lock", Some(digest)),
-        Owner::Bundle(digest) => ("bundle", Some(digest)),
-        Owner::Unknown => ("unknown", None),
+        HoldOwner::Exact => ("exact", None),
+        HoldOwner::Name(name) => ("name", Some(name)),
+        HoldOwner::Lock(digest) => ("lock", Some(digest)),
+        HoldOwner::Bundle(digest) => ("bundle", Some(digest)),
+        HoldOwner::Unknown => ("unknown", None),
     };
     let until_ms = (hold.end != HoldEnd::Never).then(|| end_ms(hold.end));
     HoldSummary { kind, owner: owner.map(ToString::to_string), until_ms }

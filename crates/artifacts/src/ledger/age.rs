@@ -1,4 +1,4 @@
-//! [`AgeFile`]: records the log position of the last ledger change that this member has seen.
+//! [`WatermarkFile`]: records the log position of the last ledger change that this member has seen.
 //!
 //! The file is in the data folder, beside the Raft log. The ledger copy in the cache records its own position. Comparing the two at startup
 //! reveals a cache that was restored, replaced or not written.
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::store::LogPlace;
+use super::store::LogPosition;
 
 const FILE_NAME: &str = "ledger";
 /// The size to which the file is padded. An update then overwrites a single sector in place, and needs no free disk space.
@@ -24,9 +24,9 @@ pub struct MemberFolder {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CopyAge {
+pub(super) struct LedgerWatermark {
     /// The Raft log position that the ledger copy in the cache must have reached to be up to date.
-    pub(super) place: LogPlace,
+    pub(super) place: LogPosition,
     /// Whether the cluster's ledger has never been changed. If so, the cache is not expected to contain a copy.
     pub(super) is_blank: bool,
     /// Whether the ledger protected any files from eviction as of the log position `place`.
@@ -34,16 +34,16 @@ pub(super) struct CopyAge {
 }
 
 #[derive(Debug)]
-pub(super) struct AgeFile(PathBuf);
+pub(super) struct WatermarkFile(PathBuf);
 
-impl AgeFile {
+impl WatermarkFile {
     pub(super) fn new(folder: &Path) -> Self {
         Self(folder.join(FILE_NAME))
     }
 
     /// Reads the recorded ledger position. Returns `None` if the member has never seen a ledger in its cluster. A damaged file yields a
     /// position that matches no ledger copy, which forces the member to catch up.
-    pub(super) async fn read(&self) -> Option<CopyAge> {
+    pub(super) async fn read(&self) -> Option<LedgerWatermark> {
         let bytes = tokio::fs::read(&self.0).await;
         if bytes.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return None;
@@ -52,11 +52,11 @@ impl AgeFile {
             bytes
                 .ok()
                 .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-                .unwrap_or_else(CopyAge::unknown),
+                .unwrap_or_else(LedgerWatermark::unknown),
         )
     }
 
-    pub(super) async fn write(&self, age: CopyAge) {
+    pub(super) async fn write(&self, age: LedgerWatermark) {
         let mut bytes = serde_json::to_vec(&age).unwrap_or_default();
         bytes.resize(FILE_BYTES, b' ');
         self.change(move |path| {
@@ -82,9 +82,9 @@ impl AgeFile {
     }
 }
 
-impl CopyAge {
+impl LedgerWatermark {
     pub(super) fn unknown() -> Self {
-        let place = LogPlace { folder: getrandom::u64().unwrap_or_default(), index: 0 };
+        let place = LogPosition { folder: getrandom::u64().unwrap_or_default(), index: 0 };
         Self { place, is_blank: false, has_holds: false }
     }
 }

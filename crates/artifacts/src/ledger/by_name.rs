@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use straightway_ledger::NamedDiscard;
-use straightway_mirrors::{ArtifactName, Subject};
+use straightway_mirrors::{ArtifactName, RequestedArtifact};
 use straightway_proxy::ResponseStore;
-use straightway_proxy::keep::StemContent;
+use straightway_proxy::keep::StemSummary;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 use straightway_proxy::route::place_of;
 
@@ -45,7 +45,7 @@ pub(super) async fn covered_responses(
     responses: &ResponseStore,
     discard: &NamedDiscard,
 ) -> Option<Vec<CoveredResponse>> {
-    let kind = straightway_mirrors::named(&discard.kind)?;
+    let kind = straightway_mirrors::find_preset(&discard.kind)?;
     let name = ArtifactName {
         kind,
         repository: discard.repository.clone(),
@@ -64,8 +64,8 @@ pub(super) async fn covered_responses(
     let spares_bodies = kind.is_hub() && discard.references.is_some();
     let listing = tokio::task::spawn_blocking(move || {
         let mut matches = BTreeMap::new();
-        let is_complete = store.each_key(&prefixes, |key| {
-            if let Some(key) = ResponseKey::of_response(key)
+        let is_complete = store.for_each_key(&prefixes, |key| {
+            if let Some(key) = ResponseKey::parse_if_response(key)
                 && !(spares_bodies && key.form == KeyForm::Body)
                 && let Some((root, subject)) = subject_of(&key, &name, &roots)
             {
@@ -81,9 +81,10 @@ pub(super) async fn covered_responses(
             .is_some_and(|(reference, removed_references)| removed_references.contains(reference))
     };
     for (key, (root, version)) in listing.await.ok()?? {
-        let mut content = StemContent::default();
+        let mut content = StemSummary::default();
         if kind.has_blobs() {
-            content = responses.content_of(&key).await.unwrap_or_else(|_| StemContent::unknown());
+            content =
+                responses.summarize_stem(&key).await.unwrap_or_else(|_| StemSummary::unknown());
         }
         let target = if kind.is_hub() { &content.commit } else { &content.digest };
         let is_pointer = is_removed(target.as_ref()) && version.is_some() && version != *target;
@@ -103,13 +104,13 @@ pub(super) async fn covered_responses(
     Some(matched_responses)
 }
 
-/// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `Subject` (repository, version and
+/// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `RequestedArtifact` (repository, version and
 /// file). `roots` lists the known URL prefixes. A prefix's flag is `true` if it belongs to a mirror of the same kind as `name`.
 fn subject_of<'a>(
     key: &ResponseKey<'a>,
     name: &ArtifactName,
     roots: &BTreeSet<(String, bool)>,
-) -> Option<(&'a str, Subject)> {
+) -> Option<(&'a str, RequestedArtifact)> {
     let url = key.url;
     // The roots are sorted, so the last one that matches the URL is the longest match.
     let (root_len, is_other_server) = match roots.iter().rfind(|(root, _)| url.starts_with(root)) {

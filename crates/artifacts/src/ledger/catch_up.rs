@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use straightway_ledger::{Action, Change, Command, Ledger, Stamp};
+use straightway_ledger::{Action, Change, ChangeStamp, Command, Ledger};
 use straightway_proxy::clock::now_ms;
 
-use super::copy::{LedgerCopy, WriteTurn, json_line, log_write_failure, run_blocking};
+use super::copy::{LedgerCopy, LedgerWriteGuard, json_line, log_write_failure, run_blocking};
 use super::entry;
-use super::follower::{FoundingAttempt, LogFollower};
+use super::follower::{BootstrapAttempt, LogFollower};
 use super::found::is_salvaged;
 use super::ids::blank_ledger;
 use super::legacy::{LegacyRecords, migrate};
 use super::spared;
 use crate::cluster::{
-    ClusterLink, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, Standing,
+    ClusterLink, LedgerStatus, LedgerSyncState, LedgerTransfer, MemberAnswer, MemberCall,
 };
 use crate::error::KeepError;
 
@@ -37,22 +37,22 @@ pub(super) struct MemberLedger<'a> {
 
 /// The result of asking another member for the status of its ledger copy.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum PeerStanding {
-    Answering(LedgerStatus),
+pub(super) enum PeerLedgerStatus {
+    Reported(LedgerStatus),
     /// The member runs an older release, which has no ledger.
-    Older,
+    OlderRelease,
     /// The member did not respond. The flag is `true` if the member is a [voter](ClusterLink::is_lasting).
-    Silent(bool),
+    Unreachable(bool),
 }
 
 /// The next action for a member whose ledger copy is not up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    TakeCopyOf(u64),
-    Found,
+enum CatchUpStep {
+    CopyFrom(u64),
+    Bootstrap,
     /// Continue to use the legacy keep records, because the cluster has no ledger yet. Another member must first create the ledger or be
     /// upgraded.
-    ServeUnswitched,
+    ServeLegacy,
     /// Try again later. Either an unreachable member may have the up-to-date ledger, or it is another member's job to create the ledger.
     Wait,
 }
@@ -63,36 +63,36 @@ fn next_step(
     member: u64,
     status: LedgerStatus,
     was_current: bool,
-    peers: &[(u64, PeerStanding)],
-) -> Step {
-    let standing_of = |peer: &PeerStanding| match peer {
-        PeerStanding::Answering(status) => Some(status.standing),
-        PeerStanding::Older => Some(Standing::Unswitched),
-        PeerStanding::Silent(_) => None,
+    peers: &[(u64, PeerLedgerStatus)],
+) -> CatchUpStep {
+    let standing_of = |peer: &PeerLedgerStatus| match peer {
+        PeerLedgerStatus::Reported(status) => Some(status.standing),
+        PeerLedgerStatus::OlderRelease => Some(LedgerSyncState::Unswitched),
+        PeerLedgerStatus::Unreachable(_) => None,
     };
     if let Some((current_member, _)) =
-        peers.iter().find(|(_, peer)| standing_of(peer) == Some(Standing::Current))
+        peers.iter().find(|(_, peer)| standing_of(peer) == Some(LedgerSyncState::Current))
     {
-        return Step::TakeCopyOf(*current_member);
+        return CatchUpStep::CopyFrom(*current_member);
     }
-    let is_outranked = |(peer_id, peer): &(u64, PeerStanding)| match peer {
-        PeerStanding::Answering(peer_status) => {
+    let is_outranked = |(peer_id, peer): &(u64, PeerLedgerStatus)| match peer {
+        PeerLedgerStatus::Reported(peer_status) => {
             (peer_status.rank, member) < (status.rank, *peer_id)
         }
-        PeerStanding::Older => false,
-        PeerStanding::Silent(is_voter) => !is_voter,
+        PeerLedgerStatus::OlderRelease => false,
+        PeerLedgerStatus::Unreachable(is_voter) => !is_voter,
     };
-    let is_unswitched = |standing| standing == Some(Standing::Unswitched);
+    let is_unswitched = |standing| standing == Some(LedgerSyncState::Unswitched);
     if status.rank > 0 && peers.iter().all(is_outranked) {
-        Step::Found
+        CatchUpStep::Bootstrap
     } else if is_unswitched(Some(status.standing))
-        || status.standing == Standing::Behind
+        || status.standing == LedgerSyncState::Behind
             && !was_current
             && peers.iter().any(|(_, peer)| is_unswitched(standing_of(peer)))
     {
-        Step::ServeUnswitched
+        CatchUpStep::ServeLegacy
     } else {
-        Step::Wait
+        CatchUpStep::Wait
     }
 }
 
@@ -100,14 +100,14 @@ fn next_step(
 pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus {
     let ledger = copy.read();
 
-    let rank = match ledger.number() {
+    let rank = match ledger.last_change_number() {
         _ if follower.is_ledger_missing() => 0,
         0 => 1,
         _ if is_salvaged(&ledger) => 2,
         number => 2 + number,
     };
     LedgerStatus {
-        standing: follower.standing(),
+        standing: follower.sync_state(),
         rank,
         is_stored: copy.is_stored(),
         time_ms: now_ms(),
@@ -119,28 +119,28 @@ impl MemberLedger<'_> {
     /// could be affected.
     pub(super) async fn catch_up(self) -> Result<(), KeepError> {
         let mut legacy = self.follower.legacy_records.lock().await;
-        if self.follower.standing() != Standing::Current {
+        if self.follower.sync_state() != LedgerSyncState::Current {
             self.take_step(&mut legacy).await?;
         }
-        if self.follower.standing() == Standing::Current {
+        if self.follower.sync_state() == LedgerSyncState::Current {
             legacy.clear();
         }
-        self.resolve_doubt(Standing::Current).await
+        self.resolve_doubt(LedgerSyncState::Current).await
     }
 
     /// Recovers a cache that may have missed purges (is "in doubt"). Drops all responses that the ledger does not list, and resumes
     /// serving. `standing` must be a sync state in which the member's ledger includes every purge. If the member has left that state, does
     /// nothing.
-    async fn resolve_doubt(self, standing: Standing) -> Result<(), KeepError> {
+    async fn resolve_doubt(self, standing: LedgerSyncState) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
         // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
         // pair a new `doubt` with an old sync state.
-        let Some(doubt_marker) = responses.doubt() else { return Ok(()) };
+        let Some(doubt_marker) = responses.missed_purge_count() else { return Ok(()) };
         let _state = self.follower.state.lock().await;
-        if self.follower.standing() == standing {
+        if self.follower.sync_state() == standing {
             let spared_files = spared::all_files_of(&self.copy.read());
-            responses.sort_out(spared_files).await?;
-            responses.end_doubt(doubt_marker).await;
+            responses.purge_all_except(spared_files).await?;
+            responses.clear_missed_purges(doubt_marker).await;
         }
         Ok(())
     }
@@ -149,21 +149,21 @@ impl MemberLedger<'_> {
     pub(super) async fn snapshot_for_transfer(self) -> Option<LedgerTransfer> {
         let applied_index = self.cluster.applied();
         let state = self.follower.state.lock().await;
-        (self.follower.standing() == Standing::Current).then(|| LedgerTransfer {
+        (self.follower.sync_state() == LedgerSyncState::Current).then(|| LedgerTransfer {
             index: applied_index.max(state.age.place.index),
             snapshot: self.copy.read().snapshot().clone(),
         })
     }
 
-    pub(super) async fn peer_standings(self) -> Vec<(u64, PeerStanding)> {
+    pub(super) async fn peer_statuses(self) -> Vec<(u64, PeerLedgerStatus)> {
         let mut other_members = self.cluster.members();
         other_members.retain(|member| *member != self.cluster.id());
         let query_member = |member| async move {
             let peer =
                 match self.cluster.call(member, MemberCall::LedgerStatus, STATUS_TIMEOUT).await {
-                    Ok(MemberAnswer::LedgerStatus(status)) => PeerStanding::Answering(status),
-                    Err(error) if error.is_unknown_call() => PeerStanding::Older,
-                    _ => PeerStanding::Silent(self.cluster.is_lasting(member)),
+                    Ok(MemberAnswer::LedgerStatus(status)) => PeerLedgerStatus::Reported(status),
+                    Err(error) if error.is_unknown_call() => PeerLedgerStatus::OlderRelease,
+                    _ => PeerLedgerStatus::Unreachable(self.cluster.is_lasting(member)),
                 };
             (member, peer)
         };
@@ -192,10 +192,10 @@ impl MemberLedger<'_> {
     async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
         // Read `doubt_marker`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so
         // the wait then covers that installation.
-        let doubt_marker = self.copy.storage.responses.doubt();
+        let doubt_marker = self.copy.storage.responses.missed_purge_count();
         self.await_log().await?;
         if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {
-            let mut write_guard = self.copy.write_turn().await;
+            let mut write_guard = self.copy.write_lock().await;
             if write_guard.is_provisional() {
                 write_guard.store(None).await?;
             }
@@ -204,53 +204,56 @@ impl MemberLedger<'_> {
         let age = self.follower.state.lock().await.age;
         let was_current = self
             .copy
-            .write_turn()
+            .write_lock()
             .await
             .stored_log_position()
             .is_some_and(|position| position.folder == age.place.folder);
         let status = status(self.copy, self.follower);
-        match next_step(self.cluster.id(), status, was_current, &self.peer_standings().await) {
-            Step::TakeCopyOf(member) => self.take_copy_of(member).await,
-            Step::Found => {
+        match next_step(self.cluster.id(), status, was_current, &self.peer_statuses().await) {
+            CatchUpStep::CopyFrom(member) => self.copy_from(member).await,
+            CatchUpStep::Bootstrap => {
                 let records = self.cluster.records();
                 if !was_current {
                     self.follow_legacy(legacy, doubt_marker).await?;
                 }
                 let attempt_id = getrandom::u64().unwrap_or_default();
                 self.follower.state.lock().await.founding =
-                    Some(FoundingAttempt { id: attempt_id, records });
+                    Some(BootstrapAttempt { id: attempt_id, records });
                 Ok(self
                     .cluster
-                    .append(&entry::encode_founding(attempt_id), None)
+                    .append(&entry::encode_bootstrap(attempt_id), None)
                     .await
                     .map(drop)?)
             }
-            Step::ServeUnswitched => {
+            CatchUpStep::ServeLegacy => {
                 self.follow_legacy(legacy, doubt_marker).await?;
                 let state = self.follower.state.lock().await;
-                if self.follower.standing() == Standing::Behind && state.age == age {
+                if self.follower.sync_state() == LedgerSyncState::Behind && state.age == age {
                     self.follower.become_unswitched(&state).await;
                 }
                 Ok(())
             }
-            Step::Wait => Ok(()),
+            CatchUpStep::Wait => Ok(()),
         }
     }
 
-    async fn take_copy_of(self, member: u64) -> Result<(), KeepError> {
+    async fn copy_from(self, member: u64) -> Result<(), KeepError> {
         let mut peer_copy = self.fetch(member).await?;
         let local_content = self
             .follower
             .state
             .lock()
             .await
-            .content_to_merge(&self.copy.write_turn().await, self.copy);
+            .content_to_merge(&self.copy.write_lock().await, self.copy);
         if let Some(content) =
             local_content.filter(|content| !peer_copy.1.position().covers(content.position()))
         {
             let action = Action::Commit(None, Command::Merge(Box::new(content)));
             peer_copy.1.check(&action)?;
-            let change = Change { stamp: Stamp { time_ms: now_ms(), ..Stamp::default() }, action };
+            let change = Change {
+                stamp: ChangeStamp { time_ms: now_ms(), ..ChangeStamp::default() },
+                action,
+            };
             let json = run_blocking(move || json_line(&change)).await?;
             self.propose(getrandom::u64().unwrap_or_default(), &json, None).await?;
             peer_copy = self.fetch(member).await?;
@@ -260,21 +263,21 @@ impl MemberLedger<'_> {
         // responses, the `doubt_marker` read below then shows the missed purge.
         self.await_log().await?;
         let mut state = self.follower.state.lock().await;
-        let mut write_guard = self.copy.write_turn().await;
+        let mut write_guard = self.copy.write_lock().await;
         let lacks_local_content = state
             .content_to_merge(&write_guard, self.copy)
             .is_some_and(|content| !ledger.position().covers(content.position()));
         if index < state.required_index
             || lacks_local_content
-            || self.follower.standing() == Standing::Current
+            || self.follower.sync_state() == LedgerSyncState::Current
         {
             return Ok(());
         }
-        let doubt_marker = self.copy.storage.responses.doubt();
+        let doubt_marker = self.copy.storage.responses.missed_purge_count();
         self.replace(&mut write_guard, ledger, doubt_marker, false).await?;
         self.follower.become_current(&mut state, &mut write_guard, self.copy, index).await;
         if let Some(marker) = doubt_marker {
-            self.copy.storage.responses.end_doubt(marker).await;
+            self.copy.storage.responses.clear_missed_purges(marker).await;
         }
         Ok(())
     }
@@ -288,11 +291,11 @@ impl MemberLedger<'_> {
     ) -> Result<(), KeepError> {
         let has_changed = legacy.reload(&**self.cluster).await?;
         if !has_changed && (doubt_marker.is_none() || legacy.is_empty()) {
-            return self.resolve_doubt(Standing::Unswitched).await;
+            return self.resolve_doubt(LedgerSyncState::Unswitched).await;
         }
         let mut state = self.follower.state.lock().await;
-        let mut write_guard = self.copy.write_turn().await;
-        if self.follower.standing() == Standing::Current {
+        let mut write_guard = self.copy.write_lock().await;
+        if self.follower.sync_state() == LedgerSyncState::Current {
             return Ok(());
         }
         if !write_guard.is_provisional() {
@@ -307,7 +310,7 @@ impl MemberLedger<'_> {
         self.replace(&mut write_guard, ledger.await?, doubt_marker, true).await?;
         write_guard.protect_provisionally().await.unwrap_or_else(|error| log_write_failure(&error));
         if let Some(marker) = doubt_marker {
-            self.copy.storage.responses.end_doubt(marker).await;
+            self.copy.storage.responses.clear_missed_purges(marker).await;
         }
         Ok(())
     }
@@ -316,14 +319,14 @@ impl MemberLedger<'_> {
     /// compares the two ledgers and drops the cached responses that may have been purged.
     async fn replace(
         self,
-        write_guard: &mut WriteTurn<'_>,
+        write_guard: &mut LedgerWriteGuard<'_>,
         ledger: Ledger,
         doubt_marker: Option<u64>,
         is_provisional: bool,
     ) -> Result<(), KeepError> {
         if doubt_marker.is_some() {
             let spared_files = spared::unpurged_between(&self.copy.read(), &ledger);
-            self.copy.storage.responses.sort_out(spared_files).await?;
+            self.copy.storage.responses.purge_all_except(spared_files).await?;
         }
         write_guard.replace(ledger, is_provisional);
         Ok(())
@@ -335,8 +338,10 @@ impl MemberLedger<'_> {
             Ok(MemberAnswer::LedgerCopy(transfer)) => {
                 run_blocking(move || (transfer.index, Ledger::restore(transfer.snapshot))).await
             }
-            Ok(_) => Err(KeepError::MemberAway(format!("member {member} has not sent its ledger"))),
-            Err(reason) => Err(KeepError::MemberAway(format!(
+            Ok(_) => Err(KeepError::MemberUnreachable(format!(
+                "member {member} has not sent its ledger"
+            ))),
+            Err(reason) => Err(KeepError::MemberUnreachable(format!(
                 "member {member} has not sent its ledger, because {reason}"
             ))),
         }
@@ -352,97 +357,43 @@ impl MemberLedger<'_> {
 
 #[cfg(test)]
 mod tests {
-    use Standing::{Behind, Current, Switching, Unswitched};
+    use LedgerSyncState::{Behind, Current, Switching, Unswitched};
 
+    use super::CatchUpStep::{Bootstrap, CopyFrom, ServeLegacy, Wait};
+    use super::PeerLedgerStatus::{OlderRelease, Reported, Unreachable};
     use super::*;
 
     #[test]
     fn a_member_founds_the_ledger_only_if_no_better_copy_can_exist() {
         let status = |standing, rank| LedgerStatus { standing, rank, is_stored: true, time_ms: 0 };
-        let peer = |standing, rank| PeerStanding::Answering(status(standing, rank));
+        let peer = |standing, rank| Reported(status(standing, rank));
         for (what, standing, rank, was_current, first, third, step) in [
-            (
-                "a current member",
-                Behind,
-                9,
-                true,
-                PeerStanding::Silent(true),
-                peer(Current, 1),
-                Step::TakeCopyOf(3),
-            ),
-            ("the best copy", Behind, 9, true, peer(Behind, 8), peer(Behind, 9), Step::Found),
-            ("an equal copy", Behind, 9, true, peer(Behind, 9), peer(Behind, 1), Step::Wait),
-            (
-                "an absent voter",
-                Behind,
-                9,
-                true,
-                PeerStanding::Silent(true),
-                peer(Behind, 1),
-                Step::Wait,
-            ),
-            (
-                "an absent learner",
-                Behind,
-                9,
-                true,
-                PeerStanding::Silent(false),
-                peer(Behind, 1),
-                Step::Found,
-            ),
-            (
-                "only lost disks",
-                Behind,
-                0,
-                false,
-                PeerStanding::Silent(false),
-                peer(Behind, 0),
-                Step::Wait,
-            ),
-            (
-                "an upgrade",
-                Unswitched,
-                9,
-                false,
-                PeerStanding::Older,
-                peer(Unswitched, 1),
-                Step::ServeUnswitched,
-            ),
-            (
-                "its end",
-                Unswitched,
-                9,
-                false,
-                peer(Unswitched, 1),
-                peer(Unswitched, 1),
-                Step::Found,
-            ),
-            (
-                "a snapshot during it",
-                Behind,
-                9,
-                false,
-                PeerStanding::Older,
-                PeerStanding::Older,
-                Step::ServeUnswitched,
-            ),
+            ("a current member", Behind, 9, true, Unreachable(true), peer(Current, 1), CopyFrom(3)),
+            ("the best copy", Behind, 9, true, peer(Behind, 8), peer(Behind, 9), Bootstrap),
+            ("an equal copy", Behind, 9, true, peer(Behind, 9), peer(Behind, 1), Wait),
+            ("an absent voter", Behind, 9, true, Unreachable(true), peer(Behind, 1), Wait),
+            ("an absent learner", Behind, 9, true, Unreachable(false), peer(Behind, 1), Bootstrap),
+            ("only lost disks", Behind, 0, false, Unreachable(false), peer(Behind, 0), Wait),
+            ("an upgrade", Unswitched, 9, false, OlderRelease, peer(Unswitched, 1), ServeLegacy),
+            ("its end", Unswitched, 9, false, peer(Unswitched, 1), peer(Unswitched, 1), Bootstrap),
+            ("a snapshot during it", Behind, 9, false, OlderRelease, OlderRelease, ServeLegacy),
             (
                 "a founder that is away",
                 Switching,
                 9,
                 false,
-                PeerStanding::Silent(true),
+                Unreachable(true),
                 peer(Unswitched, 1),
-                Step::Wait,
+                Wait,
             ),
             (
                 "a late member of an older release",
                 Behind,
                 9,
                 true,
-                PeerStanding::Older,
+                OlderRelease,
                 peer(Behind, 1),
-                Step::Wait,
+                Wait,
             ),
         ] {
             assert_eq!(

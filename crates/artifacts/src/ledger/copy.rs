@@ -6,7 +6,8 @@ use std::sync::{OnceLock, Weak};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use straightway_cache::CacheError;
 use straightway_ledger::{
-    Action, Change, Command, Discard, Effects, File, LeasePhase, Ledger, LedgerId, Stamp, Text,
+    Action, Change, ChangeStamp, Command, Discard, Effects, File, LeasePhase, Ledger, LedgerId,
+    Text,
 };
 use straightway_proxy::{ChangeCounter, Proxy};
 use tokio::sync::watch;
@@ -14,20 +15,20 @@ use tokio::task::spawn_blocking;
 
 use super::by_name::UnnamedBlobs;
 use super::discards::Discarder;
-use super::found::{FoundKeeps, FoundLedger, LedgerSource, has_lost_own_names, replay};
+use super::found::{LedgerSource, LoadedKeeps, LoadedLedger, has_lost_own_names, replay};
 use super::history::log_entry;
 use super::ids::new_id;
-use super::legacy::LegacyNotes;
+use super::legacy::LegacyCacheKeeps;
 use super::protection::EvictionProtection;
 use super::selection::ItemSelection;
-use super::store::{LedgerStore, LogPlace, PieceRun, StoredRecords};
+use super::store::{LedgerStore, LogPosition, PieceRun, StoredRecords};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
 
 /// Maximum number of legacy keeps (eviction protection records from an earlier release) to delete before releasing the write lock. Each
 /// deletion needs a disk flush, during which the ledger cannot change.
-const MAX_RELEASES_PER_TURN: usize = 16;
+const MAX_RELEASES_PER_BATCH: usize = 16;
 /// Maximum number of purge history entries that stay queued for a retry after a failed write. The newest entries beyond this limit are
 /// dropped.
 const MAX_UNRECORDED_PURGES: usize = 1024;
@@ -51,13 +52,13 @@ pub(crate) struct LedgerCopy {
     /// The history entries of [`Self::record_purge`] that wait for the write lock, or for another attempt after a failed write.
     unrecorded_purges: Mutex<Vec<Change>>,
     /// The write lock. Held from the validation of a change until the change has been applied to the cache.
-    writer: tokio::sync::RwLock<Writer>,
-    summary: Summary,
+    writer: tokio::sync::RwLock<LedgerWriter>,
+    summary: LedgerFlags,
 }
 
 /// Flags derived from the ledger, cached in atomics so that requests can read them without a lock.
 #[derive(Debug, Default)]
-struct Summary {
+struct LedgerFlags {
     has_versions: AtomicBool,
     may_have_own_names: AtomicBool,
     protects_any: AtomicBool,
@@ -65,7 +66,7 @@ struct Summary {
 }
 
 #[derive(Debug)]
-struct Writer {
+struct LedgerWriter {
     store: LedgerStore,
     protection: EvictionProtection,
     /// The names of the legacy (pre-ledger) keep records in the cache. They are deleted once the ledger that replaces them is persisted.
@@ -73,14 +74,14 @@ struct Writer {
     /// Whether the ledger is a temporary substitute for the cluster's ledger or for a damaged ledger. A provisional ledger is not
     /// persisted.
     is_provisional: bool,
-    /// Whether this process has already given the ledger a new ID with [`WriteTurn::fork`].
+    /// Whether this process has already given the ledger a new ID with [`LedgerWriteGuard::fork`].
     has_forked: bool,
 }
 
 /// A guard for exclusive write access to the ledger.
-pub(crate) struct WriteTurn<'a> {
+pub(crate) struct LedgerWriteGuard<'a> {
     copy: &'a LedgerCopy,
-    writer: tokio::sync::RwLockWriteGuard<'a, Writer>,
+    writer: tokio::sync::RwLockWriteGuard<'a, LedgerWriter>,
 }
 
 impl LedgerCopy {
@@ -89,10 +90,10 @@ impl LedgerCopy {
     pub(super) async fn open(
         storage: KeepStorage,
         is_member: bool,
-    ) -> Result<(Self, LedgerSource, LegacyNotes), KeepError> {
-        let (found_keeps, FoundLedger { ledger, source, pending_discards }) =
+    ) -> Result<(Self, LedgerSource, LegacyCacheKeeps), KeepError> {
+        let (found_keeps, LoadedLedger { ledger, source, pending_discards }) =
             read_keeps(&storage).await?;
-        let FoundKeeps { records, protection, legacy } = found_keeps;
+        let LoadedKeeps { records, protection, legacy } = found_keeps;
         let store = LedgerStore::new(storage.clone(), &records, source == LedgerSource::Store);
         storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
         let is_provisional = matches!(source, LedgerSource::ClusterKeeps | LedgerSource::Salvage);
@@ -100,7 +101,7 @@ impl LedgerCopy {
             is_member,
             legacy.claims().chain(protection.claims().map(|(stem, claim)| (&**stem, claim))),
         );
-        let writer = Writer {
+        let writer = LedgerWriter {
             store,
             protection,
             legacy_names: legacy.names().to_vec(),
@@ -119,9 +120,9 @@ impl LedgerCopy {
             edited_items: Mutex::default(),
             unrecorded_purges: Mutex::default(),
             writer: tokio::sync::RwLock::new(writer),
-            summary: Summary::default(),
+            summary: LedgerFlags::default(),
         };
-        let mut write_guard = copy.write_turn().await;
+        let mut write_guard = copy.write_lock().await;
         if source == LedgerSource::Salvage {
             tracing::error!(
                 "both copies of the ledger are damaged; the files that it has kept stay protected"
@@ -153,8 +154,8 @@ impl LedgerCopy {
         self.ledger.read()
     }
 
-    pub(crate) async fn write_turn(&self) -> WriteTurn<'_> {
-        WriteTurn { copy: self, writer: self.writer.write().await }
+    pub(crate) async fn write_lock(&self) -> LedgerWriteGuard<'_> {
+        LedgerWriteGuard { copy: self, writer: self.writer.write().await }
     }
 
     /// Keeps the ledger from changing for as long as the guard lives.
@@ -195,7 +196,7 @@ impl LedgerCopy {
 
     /// Adds a purge to the ledger's history. A standalone node calls this for purges that affect no ledger item. Concurrent calls share one
     /// disk write.
-    pub(crate) async fn record_purge(&self, stamp: Stamp) -> Result<(), KeepError> {
+    pub(crate) async fn record_purge(&self, stamp: ChangeStamp) -> Result<(), KeepError> {
         let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
         self.unrecorded_purges.lock().push(Change { stamp, action: Action::Commit(None, command) });
         self.write_unrecorded_purges().await
@@ -203,7 +204,7 @@ impl LedgerCopy {
 
     /// Writes the queued history entries of purges. If the write fails, they stay queued for the next call.
     pub(super) async fn write_unrecorded_purges(&self) -> Result<(), KeepError> {
-        let mut write_guard = self.write_turn().await;
+        let mut write_guard = self.write_lock().await;
         let changes = std::mem::take(&mut *self.unrecorded_purges.lock());
         if changes.is_empty() {
             return Ok(());
@@ -226,7 +227,7 @@ impl LedgerCopy {
 
     /// Replaces the persisted change log with a snapshot, if that saves enough space. Writing the snapshot does not block new changes.
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
-        let mut write_guard = self.write_turn().await;
+        let mut write_guard = self.write_lock().await;
         let size = self.read().stored_size();
         let has_lease = !self.read().leases().is_empty();
         if !write_guard.writer.store.should_compact(size, has_lease) {
@@ -237,12 +238,12 @@ impl LedgerCopy {
         drop(write_guard);
         let run =
             PieceRun::write(&self.storage, &run_blocking(|| snapshot.into_stream()).await?).await?;
-        Ok(self.write_turn().await.writer.store.finish_compaction(run, size, cut_point).await?)
+        Ok(self.write_lock().await.writer.store.finish_compaction(run, size, cut_point).await?)
     }
 }
 
 /// Methods that change the ledger.
-impl WriteTurn<'_> {
+impl LedgerWriteGuard<'_> {
     /// Persists and applies a change on a standalone node. The caller must then pass the returned `discards` to [`Self::finish_discards`].
     ///
     /// # Errors
@@ -292,14 +293,14 @@ impl WriteTurn<'_> {
         &mut self,
         change: Change,
         id: LedgerId,
-        position: LogPlace,
+        position: LogPosition,
     ) -> Result<Effects, KeepError> {
         self.copy.read().check(&change.action)?;
-        if self.copy.read().number() == 0 {
+        if self.copy.read().last_change_number() == 0 {
             self.apply(Change { stamp: change.stamp.clone(), action: Action::Branch(id) })?;
             // Persist the empty ledger first, because a restart would take protected keys without a ledger for damage. Index 0 means that
             // no change has been applied.
-            self.store(Some(LogPlace { index: 0, ..position }))
+            self.store(Some(LogPosition { index: 0, ..position }))
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
         }
@@ -330,7 +331,8 @@ impl WriteTurn<'_> {
 
     /// Gives the ledger the new ID `id`. Retains its content, but ends all leases.
     pub(super) async fn fork_with_id(&mut self, id: LedgerId) -> Result<(), KeepError> {
-        let effects = self.apply(Change { stamp: Stamp::default(), action: Action::Branch(id) })?;
+        let effects =
+            self.apply(Change { stamp: ChangeStamp::default(), action: Action::Branch(id) })?;
         self.writer.is_provisional = false;
         self.writer.store.mark_outdated();
         self.discard(&effects.discards, 0).await;
@@ -346,7 +348,7 @@ impl WriteTurn<'_> {
         if !self.writer.store.is_current() {
             self.store(None).await?;
         }
-        let change = Change { stamp: Stamp::default(), action: Action::Branch(new_id()) };
+        let change = Change { stamp: ChangeStamp::default(), action: Action::Branch(new_id()) };
         self.writer.store.append(&json_line(&change), None, false).await?;
         let effects = self.apply(change)?;
         self.writer.has_forked = true;
@@ -393,7 +395,7 @@ impl WriteTurn<'_> {
         drop(ledger);
         summary.protects_any.store(self.protects_any(), Ordering::Release);
         if let Some(proxy) = self.copy.proxy.get().and_then(Weak::upgrade) {
-            proxy.renew_mirror_keys();
+            proxy.reload_mirror_keys();
         }
         if may_concern_records {
             self.copy.revision.bump();
@@ -402,14 +404,14 @@ impl WriteTurn<'_> {
     }
 }
 
-impl Drop for WriteTurn<'_> {
+impl Drop for LedgerWriteGuard<'_> {
     fn drop(&mut self) {
         self.copy.summary.is_stored.store(self.is_stored(), Ordering::Release);
     }
 }
 
 /// Methods that persist the ledger and its eviction protection in the cache.
-impl WriteTurn<'_> {
+impl LedgerWriteGuard<'_> {
     pub(super) fn is_provisional(&self) -> bool {
         self.writer.is_provisional
     }
@@ -420,12 +422,12 @@ impl WriteTurn<'_> {
 
     /// Returns the Raft log position of the persisted ledger. Returns `None` if that ledger is outdated, or was last changed outside a
     /// cluster.
-    pub(super) fn stored_log_position(&self) -> Option<LogPlace> {
+    pub(super) fn stored_log_position(&self) -> Option<LogPosition> {
         self.writer.store.head().place.filter(|_| self.is_stored())
     }
 
     /// Persists a full snapshot of the ledger, and updates the cache's eviction protection to match.
-    pub(super) async fn store(&mut self, position: Option<LogPlace>) -> Result<(), KeepError> {
+    pub(super) async fn store(&mut self, position: Option<LogPosition>) -> Result<(), KeepError> {
         let snapshot = self.copy.read().snapshot().clone();
         let size = self.copy.read().stored_size();
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
@@ -482,7 +484,7 @@ impl WriteTurn<'_> {
             return Ok(false);
         }
         self.protect().await?;
-        for _ in 0..MAX_RELEASES_PER_TURN {
+        for _ in 0..MAX_RELEASES_PER_BATCH {
             let Some(name) = self.writer.legacy_names.last() else {
                 self.publish(false);
                 return self.writer.store.finish_migration().await.map(|()| false);
@@ -518,7 +520,7 @@ impl WriteTurn<'_> {
         };
         let ledger = self.copy.read();
         let claims = self.copy.claims.read();
-        let has_several_disks = !self.copy.storage.disks.has_been_alone();
+        let has_several_disks = !self.copy.storage.disks.was_always_single_disk();
         let mut stems = Vec::new();
         for (stem, bytes) in files.into_iter().flat_map(File::keys) {
             let bytes = ledger.claim(stem).unwrap_or_default().max(bytes);
@@ -545,7 +547,7 @@ impl WriteTurn<'_> {
 
 /// Rebuilds the ledger from the cache's durable entries (keeps). Some entries hold the ledger's records, and others list the keys protected
 /// from eviction. Replaying the records runs concurrently with reading the other entries.
-async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
+async fn read_keeps(storage: &KeepStorage) -> Result<(LoadedKeeps, LoadedLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
     let replay_records = async {
@@ -553,7 +555,7 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), 
         run_blocking(|| (replay(&records), records)).await
     };
     let read_others = async {
-        let mut found_keeps = FoundKeeps::default();
+        let mut found_keeps = LoadedKeeps::default();
         found_keeps.protection.reserve_for(&other_names);
         for name in &other_names {
             if let Some(keep) = storage.read_keep(name).await? {
@@ -564,7 +566,7 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), 
     };
     let (replay_result, found_keeps) = tokio::join!(replay_records, read_others);
     let (stored_ledger, records) = replay_result?;
-    let found_keeps = FoundKeeps { records, ..found_keeps? };
+    let found_keeps = LoadedKeeps { records, ..found_keeps? };
     let (ledger, found_keeps) =
         run_blocking(|| (found_keeps.ledger_from(stored_ledger), found_keeps)).await?;
     Ok((found_keeps, ledger.ok_or(KeepError::NewerLedger)?))

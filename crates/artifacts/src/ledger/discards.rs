@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::RwLock;
 use straightway_cache::Purge;
 use straightway_ledger::{self as ledger, Discard, Ledger, NamedDiscard};
-use straightway_proxy::{MissedPurges, Proxy, may_cover_responses};
+use straightway_proxy::{MissedPurgeCause, Proxy, may_cover_responses};
 
 use super::by_name::{CoveredResponse, UnnamedBlobs, covered_responses};
 use crate::storage::KeepStorage;
@@ -50,7 +50,7 @@ impl Discarder<'_> {
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
         let responses = &self.storage.responses;
         let Some(mut matched_responses) = covered_responses(responses, discard).await else {
-            responses.skip_purges(MissedPurges::Overdue).await;
+            responses.handle_skipped_purges(MissedPurgeCause::Overdue).await;
             return Vec::new();
         };
         matched_responses

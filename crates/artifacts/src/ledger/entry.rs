@@ -11,7 +11,7 @@ use bytes::{Buf as _, Bytes};
 use straightway_ledger::Change;
 use thiserror::Error;
 
-const KIND_FOUNDING: u8 = b'F';
+const KIND_BOOTSTRAP: u8 = b'F';
 const KIND_PART: u8 = b'P';
 const KIND_COMMIT: u8 = b'C';
 /// Maximum payload of one log entry, which must fit into one request to the leader. Larger changes are split.
@@ -27,7 +27,7 @@ const MAX_STAGED_CHANGES: usize = 64;
 pub(super) enum LogEntry {
     /// Creates the cluster's ledger (its list of protected and imported artifacts) from the local ledger of the member that proposed this
     /// entry. The value is a random number by which that member recognises its own entry.
-    Founding(u64),
+    Bootstrap(u64),
     /// A fully reassembled change, with the random ID that its log entries share.
     Change(u64, Box<Change>),
     /// A change that cannot be decoded, because a fragment is missing or a later release wrote it.
@@ -47,8 +47,8 @@ pub(super) enum EntryError {
     Json(String),
 }
 
-pub(super) fn encode_founding(attempt_id: u64) -> Bytes {
-    encode(KIND_FOUNDING, attempt_id, 0, &[])
+pub(super) fn encode_bootstrap(attempt_id: u64) -> Bytes {
+    encode(KIND_BOOTSTRAP, attempt_id, 0, &[])
 }
 
 /// Splits the change `json` into log entries that share the ID `change_id`. Returns the leading fragments, which may be committed in any
@@ -83,7 +83,7 @@ impl EntryReader {
             return Some(LogEntry::Unreadable(EntryError::Truncated));
         };
         Some(match kind {
-            KIND_FOUNDING => LogEntry::Founding(id),
+            KIND_BOOTSTRAP => LogEntry::Bootstrap(id),
             KIND_PART => {
                 self.stage(id, offset, bytes);
                 return None;
@@ -142,14 +142,14 @@ impl EntryReader {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use straightway_ledger::{Action, Command, Purge, Stamp};
+    use straightway_ledger::{Action, ChangeStamp, Command, Purge};
 
     use super::*;
 
     fn change(key_bytes: usize) -> Change {
         let purges = vec![Purge::Key("k".repeat(key_bytes).into())];
         Change {
-            stamp: Stamp::default(),
+            stamp: ChangeStamp::default(),
             action: Action::Commit(None, Command::Purge { purges, tagged_keys: Vec::new() }),
         }
     }

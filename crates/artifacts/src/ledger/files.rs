@@ -1,5 +1,5 @@
 //! Classifies kept paths and user-typed names. Shared by commands and by the migration of legacy keeps.
-use straightway_ledger::{FileRole, Owner};
+use straightway_ledger::{FileRole, HoldOwner};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::redacted;
 
@@ -18,11 +18,11 @@ pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool
     }
 }
 
-/// Converts `typed_name`, an artifact name as the user wrote it, into the [`Owner`] on whose behalf the version is kept. Normalizes the
+/// Converts `typed_name`, an artifact name as the user wrote it, into the [`HoldOwner`] on whose behalf the version is kept. Normalizes the
 /// name, so that all spellings of a branch or tag give the same owner.
-pub(crate) fn tag_owner(typed_name: &str) -> Owner {
+pub(crate) fn tag_owner(typed_name: &str) -> HoldOwner {
     let Ok(mut name) = typed_name.parse::<ArtifactName>() else {
-        return Owner::Name(typed_name.into());
+        return HoldOwner::Name(typed_name.into());
     };
     if let Some(short_name) = name.kind.short_name(&name.repository) {
         name.repository = short_name.to_owned();
@@ -31,5 +31,5 @@ pub(crate) fn tag_owner(typed_name: &str) -> Owner {
         name.repository.make_ascii_lowercase();
     }
     name.version.get_or_insert_with(|| name.kind.default_version().unwrap_or("latest").to_owned());
-    Owner::Name(name.to_string().into())
+    HoldOwner::Name(name.to_string().into())
 }

@@ -10,17 +10,17 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use straightway_ledger::{Change, Content, Effects, Ledger, LedgerId};
-use straightway_proxy::{ChangeCounter, MissedPurges};
+use straightway_ledger::{Change, Effects, Ledger, LedgerContent, LedgerId};
+use straightway_proxy::{ChangeCounter, MissedPurgeCause};
 use tokio::sync::{oneshot, watch};
 
-use super::age::{AgeFile, CopyAge, MemberFolder};
-use super::copy::{LedgerCopy, WriteTurn, log_write_failure};
+use super::age::{LedgerWatermark, MemberFolder, WatermarkFile};
+use super::copy::{LedgerCopy, LedgerWriteGuard, log_write_failure};
 use super::entry::{EntryReader, LogEntry};
 use super::found::LedgerSource;
-use super::legacy::{LegacyNotes, LegacyRecords};
-use super::store::LogPlace;
-use crate::cluster::{ClusterLink, RecordEntry, Standing};
+use super::legacy::{LegacyCacheKeeps, LegacyRecords};
+use super::store::LogPosition;
+use crate::cluster::{ClusterLink, LedgerSyncState, LegacyRecordEntry};
 use crate::error::KeepError;
 
 /// Maximum number of changes buffered while this member waits to download the ledger from a peer. On overflow the buffered changes are
@@ -35,7 +35,7 @@ type ChangeOutcome = Result<Effects, KeepError>;
 
 #[derive(Debug)]
 pub(super) struct LogFollower {
-    pub(super) standing: watch::Sender<Standing>,
+    pub(super) standing: watch::Sender<LedgerSyncState>,
     /// Whether this member has missed ledger changes. Duplicates `standing` for lock-free reads.
     is_behind: AtomicBool,
     /// The counter that invalidates cached artifact records, shared with the [`LedgerCopy`].
@@ -43,7 +43,7 @@ pub(super) struct LogFollower {
     /// Whether the ledger was unexpectedly missing from the cache at startup, although this member used to keep files. Going on with an
     /// empty ledger would put those files at risk.
     is_ledger_missing: AtomicBool,
-    /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`WriteTurn`]).
+    /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`LedgerWriteGuard`]).
     pub(super) state: tokio::sync::Mutex<FollowerState>,
     /// The eviction protection records that an older release wrote to the Raft log, in the format that predates the ledger. The mutex also
     /// ensures that only one attempt to catch up runs at a time.
@@ -56,10 +56,10 @@ pub(super) struct LogFollower {
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
-    age_file: AgeFile,
+    age_file: WatermarkFile,
     /// The latest known log position of the cluster's ledger. While this member is out of date, that is the position of the last change it
     /// missed.
-    pub(super) age: CopyAge,
+    pub(super) age: LedgerWatermark,
     entry_reader: EntryReader,
     /// The log index that a ledger downloaded from a peer must have reached for this member to catch up. The changes after this index are
     /// in `buffered_changes`, and can be replayed.
@@ -67,7 +67,7 @@ pub(super) struct FollowerState {
     /// The buffered changes after `required_index`, as `(log index, change ID, change)`.
     buffered_changes: Vec<(u64, u64, Box<Change>)>,
     /// This member's last attempt to make its own copy the cluster's ledger.
-    pub(super) founding: Option<FoundingAttempt>,
+    pub(super) founding: Option<BootstrapAttempt>,
     /// The ledger that this node had before it joined, saved so that it can be merged into the cluster's ledger. Only set while the node
     /// uses a temporary substitute for the cluster's ledger.
     pub(super) own_ledger: Option<Ledger>,
@@ -75,11 +75,11 @@ pub(super) struct FollowerState {
 
 /// An attempt to make this member's copy the cluster's ledger.
 #[derive(Debug)]
-pub(super) struct FoundingAttempt {
+pub(super) struct BootstrapAttempt {
     pub(super) id: u64,
     /// The eviction protection records, in an older release's format, from which the proposed ledger was built. If a purge changes these
     /// records in the meantime, the attempt is void.
-    pub(super) records: Vec<RecordEntry>,
+    pub(super) records: Vec<LegacyRecordEntry>,
 }
 
 /// A handle that receives the outcome of a proposed change once this member has applied it.
@@ -96,30 +96,30 @@ impl LogFollower {
         copy: &LedgerCopy,
         source: LedgerSource,
         folder: &MemberFolder,
-        legacy: LegacyNotes,
+        legacy: LegacyCacheKeeps,
     ) -> Self {
-        let age_file = AgeFile::new(&folder.path);
+        let age_file = WatermarkFile::new(&folder.path);
         let saved_age = age_file.read().await;
-        let mut age = saved_age.unwrap_or_else(CopyAge::unknown);
-        let stored_position = copy.write_turn().await.stored_log_position().filter(|position| {
+        let mut age = saved_age.unwrap_or_else(LedgerWatermark::unknown);
+        let stored_position = copy.write_lock().await.stored_log_position().filter(|position| {
             position.folder == age.place.folder && position.index >= age.place.index
         });
         let standing = match saved_age {
-            None => Standing::Unswitched,
+            None => LedgerSyncState::Unswitched,
             Some(_)
                 if stored_position.is_some() || age.is_blank && source == LedgerSource::Nothing =>
             {
-                Standing::Current
+                LedgerSyncState::Current
             }
-            Some(_) => Standing::Behind,
+            Some(_) => LedgerSyncState::Behind,
         };
         age.place = stored_position.unwrap_or(age.place);
         age.is_blank &= source == LedgerSource::Nothing;
-        if standing == Standing::Behind {
+        if standing == LedgerSyncState::Behind {
             tracing::warn!(
                 "the cache lacks changes of the cluster's ledger, and gets them from another member"
             );
-            copy.storage.responses.skip_purges(MissedPurges::OtherCache).await;
+            copy.storage.responses.handle_skipped_purges(MissedPurgeCause::OtherCache).await;
         }
         let state = FollowerState {
             age_file,
@@ -135,7 +135,7 @@ impl LogFollower {
         };
         Self {
             standing: watch::Sender::new(standing),
-            is_behind: (standing == Standing::Behind).into(),
+            is_behind: (standing == LedgerSyncState::Behind).into(),
             revision: copy.revision.clone(),
             is_ledger_missing: (age.has_holds
                 && source == LedgerSource::Nothing
@@ -148,7 +148,7 @@ impl LogFollower {
         }
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn sync_state(&self) -> LedgerSyncState {
         *self.standing.borrow()
     }
 
@@ -180,11 +180,11 @@ impl LogFollower {
     ) -> bool {
         let mut state = self.state.lock().await;
         let Some(entry) = state.entry_reader.read(bytes) else { return false };
-        let is_current = self.standing() == Standing::Current;
+        let is_current = self.sync_state() == LedgerSyncState::Current;
         if is_current && index <= state.age.place.index {
             return false;
         }
-        let is_own_attempt = |founding: &FoundingAttempt, id| {
+        let is_own_attempt = |founding: &BootstrapAttempt, id| {
             founding.id == id
                 && cluster.is_some_and(|cluster| cluster.records() == founding.records)
         };
@@ -192,7 +192,7 @@ impl LogFollower {
             LogEntry::Change(id, change) if is_current => {
                 self.apply_change(
                     &mut state,
-                    &mut copy.write_turn().await,
+                    &mut copy.write_lock().await,
                     copy,
                     (index, id, change),
                 )
@@ -206,14 +206,14 @@ impl LogFollower {
                 } else {
                     state.widen_gap(index);
                 }
-                self.fall_behind(&mut state, index, Standing::Behind).await;
+                self.fall_behind(&mut state, index, LedgerSyncState::Behind).await;
                 removes_responses
             }
-            LogEntry::Founding(id)
+            LogEntry::Bootstrap(id)
                 if state.founding.as_ref().is_some_and(|founding| is_own_attempt(founding, id)) =>
             {
-                let mut write_guard = copy.write_turn().await;
-                if copy.read().number() > 0 {
+                let mut write_guard = copy.write_lock().await;
+                if copy.read().last_change_number() > 0 {
                     write_guard
                         .fork_with_id(LedgerId(id))
                         .await
@@ -223,20 +223,24 @@ impl LogFollower {
                 self.become_current(&mut state, &mut write_guard, copy, index).await;
                 false
             }
-            LogEntry::Founding(_) => {
+            LogEntry::Bootstrap(_) => {
                 state.widen_gap(index);
                 // Another member's copy has become the cluster's ledger. This member is now behind, unless its own copy is provisional,
                 // which means that it was built from the same legacy keeps.
-                let has_same_source =
-                    self.standing() != Standing::Behind && copy.write_turn().await.is_provisional();
-                let standing = if has_same_source { Standing::Switching } else { Standing::Behind };
+                let has_same_source = self.sync_state() != LedgerSyncState::Behind
+                    && copy.write_lock().await.is_provisional();
+                let standing = if has_same_source {
+                    LedgerSyncState::Switching
+                } else {
+                    LedgerSyncState::Behind
+                };
                 self.fall_behind(&mut state, index, standing).await;
                 false
             }
             LogEntry::Unreadable(error) => {
                 tracing::info!(index, %error, "a change in the log cannot be read, so this member fetches the ledger of another one");
                 state.widen_gap(index);
-                self.fall_behind(&mut state, index, Standing::Behind).await;
+                self.fall_behind(&mut state, index, LedgerSyncState::Behind).await;
                 true
             }
         }
@@ -247,7 +251,7 @@ impl LogFollower {
     pub(super) async fn skip_entries(&self, index: u64) {
         let mut state = self.state.lock().await;
         state.widen_gap(index);
-        self.fall_behind(&mut state, index, Standing::Behind).await;
+        self.fall_behind(&mut state, index, LedgerSyncState::Behind).await;
     }
 
     /// Finishes catching up: persists the in-memory ledger, which includes all changes up to `index`, and applies the buffered later
@@ -255,7 +259,7 @@ impl LogFollower {
     pub(super) async fn become_current(
         &self,
         state: &mut FollowerState,
-        write_guard: &mut WriteTurn<'_>,
+        write_guard: &mut LedgerWriteGuard<'_>,
         copy: &LedgerCopy,
         index: u64,
     ) {
@@ -264,7 +268,7 @@ impl LogFollower {
         self.is_ledger_missing.store(false, Ordering::Release);
         // A ledger that has never changed need not be persisted, unless the cache holds older keeps that it must replace.
         state.age.is_blank =
-            copy.read().number() == 0 && copy.storage.disks.keep_names().is_empty();
+            copy.read().last_change_number() == 0 && copy.storage.disks.keep_names().is_empty();
         if !state.age.is_blank {
             write_guard
                 .store(Some(state.age.place))
@@ -279,27 +283,27 @@ impl LogFollower {
         {
             self.apply_change(state, write_guard, copy, buffered_change).await;
         }
-        self.set_standing(Standing::Current);
+        self.set_sync_state(LedgerSyncState::Current);
     }
 
-    /// Records that the cluster has no ledger yet ([`Standing::Unswitched`]), and deletes the saved log position. Used when a member
+    /// Records that the cluster has no ledger yet ([`LedgerSyncState::Unswitched`]), and deletes the saved log position. Used when a member
     /// wrongly assumed that it had missed ledger changes.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
         state.age_file.remove().await;
-        self.set_standing(Standing::Unswitched);
+        self.set_sync_state(LedgerSyncState::Unswitched);
     }
 
     async fn apply_change(
         &self,
         state: &mut FollowerState,
-        write_guard: &mut WriteTurn<'_>,
+        write_guard: &mut LedgerWriteGuard<'_>,
         copy: &LedgerCopy,
         (index, change_id, change): (u64, u64, Box<Change>),
     ) {
-        let place = LogPlace { index, ..state.age.place };
+        let place = LogPosition { index, ..state.age.place };
         let outcome = write_guard.apply_from_log(*change, LedgerId(change_id), place).await;
         if outcome.is_ok() {
-            state.age = CopyAge { place, is_blank: false, has_holds: copy.protects_any() };
+            state.age = LedgerWatermark { place, is_blank: false, has_holds: copy.protects_any() };
             state.age_file.write(state.age).await;
         }
         if let Some(waiter) = self.waiters.lock().remove(&change_id) {
@@ -309,16 +313,16 @@ impl LogFollower {
         }
     }
 
-    fn set_standing(&self, standing: Standing) {
-        let is_behind = standing == Standing::Behind;
+    fn set_sync_state(&self, standing: LedgerSyncState) {
+        let is_behind = standing == LedgerSyncState::Behind;
         if self.is_behind.swap(is_behind, Ordering::AcqRel) != is_behind {
             self.revision.bump();
         }
         self.standing.send_replace(standing);
     }
 
-    async fn fall_behind(&self, state: &mut FollowerState, index: u64, standing: Standing) {
-        self.set_standing(standing);
+    async fn fall_behind(&self, state: &mut FollowerState, index: u64, standing: LedgerSyncState) {
+        self.set_sync_state(standing);
         state.age.place.index = state.age.place.index.max(index);
         state.age.is_blank = false;
         state.age_file.write(state.age).await;
@@ -330,9 +334,9 @@ impl FollowerState {
     /// current ledger is only a temporary substitute, returns the ledger that the node had before it joined, or `None` if it had none.
     pub(super) fn content_to_merge(
         &self,
-        write_guard: &WriteTurn<'_>,
+        write_guard: &LedgerWriteGuard<'_>,
         copy: &LedgerCopy,
-    ) -> Option<Content> {
+    ) -> Option<LedgerContent> {
         if write_guard.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
         }

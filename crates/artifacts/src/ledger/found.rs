@@ -1,16 +1,16 @@
-//! [`FoundKeeps`]: classifies the keeps (durable entries) found in a cache, and rebuilds the ledger from them. It does no I/O.
+//! [`LoadedKeeps`]: classifies the keeps (durable entries) found in a cache, and rebuilds the ledger from them. It does no I/O.
 use std::collections::BTreeSet;
 
 use straightway_cache::Keep;
 use straightway_ledger::{
-    Action, Addition, Change, Command, Discard, File, ItemId, Ledger, NewHold, Owner, Position,
-    Stamp, Text,
+    Action, Addition, Change, ChangeStamp, Command, Discard, File, HoldOwner, ItemId, Ledger,
+    NewHold, Text, VersionVector,
 };
 
 use super::ids::{blank_ledger, new_id};
-use super::legacy::{LegacyNotes, migrate};
+use super::legacy::{LegacyCacheKeeps, migrate};
 use super::protection::EvictionProtection;
-use super::store::{StoredRecords, UnreadableLedger};
+use super::store::{LedgerLoadError, StoredRecords};
 use crate::placement::StemClaim;
 
 /// The name of the placeholder keep (an entry that protects files from eviction) that is created when both stored copies of the ledger are
@@ -21,18 +21,18 @@ pub const DAMAGED_LEDGER: &str = "damaged-ledger";
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]
-pub(super) struct FoundKeeps {
+pub(super) struct LoadedKeeps {
     pub(super) records: StoredRecords,
     pub(super) protection: EvictionProtection,
-    pub(super) legacy: LegacyNotes,
+    pub(super) legacy: LegacyCacheKeeps,
 }
 
 /// The result of loading the persisted ledger: the ledger, and the response deletions that a crash may have interrupted. `Ok(None)` if no
 /// ledger was ever stored.
-type Replayed = Result<Option<(Ledger, BTreeSet<Discard>)>, UnreadableLedger>;
+type ReplayResult = Result<Option<(Ledger, BTreeSet<Discard>)>, LedgerLoadError>;
 
 #[derive(Debug)]
-pub(super) struct FoundLedger {
+pub(super) struct LoadedLedger {
     pub(super) ledger: Ledger,
     pub(super) source: LedgerSource,
     /// The response deletions that a crash may have interrupted, and that must be repeated.
@@ -53,7 +53,7 @@ pub(super) enum LedgerSource {
     Salvage,
 }
 
-impl FoundKeeps {
+impl LoadedKeeps {
     pub(super) fn add(&mut self, keep: Keep) {
         if let Some(keep) =
             self.records.try_consume(keep).and_then(|keep| self.protection.try_consume(keep))
@@ -63,13 +63,13 @@ impl FoundKeeps {
     }
 
     /// Rebuilds the ledger from the entries found in the cache. Returns `None` if a later release wrote the ledger.
-    pub(super) fn rebuild_ledger(&self) -> Option<FoundLedger> {
+    pub(super) fn rebuild_ledger(&self) -> Option<LoadedLedger> {
         self.ledger_from(replay(&self.records))
     }
 
     /// Builds the startup ledger from `replay_result`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps.
     /// Returns `None` if a newer release wrote the ledger.
-    pub(super) fn ledger_from(&self, replay_result: Replayed) -> Option<FoundLedger> {
+    pub(super) fn ledger_from(&self, replay_result: ReplayResult) -> Option<LoadedLedger> {
         let (mut ledger, mut source, pending_discards) = match replay_result {
             Ok(Some((ledger, pending_discards))) => (ledger, LedgerSource::Store, pending_discards),
             Ok(None)
@@ -79,10 +79,10 @@ impl FoundKeeps {
             {
                 (blank_ledger(), LedgerSource::Nothing, BTreeSet::new())
             }
-            Ok(None) | Err(UnreadableLedger::Damaged) => {
+            Ok(None) | Err(LedgerLoadError::Damaged) => {
                 (self.salvage(), LedgerSource::Salvage, BTreeSet::new())
             }
-            Err(UnreadableLedger::Newer) => return None,
+            Err(LedgerLoadError::Newer) => return None,
         };
         if !self.legacy.is_empty() && !self.records.replaces_legacy_keeps() {
             migrate(&mut ledger, self.legacy.records());
@@ -92,7 +92,7 @@ impl FoundKeeps {
                 LedgerSource::OwnKeeps
             };
         }
-        Some(FoundLedger { ledger, source, pending_discards })
+        Some(LoadedLedger { ledger, source, pending_discards })
     }
 
     fn salvage(&self) -> Ledger {
@@ -107,7 +107,7 @@ impl FoundKeeps {
             .then(|| File { key: LOST_OWN_NAMES.into(), ..File::default() });
         let files = self.protection.claims().map(file).chain(own_names_marker).collect();
         let hold = NewHold {
-            owner: Owner::Unknown,
+            owner: HoldOwner::Unknown,
             name: DAMAGED_LEDGER.into(),
             typed_names: BTreeSet::new(),
             length_ms: None,
@@ -119,29 +119,30 @@ impl FoundKeeps {
         }];
         let command = Command::Add {
             additions,
-            as_of: Position::default(),
+            as_of: VersionVector::default(),
             addresses: Vec::new(),
             preconditions: Vec::new(),
         };
         let mut ledger = Ledger::new(new_id());
-        drop(
-            ledger.apply(Change { stamp: Stamp::default(), action: Action::Commit(None, command) }),
-        );
+        drop(ledger.apply(Change {
+            stamp: ChangeStamp::default(),
+            action: Action::Commit(None, command),
+        }));
         ledger
     }
 }
 
 /// Rebuilds the ledger from its persisted snapshot and changes. Can be slow for a large ledger.
-pub(super) fn replay(records: &StoredRecords) -> Replayed {
+pub(super) fn replay(records: &StoredRecords) -> ReplayResult {
     let Some((head, stream)) = records.reassemble()? else { return Ok(None) };
     let json = simdutf8::basic::from_utf8(&stream).map_err(|error| report_damage(&error))?;
     let (ledger, effects) = Ledger::replay(json).map_err(|error| report_damage(&error))?;
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 
-fn report_damage(error: &impl std::fmt::Display) -> UnreadableLedger {
+fn report_damage(error: &impl std::fmt::Display) -> LedgerLoadError {
     tracing::warn!(%error, "the stored ledger cannot be read");
-    UnreadableLedger::Damaged
+    LedgerLoadError::Damaged
 }
 
 /// Whether `ledger` was rebuilt after damage, that is, whether it contains the keep [`DAMAGED_LEDGER`].

@@ -1,7 +1,7 @@
 //! Builds the notes that commands add to the ledger's history, and logs history entries.
-use straightway_ledger::{HistoryAction, HistoryEntry, HistoryTarget, Note, Purge, Text};
+use straightway_ledger::{HistoryAction, HistoryEntry, HistoryNote, HistoryTarget, Purge, Text};
 use straightway_proxy::key::ResponseKey;
-use straightway_proxy::route::KeyOwners;
+use straightway_proxy::route::KeyRouteResolver;
 use straightway_proxy::{Routes, redacted};
 
 use super::discards::ledger_purge;
@@ -19,19 +19,19 @@ pub(crate) fn may_concern_mirror(purge: &straightway_cache::Purge, routes: &Rout
         return true;
     };
     let mirrors = routes.iter().filter(|route| route.preset().is_some());
-    let owner = KeyOwners::new(routes).of(&ResponseKey::parse(&key_or_prefix));
+    let owner = KeyRouteResolver::new(routes).of(&ResponseKey::parse(&key_or_prefix));
     owner.is_none_or(|owner| owner.route.preset().is_some())
         || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*key_or_prefix))
 }
 
 /// Builds the history note for a purge, with secrets in its URL redacted.
-pub(crate) fn purge_note(cache_purge: &straightway_cache::Purge) -> Note {
+pub(crate) fn purge_note(cache_purge: &straightway_cache::Purge) -> HistoryNote {
     let purge = ledger_purge(cache_purge).map(|purge| match purge {
         Purge::Key(key) => Purge::Key(without_secrets(&key)),
         Purge::Prefix(prefix) => Purge::Prefix(without_secrets(&prefix)),
         tag @ Purge::Tag(_) => tag,
     });
-    Note { target: purge.map(HistoryTarget::Purge), ..Note::default() }
+    HistoryNote { target: purge.map(HistoryTarget::Purge), ..HistoryNote::default() }
 }
 
 /// Logs what an operator has done to artifacts.

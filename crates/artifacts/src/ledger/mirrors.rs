@@ -1,7 +1,7 @@
 //! Maps a node's routes to the mirrors recorded in the ledger. It does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{Address, Command, Ledger, MirrorId, RouteEnds};
+use straightway_ledger::{Command, Ledger, MirrorAddress, MirrorId, RouteEndpoints};
 use straightway_mirrors::PRESETS;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{Route, Routes};
@@ -11,9 +11,13 @@ pub(crate) fn mirror_of(route: &Route) -> Option<MirrorId> {
     Some(MirrorId::new(route.preset()?.about().name, &route.root()?))
 }
 
-pub(crate) fn address_of(route: &Route) -> Address {
+pub(crate) fn address_of(route: &Route) -> MirrorAddress {
     let former_paths = route.former_paths().iter().map(|path| path.as_str().into()).collect();
-    Address { ends: ends_of(route), key_path: Some(route.key_path().into()), former_paths }
+    MirrorAddress {
+        ends: endpoints_of(route),
+        key_path: Some(route.key_path().into()),
+        former_paths,
+    }
 }
 
 /// Returns, for each route, the key prefix and paths under which the ledger records its files. The entry is `None` for a route that is not
@@ -23,7 +27,7 @@ pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<Mirr
     for kind in PRESETS {
         let mirrors = routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(kind));
         let (indices, ends): (Vec<_>, Vec<_>) =
-            mirrors.map(|(index, route)| (index, ends_of(route))).unzip();
+            mirrors.map(|(index, route)| (index, endpoints_of(route))).unzip();
         for (index, keys) in indices.into_iter().zip(ledger.route_keys(kind.about().name, &ends)) {
             keys_by_route[index] = Some(MirrorKeys {
                 root: keys.root.to_string(),
@@ -62,7 +66,7 @@ pub(crate) fn has_own_names_of(
     routes: &Routes,
 ) -> bool {
     let serves_mirror = |route: &Route| mirror_of(route).as_ref() == Some(mirror);
-    let path = ends_of(route).path;
+    let path = endpoints_of(route).path;
     serves_mirror(route)
         || ledger.addresses(mirror).any(|address| {
             [&address.ends.path]
@@ -74,7 +78,7 @@ pub(crate) fn has_own_names_of(
         || !routes.iter().any(|route| serves_mirror(route))
 }
 
-fn ends_of(route: &Route) -> RouteEnds {
-    let MirrorKeys { root, path, .. } = route.ends();
-    RouteEnds { path: path.into(), origin: root.into() }
+fn endpoints_of(route: &Route) -> RouteEndpoints {
+    let MirrorKeys { root, path, .. } = route.configured_keys();
+    RouteEndpoints { path: path.into(), origin: root.into() }
 }

@@ -46,4 +46,4 @@ pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_k
 pub(crate) use selection::ItemSelection;
 pub(crate) use service::run_detached;
 pub use service::{Requester, SiteLedger};
-pub use spared::on_disk as spared_on_disk;
+pub use spared::unpurged_on_disk as spared_on_disk;

@@ -9,7 +9,7 @@ use foldhash::fast::RandomState;
 use sha2::{Digest as _, Sha256};
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_ledger::Text;
-use straightway_proxy::keep::KEPT_ELSEWHERE;
+use straightway_proxy::keep::KEPT_ELSEWHERE_MARKER;
 
 use crate::placement::StemClaim;
 use crate::storage::KeepStorage;
@@ -17,7 +17,7 @@ use crate::storage::KeepStorage;
 /// The name prefix of the durable cache entries that list the keys protected from eviction. Each entry holds one segment of the list.
 const PREFIX: &str = "\u{1}protected/";
 const STEMS_PER_SEGMENT: usize = 512;
-/// The value of `Disks::arrangement`, the bitmask of the disks in use, for a cache that has only ever had one disk. If the cache reports
+/// The value of `Disks::active_mask`, the bitmask of the disks in use, for a cache that has only ever had one disk. If the cache reports
 /// another value at startup, the space reserved on each disk is recomputed.
 const ONE_DISK: u64 = 1;
 
@@ -72,7 +72,7 @@ impl EvictionProtection {
         };
         let mut segment = Vec::with_capacity(keep.stems.len());
         for KeepStem { stem, bytes } in &keep.stems {
-            let (stem, claim) = match stem.strip_prefix(KEPT_ELSEWHERE) {
+            let (stem, claim) = match stem.strip_prefix(KEPT_ELSEWHERE_MARKER) {
                 Some(stem) => (Text::from(stem), StemClaim::Elsewhere),
                 None => (Text::from(&**stem), StemClaim::Here(*bytes)),
             };
@@ -155,7 +155,7 @@ impl EvictionProtection {
 
     /// Writes the modified segments of the protected key set to the cache. The next call retries any that fail.
     pub(super) async fn write(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
-        let disk_mask = storage.disks.arrangement();
+        let disk_mask = storage.disks.active_mask();
         if std::mem::replace(&mut self.disk_mask, disk_mask) != disk_mask {
             self.dirty_segments.extend(self.segments.keys());
         }
@@ -180,7 +180,9 @@ impl EvictionProtection {
     fn keep_of(&self, name: String, segment: &BTreeSet<Text>) -> Keep {
         let stem_of = |(stem, entry): (&Text, &ProtectedStem)| match entry.claim {
             StemClaim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes },
-            StemClaim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
+            StemClaim::Elsewhere => {
+                KeepStem { stem: format!("{KEPT_ELSEWHERE_MARKER}{stem}"), bytes: 0 }
+            }
         };
         let stems: Vec<_> =
             segment.iter().filter_map(|stem| self.stems.get_key_value(stem)).map(stem_of).collect();

@@ -9,7 +9,7 @@ use parking_lot::RwLockReadGuard;
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{
-    Action, Change, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId, Stamp,
+    Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
 use straightway_mirrors::Preset;
 use straightway_proxy::Proxy;
@@ -18,13 +18,13 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::age::MemberFolder;
-use super::catch_up::{self, MemberLedger, PeerStanding};
+use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
 use super::copy::{LedgerCopy, json_line, log_write_failure};
 use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
 use super::spared;
-use crate::cluster::{CallError, ClusterLink, MajorityWatch, MemberAnswer, Standing};
+use crate::cluster::{CallError, ClusterLink, LedgerSyncState, MajorityMonitor, MemberAnswer};
 use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
@@ -39,9 +39,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client request waits for the ledger to catch up with the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry interval for failed ledger writes to the cache. Also the maximum pause between two attempts to catch up.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
 
-const UNSWITCHED_ERROR: KeepError = KeepError::Busy(
+const NOT_MIGRATED_ERROR: KeepError = KeepError::Busy(
     "keeps cannot change until all members run this release and answer; upgrade or start the others, or remove them from the cluster",
 );
 const BEHIND_ERROR: KeepError = KeepError::Busy(
@@ -59,7 +59,7 @@ pub struct SiteLedger {
     follower: Option<LogFollower>,
     /// The link to the cluster, set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
-    majority_watch: MajorityWatch,
+    majority_watch: MajorityMonitor,
     /// Whether `--serve-without-majority` is set, which lets a partitioned member serve its kept files.
     may_serve_without_majority: AtomicBool,
     /// Whether the node started with a non-empty ledger from outside the cluster, such as from running standalone.
@@ -78,8 +78,8 @@ pub struct Requester {
 }
 
 impl Requester {
-    pub(crate) fn stamp(&self, time_ms: u64) -> Stamp {
-        Stamp {
+    pub(crate) fn stamp(&self, time_ms: u64) -> ChangeStamp {
+        ChangeStamp {
             time_ms,
             token: self.token.as_deref().map(Into::into),
             client: self.client.map(|client| client.to_string().into()),
@@ -106,7 +106,7 @@ impl SiteLedger {
             let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
                 && copy.read().size() > 0;
             let has_prior_keeps =
-                has_files && copy.write_turn().await.stored_log_position().is_none();
+                has_files && copy.write_lock().await.stored_log_position().is_none();
             let mut follower = None;
             if let Some(folder) = folder {
                 follower = Some(LogFollower::open(&copy, source, folder, legacy).await);
@@ -117,7 +117,7 @@ impl SiteLedger {
                 copy,
                 follower,
                 cluster: OnceLock::new(),
-                majority_watch: MajorityWatch::default(),
+                majority_watch: MajorityMonitor::default(),
                 may_serve_without_majority: AtomicBool::new(false),
                 has_prior_keeps,
                 runtime: Handle::current(),
@@ -152,7 +152,7 @@ impl SiteLedger {
                 || self.is_behind()
                     && member.cluster.members().iter().all(|other| member.cluster.answers(*other));
             if !should_wait || started_at.elapsed() >= START_TIMEOUT {
-                return if is_ledger_missing { Err(KeepError::LedgerAtStake) } else { Ok(()) };
+                return if is_ledger_missing { Err(KeepError::LedgerMissing) } else { Ok(()) };
             }
             sleep(START_RETRY_DELAY).await;
         }
@@ -173,7 +173,7 @@ impl SiteLedger {
                 self.catch_up().await;
                 // Pause in proportion to the attempt's duration, because an attempt is slow when there are very many keeps.
                 let next_attempt_at =
-                    Instant::now() + (started_at.elapsed() * 4).min(UPKEEP_INTERVAL);
+                    Instant::now() + (started_at.elapsed() * 4).min(MAINTENANCE_INTERVAL);
                 drop(
                     timeout_at(next_check(CHECK_INTERVAL).max(next_attempt_at), standing.changed())
                         .await,
@@ -182,23 +182,23 @@ impl SiteLedger {
         };
         let persist_loop = async {
             let mut changes = self.copy.change_sender.subscribe();
-            let mut disk_mask = self.copy.storage.disks.arrangement();
+            let mut disk_mask = self.copy.storage.disks.active_mask();
             let mut last_persisted_at = Instant::now();
             loop {
                 let has_changed =
                     timeout_at(next_check(CHECK_INTERVAL), changes.changed()).await.is_ok();
                 let previous_mask =
-                    std::mem::replace(&mut disk_mask, self.copy.storage.disks.arrangement());
+                    std::mem::replace(&mut disk_mask, self.copy.storage.disks.active_mask());
                 if has_changed
                     || previous_mask != disk_mask
-                    || last_persisted_at.elapsed() >= UPKEEP_INTERVAL
+                    || last_persisted_at.elapsed() >= MAINTENANCE_INTERVAL
                 {
                     let ledger = self.clone();
                     if let Err(error) =
                         run_detached(async move { ledger.persist_and_compact().await }).await
                     {
                         log_write_failure(&error);
-                        sleep(UPKEEP_INTERVAL).await;
+                        sleep(MAINTENANCE_INTERVAL).await;
                     }
                     last_persisted_at = Instant::now();
                 }
@@ -215,23 +215,25 @@ impl SiteLedger {
     async fn persist_and_compact(&self) -> Result<(), KeepError> {
         if let Some(follower) = &self.follower {
             let state = follower.state.lock().await;
-            let mut write_guard = self.copy.write_turn().await;
-            if follower.standing() == Standing::Current
+            let mut write_guard = self.copy.write_lock().await;
+            if follower.sync_state() == LedgerSyncState::Current
                 && !state.age.is_blank
                 && !write_guard.is_stored()
             {
                 write_guard.store(Some(state.age.place)).await?;
             }
         }
-        self.copy.write_turn().await.protect().await?;
-        while self.copy.write_turn().await.release_legacy_keeps().await? {}
+        self.copy.write_lock().await.protect().await?;
+        while self.copy.write_lock().await.release_legacy_keeps().await? {}
         self.copy.compact().await?;
         Box::pin(self.copy.write_unrecorded_purges()).await
     }
 
     /// Makes one attempt to catch up with the cluster's ledger, unless this member is up to date.
     pub(crate) async fn catch_up(self: &Arc<Self>) {
-        if self.standing() == Standing::Current && self.copy.storage.responses.doubt().is_none() {
+        if self.sync_state() == LedgerSyncState::Current
+            && self.copy.storage.responses.missed_purge_count().is_none()
+        {
             return;
         }
         let ledger = self.clone();
@@ -282,14 +284,14 @@ impl SiteLedger {
     /// The change is applied completely or not at all.
     pub(crate) async fn commit(
         self: &Arc<Self>,
-        stamp: Stamp,
+        stamp: ChangeStamp,
         action: Action,
     ) -> Result<Effects, KeepError> {
-        let change = Change { stamp: Stamp { member: self.member_id(), ..stamp }, action };
+        let change = Change { stamp: ChangeStamp { member: self.member_id(), ..stamp }, action };
         let Some(member) = self.member() else {
             let ledger = self.clone();
             let write_task = self.runtime.spawn(async move {
-                let mut write_guard = ledger.copy.write_turn().await;
+                let mut write_guard = ledger.copy.write_lock().await;
                 let effects = write_guard.write(change).await?;
                 write_guard.finish_discards(&effects.discards).await;
                 Ok(effects)
@@ -307,12 +309,12 @@ impl SiteLedger {
     /// were purged.
     pub(crate) async fn commit_with_purge(
         &self,
-        stamp: Stamp,
+        stamp: ChangeStamp,
         command: Command,
         purge: &Purge,
     ) -> Result<u64, KeepError> {
         let member = self.member().ok_or(KeepError::STOPPING)?;
-        let stamp = Stamp { member: self.member_id(), ..stamp };
+        let stamp = ChangeStamp { member: self.member_id(), ..stamp };
         let json = json_line(&Change { stamp, action: Action::Commit(None, command) });
         member.propose(getrandom::u64().unwrap_or_default(), &json, Some(purge)).await
     }
@@ -332,8 +334,8 @@ impl SiteLedger {
     /// downloading the ledger would miss such a change, and its clients would have to wait while it catches up.
     pub(crate) async fn are_peers_current(&self) -> bool {
         let Some(member) = self.member() else { return true };
-        let is_outdated = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
-        !member.peer_standings().await.iter().any(is_outdated)
+        let is_outdated = |(_, peer): &(u64, PeerLedgerStatus)| matches!(peer, PeerLedgerStatus::Reported(status) if status.standing != LedgerSyncState::Current);
+        !member.peer_statuses().await.iter().any(is_outdated)
     }
 
     /// Removes the legacy keep records (an earlier release's eviction protection) from the Raft log. The ledger replaces them, so this does
@@ -343,16 +345,17 @@ impl SiteLedger {
         else {
             return Ok(());
         };
-        let has_stored = |peer: PeerStanding| match peer {
-            PeerStanding::Answering(status) => {
-                status.standing == Standing::Current && status.is_stored
+        let has_stored = |peer: PeerLedgerStatus| match peer {
+            PeerLedgerStatus::Reported(status) => {
+                status.standing == LedgerSyncState::Current && status.is_stored
             }
-            PeerStanding::Older => false,
-            PeerStanding::Silent(is_voter) => !is_voter,
+            PeerLedgerStatus::OlderRelease => false,
+            PeerLedgerStatus::Unreachable(is_voter) => !is_voter,
         };
-        let local_standing = PeerStanding::Answering(catch_up::status(&self.copy, member.follower));
+        let local_standing =
+            PeerLedgerStatus::Reported(catch_up::status(&self.copy, member.follower));
         if member
-            .peer_standings()
+            .peer_statuses()
             .await
             .into_iter()
             .map(|(_, peer)| peer)
@@ -373,32 +376,36 @@ impl SiteLedger {
         self.require_majority()?;
         let mut standing = member.follower.standing.subscribe();
         drop(
-            timeout(COMMAND_TIMEOUT, standing.wait_for(|standing| *standing == Standing::Current))
-                .await,
+            timeout(
+                COMMAND_TIMEOUT,
+                standing.wait_for(|standing| *standing == LedgerSyncState::Current),
+            )
+            .await,
         );
         if !member.cluster.may_serve() && !member.cluster.ready(COMMAND_TIMEOUT).await {
             return Err(
                 straightway_cluster::ClusterError::NoQuorum { waited: COMMAND_TIMEOUT }.into()
             );
         }
-        match self.standing() {
-            Standing::Current => Ok(()),
-            Standing::Unswitched => Err(UNSWITCHED_ERROR),
-            Standing::Switching | Standing::Behind => Err(BEHIND_ERROR),
+        match self.sync_state() {
+            LedgerSyncState::Current => Ok(()),
+            LedgerSyncState::Unswitched => Err(NOT_MIGRATED_ERROR),
+            LedgerSyncState::Switching | LedgerSyncState::Behind => Err(BEHIND_ERROR),
         }
     }
 
     /// Returns whether the cluster records eviction protection in a ledger, rather than in legacy keep records. If this member does not
     /// know yet, waits a few seconds. Always `true` on a standalone node.
-    pub(crate) async fn has_switched(&self) -> Result<bool, KeepError> {
+    pub(crate) async fn has_migrated(&self) -> Result<bool, KeepError> {
         let Some(follower) = &self.follower else { return Ok(true) };
         self.require_majority()?;
-        let is_known =
-            |standing: &Standing| matches!(standing, Standing::Current | Standing::Unswitched);
+        let is_known = |standing: &LedgerSyncState| {
+            matches!(standing, LedgerSyncState::Current | LedgerSyncState::Unswitched)
+        };
         drop(timeout(COMMAND_TIMEOUT, follower.standing.subscribe().wait_for(is_known)).await);
-        Some(self.standing())
+        Some(self.sync_state())
             .filter(is_known)
-            .map(|standing| standing == Standing::Current)
+            .map(|standing| standing == LedgerSyncState::Current)
             .ok_or(BEHIND_ERROR)
     }
 
@@ -407,8 +414,8 @@ impl SiteLedger {
     pub(crate) async fn member_clocks_ms(&self) -> Vec<u64> {
         let mut clocks_ms = Vec::new();
         if let Some(member) = self.member() {
-            for (_, peer) in member.peer_standings().await {
-                clocks_ms.extend(if let PeerStanding::Answering(status) = peer {
+            for (_, peer) in member.peer_statuses().await {
+                clocks_ms.extend(if let PeerLedgerStatus::Reported(status) = peer {
                     Some(status.time_ms)
                 } else {
                     None
@@ -433,9 +440,9 @@ impl SiteLedger {
         self.cluster().map(|cluster| cluster.id())
     }
 
-    /// Returns whether this ledger copy is in sync with the cluster. A standalone node is always [`Standing::Current`].
-    pub(crate) fn standing(&self) -> Standing {
-        self.follower.as_ref().map_or(Standing::Current, LogFollower::standing)
+    /// Returns whether this ledger copy is in sync with the cluster. A standalone node is always [`LedgerSyncState::Current`].
+    pub(crate) fn sync_state(&self) -> LedgerSyncState {
+        self.follower.as_ref().map_or(LedgerSyncState::Current, LogFollower::sync_state)
     }
 
     /// Whether this member has missed changes to the cluster's ledger and must catch up.
@@ -462,7 +469,7 @@ impl SiteLedger {
         self.may_serve_without_majority.load(Ordering::Relaxed)
             && self.lacks_majority()
             && !self.is_behind()
-            && self.copy.storage.responses.doubt().is_none()
+            && self.copy.storage.responses.missed_purge_count().is_none()
     }
 
     /// Waits briefly for this member's ledger to catch up, if it is behind. Returns `false` if the ledger is still behind.
@@ -476,7 +483,7 @@ impl SiteLedger {
                     follower
                         .standing
                         .subscribe()
-                        .wait_for(|standing| *standing != Standing::Behind),
+                        .wait_for(|standing| *standing != LedgerSyncState::Behind),
                 )
                 .await,
             );
@@ -528,12 +535,12 @@ impl SiteLedger {
         }
     }
 
-    pub(crate) fn answer_status(&self) -> Result<MemberAnswer, CallError> {
+    pub(crate) fn handle_status_call(&self) -> Result<MemberAnswer, CallError> {
         let follower = self.follower.as_ref().ok_or("it is in no cluster")?;
         Ok(MemberAnswer::LedgerStatus(catch_up::status(&self.copy, follower)))
     }
 
-    pub(crate) async fn answer_copy(&self) -> Result<MemberAnswer, CallError> {
+    pub(crate) async fn handle_copy_call(&self) -> Result<MemberAnswer, CallError> {
         let transfer = self.member().ok_or("it is starting")?.snapshot_for_transfer().await;
         Ok(MemberAnswer::LedgerCopy(Box::new(transfer.ok_or("it lacks changes itself")?)))
     }
@@ -551,14 +558,14 @@ impl SiteLedger {
 /// the previous process's leases (temporary eviction protection).
 async fn recover_standalone(copy: &LedgerCopy) -> Result<(), KeepError> {
     let responses = &copy.storage.responses;
-    let mut write_guard = copy.write_turn().await;
-    if let Some(doubt_marker) = responses.doubt() {
+    let mut write_guard = copy.write_lock().await;
+    if let Some(doubt_marker) = responses.missed_purge_count() {
         let spared_files = spared::all_files_of(&copy.read());
-        responses.sort_out(spared_files).await?;
+        responses.purge_all_except(spared_files).await?;
         // Clear the marker for missed purges only if the cache is not a cluster member's. A member that runs standalone still has to learn
         // what its cluster has purged.
         if write_guard.stored_log_position().is_none() && !write_guard.is_provisional() {
-            responses.end_doubt(doubt_marker).await;
+            responses.clear_missed_purges(doubt_marker).await;
         }
     }
     if !copy.read().leases().is_empty() {

@@ -5,15 +5,15 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_cache::{Keep, SpareTest};
+use straightway_cache::{Keep, RetainPredicate};
 use straightway_ledger::{File, Lease, Ledger, Text};
 
-use super::found::{FoundKeeps, is_salvaged};
+use super::found::{LoadedKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
 
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
 /// between `old_ledger` and `new_ledger`.
-pub(super) fn unpurged_between(old_ledger: &Ledger, new_ledger: &Ledger) -> SpareTest {
+pub(super) fn unpurged_between(old_ledger: &Ledger, new_ledger: &Ledger) -> RetainPredicate {
     // A ledger that was rebuilt after damage has no generation numbers to show which files were purged. Retain all files, because the cache
     // may have the only copy.
     if is_salvaged(old_ledger) || is_salvaged(new_ledger) {
@@ -50,7 +50,7 @@ pub(super) fn unpurged_between(old_ledger: &Ledger, new_ledger: &Ledger) -> Spar
 
 /// Builds a predicate that retains the responses of all files in `ledger`. Use it when the ledger reflects every purge that the cache may
 /// have missed.
-pub(super) fn all_files_of(ledger: &Ledger) -> SpareTest {
+pub(super) fn all_files_of(ledger: &Ledger) -> RetainPredicate {
     let stems: HashSet<Text> =
         files(ledger).flat_map(File::keys).map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
@@ -59,9 +59,9 @@ pub(super) fn all_files_of(ledger: &Ledger) -> SpareTest {
 /// Builds a predicate that selects the responses that a reconnected disk may retain. These are the responses that were not purged while the
 /// disk was offline. To find them, compares the ledger stored on that disk (`old_keeps`) with the ledger stored on the other disks
 /// (`new_keeps`).
-pub fn on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> SpareTest {
+pub fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
     let [old_keeps, new_keeps] = [old_keeps, new_keeps].map(|keeps| {
-        let mut found_keeps = FoundKeeps::default();
+        let mut found_keeps = LoadedKeeps::default();
         keeps.iter().cloned().for_each(|keep| found_keeps.add(keep));
         found_keeps
     });
@@ -92,8 +92,8 @@ fn files(ledger: &Ledger) -> impl Iterator<Item = &File> {
 #[cfg(test)]
 mod tests {
     use straightway_ledger::{
-        Action, Addition, Change, Command, ItemId, LedgerId, NewHold, Owner, Position, Purge,
-        Revocation, Stamp,
+        Action, Addition, Change, ChangeStamp, Command, HoldOwner, ItemId, LedgerId, NewHold,
+        Purge, Revocation, VersionVector,
     };
 
     use super::*;
@@ -106,7 +106,7 @@ mod tests {
             ..File::default()
         };
         let hold = NewHold {
-            owner: Owner::Exact,
+            owner: HoldOwner::Exact,
             name: "a".into(),
             typed_names: BTreeSet::new(),
             length_ms: None,
@@ -118,7 +118,7 @@ mod tests {
         }];
         Command::Add {
             additions,
-            as_of: Position::default(),
+            as_of: VersionVector::default(),
             addresses: Vec::new(),
             preconditions: Vec::new(),
         }
@@ -127,7 +127,10 @@ mod tests {
     fn after(mut ledger: Ledger, commands: Vec<Command>) -> Ledger {
         for command in commands {
             ledger
-                .apply(Change { stamp: Stamp::default(), action: Action::Commit(None, command) })
+                .apply(Change {
+                    stamp: ChangeStamp::default(),
+                    action: Action::Commit(None, command),
+                })
                 .unwrap();
         }
         ledger

@@ -60,7 +60,7 @@ pub(super) struct LedgerHead {
     /// The ledger's `stored_size()` when the last snapshot was taken.
     snapshot_size: usize,
     /// The Raft log position of the persisted ledger, or `None` if its last change was made outside a cluster.
-    pub(super) place: Option<LogPlace>,
+    pub(super) place: Option<LogPosition>,
     /// Whether the cached responses that the last ledger change required to be deleted are known to be gone. If not, startup repeats the
     /// deletion.
     pub(super) is_finished: bool,
@@ -75,7 +75,7 @@ pub(super) struct LedgerHead {
 
 /// The position in a cluster's Raft log that a ledger copy has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LogPlace {
+pub(super) struct LogPosition {
     /// A random ID of the member's data folder, which identifies the log that `index` refers to.
     pub(super) folder: u64,
     /// The Raft log index up to which this member's copy of the ledger includes all changes.
@@ -100,7 +100,7 @@ pub(super) struct StoredRecords(BTreeMap<String, Bytes>);
 
 /// Why the persisted ledger cannot be loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum UnreadableLedger {
+pub(super) enum LedgerLoadError {
     /// Both copies of a record are damaged.
     Damaged,
     /// A later release has written the ledger.
@@ -143,18 +143,18 @@ impl StoredRecords {
     }
 
     /// Returns the ledger's root record and its reassembled JSON. Returns `Ok(None)` if no ledger was ever stored.
-    pub(super) fn reassemble(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, UnreadableLedger> {
+    pub(super) fn reassemble(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, LedgerLoadError> {
         let Some(head) = self.head() else {
             return if self.get(MARKER_RECORD).is_some() && !self.is_provisional() {
-                Err(UnreadableLedger::Damaged)
+                Err(LedgerLoadError::Damaged)
             } else {
                 Ok(None)
             };
         };
         if head.format > FORMAT {
-            return Err(UnreadableLedger::Newer);
+            return Err(LedgerLoadError::Newer);
         }
-        let stream = self.join_pieces(&head).ok_or(UnreadableLedger::Damaged)?;
+        let stream = self.join_pieces(&head).ok_or(LedgerLoadError::Damaged)?;
         Ok(Some((head, stream)))
     }
 
@@ -269,7 +269,7 @@ impl LedgerStore {
     pub(super) async fn append(
         &mut self,
         json: &[u8],
-        place: Option<LogPlace>,
+        place: Option<LogPosition>,
         is_finished: bool,
     ) -> Result<(), CacheError> {
         let mut head = LedgerHead { place, is_finished, ..self.head.clone() };
@@ -285,7 +285,7 @@ impl LedgerStore {
         &mut self,
         snapshot: Vec<u8>,
         stored_size: usize,
-        place: Option<LogPlace>,
+        place: Option<LogPosition>,
         replaces_legacy_keeps: bool,
     ) -> Result<(), CacheError> {
         let unit_bytes = snapshot_bytes_per_unit(snapshot.len() as u64, stored_size);
@@ -328,16 +328,16 @@ impl LedgerStore {
     }
 
     pub(super) async fn mark_existing(&mut self, has_own_names: bool) -> Result<(), CacheError> {
-        self.write_mark(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
+        self.write_marker(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
     }
 
     /// Writes a marker saying that the cluster has no ledger yet, unless a marker exists. Without it, a restart would find protected keys
     /// but no ledger, and assume damage.
     pub(super) async fn mark_provisional(&mut self) -> Result<(), CacheError> {
-        if self.marker.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
+        if self.marker.is_some() { Ok(()) } else { self.write_marker(PROVISIONAL).await }
     }
 
-    async fn write_mark(&mut self, content: &'static [u8]) -> Result<(), CacheError> {
+    async fn write_marker(&mut self, content: &'static [u8]) -> Result<(), CacheError> {
         let content = Bytes::from_static(content);
         if self.marker.as_ref() != Some(&content) {
             put_twice(&self.storage, MARKER_RECORD, &content).await?;
@@ -558,7 +558,7 @@ mod tests {
     fn pieces_are_read_as_their_run_says() {
         const COMPRESSED: &str = r#","is_compressed":true"#;
         let stream = |records: StoredRecords| {
-            Ok::<_, UnreadableLedger>(records.reassemble()?.map(|(_, stream)| stream))
+            Ok::<_, LedgerLoadError>(records.reassemble()?.map(|(_, stream)| stream))
         };
         let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
         assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");
@@ -570,7 +570,7 @@ mod tests {
             ("", |piece| piece.repeat(2)),
         ];
         for (fields, encode) in wrong {
-            assert_eq!(stream(records(fields, encode)), Err(UnreadableLedger::Damaged));
+            assert_eq!(stream(records(fields, encode)), Err(LedgerLoadError::Damaged));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! [`LockFormat`]: detects a lock file's format from its content, because piped input has no file name.
 use std::path::Path;
 
-use super::machine::Machine;
-use super::package::Lock;
+use super::machine::TargetMachine;
+use super::package::ParsedLockFile;
 use super::text::{content_lines, normalize_newlines};
 use super::{npm, pnpm, poetry, pylock, requirements, unread, uv, yarn};
 
@@ -73,13 +73,14 @@ impl LockFormat {
         self,
         path: &Path,
         text: &str,
-        machines: &[Machine],
+        machines: &[TargetMachine],
         load: &dyn Fn(&Path) -> Result<String, String>,
-    ) -> Result<Lock, String> {
+    ) -> Result<ParsedLockFile, String> {
         let text = &*normalize_newlines(text);
         let lock = match self {
             Self::Requirements => {
-                return requirements::read(path, text, machines, load).map(Lock::with_digest);
+                return requirements::read(path, text, machines, load)
+                    .map(ParsedLockFile::with_digest);
             }
             Self::Uv => uv::read(text, machines),
             Self::PyLock => pylock::read(text, machines),
@@ -90,7 +91,8 @@ impl LockFormat {
             Self::YarnBerry => yarn::read_berry(text, machines),
             Self::Unsupported => Err(unread::unsupported_message(text)),
         };
-        lock.map(Lock::with_digest).map_err(|reason| unread::format_parse_error(path, text, reason))
+        lock.map(ParsedLockFile::with_digest)
+            .map_err(|reason| unread::format_parse_error(path, text, reason))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Warnings about target machines for which a package has no compatible wheel. Shared by `warm` and `export`.
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::package::LockedPackage;
 
 /// Maximum number of package names in each list of a warning.
@@ -25,7 +25,7 @@ impl LockedPackage {
             return None;
         }
         let lacks_wheel =
-            |machine: &Machine| !files.iter().any(|name| machine.supports_wheel(name));
+            |machine: &TargetMachine| !files.iter().any(|name| machine.supports_wheel(name));
         let mut without_wheel = Vec::new();
         for machine in &self.machines {
             if lacks_wheel(machine) {
@@ -35,7 +35,8 @@ impl LockedPackage {
             }
         }
         let has_source = !self.files_for(without_wheel.first()?, files.iter().copied()).is_empty();
-        let machines = without_wheel.iter().map(Machine::to_string).collect::<Vec<_>>().join(", ");
+        let machines =
+            without_wheel.iter().map(TargetMachine::to_string).collect::<Vec<_>>().join(", ");
         let glibc_platforms = without_wheel
             .iter()
             .map(|machine| machine.glibc_platform().filter(|_| !self.machines.contains(machine)))

@@ -1,4 +1,4 @@
-//! [`Machine`]: a target platform for packages, with its names in Python and npm.
+//! [`TargetMachine`]: a target platform for packages, with its names in Python and npm.
 use std::fmt;
 use std::str::FromStr;
 
@@ -19,7 +19,7 @@ const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
 
 /// A target environment for installing packages. The default value matches every environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Machine {
+pub struct TargetMachine {
     /// The operating system: `linux`, `darwin`, `windows` or `freebsd`. An empty string matches every system and architecture.
     os: String,
     architecture: String,
@@ -62,7 +62,7 @@ impl PythonVersion {
     }
 }
 
-impl Machine {
+impl TargetMachine {
     /// Creates a target machine from OCI platform names such as `linux` and `amd64`. An empty `os` matches all platforms.
     pub(crate) fn new(
         os: &str,
@@ -185,7 +185,7 @@ impl Machine {
     }
 }
 
-impl fmt::Display for Machine {
+impl fmt::Display for TargetMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.libc {
             _ if self.is_any_platform() => f.write_str("any platform")?,

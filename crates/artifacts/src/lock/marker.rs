@@ -4,7 +4,7 @@
 //! needs.
 use pep440_rs::{Version, VersionSpecifier};
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 
 const MAX_DEPTH: usize = 32;
 /// The highest patch version tried when evaluating `python_full_version`, because a target specifies only Python's minor version.
@@ -13,8 +13,8 @@ const MAX_PATCH: u64 = 40;
 /// Returns the machines on which a Python environment marker may evaluate to true.
 pub(super) fn matching_machines(
     marker: Option<&str>,
-    machines: &[Machine],
-) -> Result<Vec<Machine>, String> {
+    machines: &[TargetMachine],
+) -> Result<Vec<TargetMachine>, String> {
     let mut matches = Vec::new();
     for machine in machines {
         if may_match(marker, machine)? {
@@ -24,7 +24,7 @@ pub(super) fn matching_machines(
     Ok(matches)
 }
 
-pub(super) fn may_match(marker: Option<&str>, machine: &Machine) -> Result<bool, String> {
+pub(super) fn may_match(marker: Option<&str>, machine: &TargetMachine) -> Result<bool, String> {
     let Some(marker) = marker else { return Ok(true) };
     let mut reader = MarkerReader { rest: marker, machine };
     let result = reader.eval_expression(0).filter(|_| reader.rest.trim().is_empty());
@@ -38,7 +38,7 @@ pub(super) fn may_match(marker: Option<&str>, machine: &Machine) -> Result<bool,
 
 struct MarkerReader<'a> {
     rest: &'a str,
-    machine: &'a Machine,
+    machine: &'a TargetMachine,
 }
 
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! Parses lock files, and selects the package files that the target machines need. It resolves no dependencies and does no I/O.
 //!
-//! A condition that cannot be evaluated for a [`Machine`] counts as met. An extra file only takes space, but a missing file breaks the
+//! A condition that cannot be evaluated for a [`TargetMachine`] counts as met. An extra file only takes space, but a missing file breaks the
 //! installation at a site that cannot download it.
 mod file;
 mod gaps;
@@ -26,6 +26,6 @@ mod yarn;
 
 pub use self::file::LockFormat;
 pub(crate) use self::gaps::WheelGap;
-pub use self::machine::{Machine, PythonVersion};
-pub use self::package::{Lock, LockedPackage, OfferedFile};
+pub use self::machine::{PythonVersion, TargetMachine};
+pub use self::package::{LockedPackage, OfferedFile, ParsedLockFile};
 pub use self::text::MAX_FILE_BYTES;

@@ -1,24 +1,24 @@
 //! Reads `package-lock.json`. Version 1 has a tree of `dependencies`, versions 3 and 4 a table of `packages`, and version 2 both.
 use std::mem::take;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::npm_entry::NpmEntry;
 use super::npm_optional::OptionalDependencies;
-use super::package::Lock;
+use super::package::ParsedLockFile;
 use super::tree::walk_json;
 
 /// A folder in `node_modules`.
 #[derive(Default)]
-struct Folder {
+struct PackageFolder {
     entry: NpmEntry,
     needs_no_download: bool,
     is_bundled: bool,
     is_optional: bool,
 }
 
-pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
-    let mut folder = Folder::default();
+pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
+    let mut folder = PackageFolder::default();
     let mut optional_deps = OptionalDependencies::default();
     let mut has_version = false;
     let mut has_table = false;
@@ -59,13 +59,13 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     if has_table { Ok(lock) } else { read_tree(text, machines) }
 }
 
-fn read_tree(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
+fn read_tree(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
     let mut folder_stack = Vec::new();
     walk_json(text, &mut |keys, value| {
         let (levels, rest) = keys.as_chunks::<2>();
         if levels.iter().all(|[key, _]| key == "dependencies") {
-            folder_stack.resize_with(levels.len(), Folder::default);
+            folder_stack.resize_with(levels.len(), PackageFolder::default);
             match (folder_stack.last_mut(), levels.last(), rest) {
                 (Some(folder), _, [field]) => folder.set(field, value),
                 (Some(folder), Some([_, name]), _) => {
@@ -79,7 +79,7 @@ fn read_tree(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     Ok(lock)
 }
 
-impl Folder {
+impl PackageFolder {
     fn set(&mut self, field: &str, value: &str) {
         match (field, value) {
             ("link" | "extraneous", "true") => self.needs_no_download = true,
@@ -89,7 +89,12 @@ impl Folder {
         }
     }
 
-    fn add_to(self, lock: &mut Lock, name: &str, machines: &[Machine]) -> Result<(), String> {
+    fn add_to(
+        self,
+        lock: &mut ParsedLockFile,
+        name: &str,
+        machines: &[TargetMachine],
+    ) -> Result<(), String> {
         let Self { mut entry, needs_no_download, is_bundled, is_optional } = self;
         // A bundled package ships inside its parent's tarball only if it has no URL or hash of its own. The project's own bundled
         // dependencies are also marked as bundled, but must be downloaded.

@@ -1,8 +1,8 @@
 //! [`NpmEntry`]: what the locks of npm, pnpm and Yarn say about a package of an npm registry.
 use data_encoding::{BASE64, HEXLOWER};
 
-use super::machine::Machine;
-use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, strip_url_secrets};
+use super::machine::TargetMachine;
+use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, strip_url_secrets};
 
 /// Maximum number of hashes per package.
 const MAX_HASHES: usize = 16;
@@ -35,11 +35,11 @@ impl NpmEntry {
         }
     }
 
-    pub(super) fn names_platform(&self) -> bool {
+    pub(super) fn is_platform_specific(&self) -> bool {
         [&self.os, &self.cpu, &self.libc].iter().any(|list| !list.trim().is_empty())
     }
 
-    pub(super) fn runs_on(&self, machine: &Machine) -> bool {
+    pub(super) fn runs_on(&self, machine: &TargetMachine) -> bool {
         machine.supports_npm_package(&self.os, &self.cpu, &self.libc)
     }
 
@@ -47,8 +47,8 @@ impl NpmEntry {
     /// unsupported platforms, so it is added for all machines.
     pub(super) fn add_to(
         &self,
-        lock: &mut Lock,
-        machines: &[Machine],
+        lock: &mut ParsedLockFile,
+        machines: &[TargetMachine],
         is_required: bool,
     ) -> Result<(), String> {
         let target_machines: Vec<_> = machines
@@ -70,8 +70,10 @@ impl NpmEntry {
             if resolved.is_empty() { Some(String::new()) } else { registry_of(resolved, name) };
         let Some(registry) = registry.filter(|_| !version.contains(':')) else {
             let is_local = version.starts_with("file:") || resolved.starts_with("file:");
-            return lock
-                .leave_out(&format!("npm:{name:.200}"), if is_local { "a path" } else { "a URL" });
+            return lock.warn_skipped(
+                &format!("npm:{name:.200}"),
+                if is_local { "a path" } else { "a URL" },
+            );
         };
         let mut package = LockedPackage::new("npm", name, version, target_machines)?;
         let locked_hashes = integrity.split_whitespace().take(MAX_HASHES);

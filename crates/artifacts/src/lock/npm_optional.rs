@@ -2,9 +2,9 @@
 //! platform's `node_modules`.
 use std::collections::HashMap;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::npm_entry::NpmEntry;
-use super::package::{Lock, check_count};
+use super::package::{ParsedLockFile, check_count};
 
 /// Maximum path length of an optional dependency that is checked. This bounds the search through parent folders.
 const MAX_PATH_BYTES: usize = 512;
@@ -23,11 +23,13 @@ impl OptionalDependencies {
         &mut self,
         path: &str,
         entry: &NpmEntry,
-        machines: &[Machine],
+        machines: &[TargetMachine],
     ) -> Result<(), String> {
         let is_supported = machines.iter().map(|machine| entry.runs_on(machine));
-        self.platforms
-            .insert(format!("{path}/"), entry.names_platform().then(|| is_supported.collect()));
+        self.platforms.insert(
+            format!("{path}/"),
+            entry.is_platform_specific().then(|| is_supported.collect()),
+        );
         check_count(self.platforms.len())
     }
 
@@ -39,7 +41,11 @@ impl OptionalDependencies {
         check_count(self.children.len())
     }
 
-    pub(super) fn warn(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+    pub(super) fn warn(
+        &self,
+        lock: &mut ParsedLockFile,
+        machines: &[TargetMachine],
+    ) -> Result<(), String> {
         for siblings in self.children.chunk_by(|child, next| child.0 == next.0) {
             let parent = &siblings[0].0;
             let child_paths: Vec<_> =

@@ -7,9 +7,9 @@ use percent_encoding::percent_decode_str;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{ArtifactName, Digest, Place, named};
+use straightway_mirrors::{ArtifactName, Digest, UpstreamLocation, find_preset};
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 
 /// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
 const MAX_PACKAGES: usize = 200_000;
@@ -18,7 +18,7 @@ pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
 
 /// A parsed lock file, reduced to the packages that the target machines need.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Lock {
+pub struct ParsedLockFile {
     /// The packages that come from an index or a registry.
     pub packages: Vec<LockedPackage>,
     /// Warnings for the user, such as about skipped entries or hashes that cannot be verified.
@@ -32,7 +32,7 @@ pub struct LockedPackage {
     #[serde(serialize_with = "serialize_name", deserialize_with = "deserialize_name")]
     pub name: ArtifactName,
     /// The machines that install the package.
-    pub(super) machines: Vec<Machine>,
+    pub(super) machines: Vec<TargetMachine>,
     /// The allowed file hashes, such as `sha256:HEX`, for files not listed in `files`. If the list is empty, any content is accepted.
     pub(super) hashes: Vec<String>,
     /// The allowed hashes of each needed file, keyed by file name. Empty if the lock file does not list file names.
@@ -54,7 +54,7 @@ pub struct LockedPackage {
 /// A file available from an index or the cache, as `(file name, digest if known)`.
 pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
 
-impl Lock {
+impl ParsedLockFile {
     /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
     /// entry order and format.
     pub(super) fn with_digest(mut self) -> Self {
@@ -81,7 +81,7 @@ impl Lock {
         check_count(self.warnings.len())
     }
 
-    pub(super) fn leave_out(&mut self, label: &str, source: &str) -> Result<(), String> {
+    pub(super) fn warn_skipped(&mut self, label: &str, source: &str) -> Result<(), String> {
         self.warn(format!(
             "{label} is left out, because it comes from {source}; carry it separately"
         ))
@@ -142,7 +142,7 @@ impl LockedPackage {
         kind: &str,
         name: &str,
         version: &str,
-        machines: Vec<Machine>,
+        machines: Vec<TargetMachine>,
     ) -> Result<Self, String> {
         let is_plain = |text: &str, punctuation: &str| {
             text.chars().all(|character| {
@@ -200,7 +200,7 @@ impl LockedPackage {
 
     /// Selects the files that the target machines need, and returns one flag per `offered` file. An error is a sentence fragment such as
     /// `lacks FILE`, which the caller prefixes with the package name.
-    pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
+    pub fn select_files(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
         let locked_files: Vec<_> = self.files.keys().map(String::as_str).collect();
         let mut missing_files =
             locked_files.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
@@ -244,7 +244,7 @@ impl LockedPackage {
     /// Whether `file` may be missing without causing an error. True if it is a source archive and `selected_files` has a wheel for every
     /// target machine. The archive is then only a fallback, for example on a musl system when the wheels need glibc.
     pub(crate) fn is_optional(&self, file: &str, selected_files: &[&str]) -> bool {
-        let has_wheel = |machine: &Machine| {
+        let has_wheel = |machine: &TargetMachine| {
             !machine.is_any_platform()
                 && selected_files.iter().any(|name| machine.supports_wheel(name))
         };
@@ -290,14 +290,15 @@ impl LockedPackage {
     /// Source archives are added if no wheel fits a C library (glibc or musl) that the machine may use.
     pub(super) fn files_for<'a>(
         &self,
-        machine: &Machine,
+        machine: &TargetMachine,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<&'a str> {
         let (mut selected_files, sources): (Vec<_>, Vec<_>) =
             names.partition(|name| self.is_built_distribution(name));
         selected_files.retain(|name| !self.is_source_only && machine.supports_wheel(name));
-        let has_wheel =
-            |machine: &Machine| selected_files.iter().any(|name| machine.supports_wheel(name));
+        let has_wheel = |machine: &TargetMachine| {
+            selected_files.iter().any(|name| machine.supports_wheel(name))
+        };
         let needs_source =
             machine.is_any_platform() || !machine.with_each_libc().iter().all(has_wheel);
         if needs_source && !self.is_wheel_only {
@@ -322,12 +323,16 @@ pub(super) fn file_name(url: &str) -> String {
 
 /// The version in the name of a wheel or a source archive.
 pub(super) fn version_of(file: &str) -> Option<String> {
-    named("pypi")?.subject(&Place { host: None, path: file.to_owned(), query: None })?.version
+    find_preset("pypi")?
+        .subject(&UpstreamLocation { host: None, path: file.to_owned(), query: None })?
+        .version
 }
 
 /// Normalizes a Python project name (PEP 503). An invalid name is returned unchanged.
 pub(super) fn normalize_name(name: &str) -> String {
-    named("pypi").and_then(|kind| kind.repository_named(name)).unwrap_or_else(|| name.to_owned())
+    find_preset("pypi")
+        .and_then(|kind| kind.repository_named(name))
+        .unwrap_or_else(|| name.to_owned())
 }
 
 /// Fails if a lock has more than [`MAX_PACKAGES`] packages.

@@ -2,9 +2,9 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::npm_entry::{NpmEntry, split_name};
-use super::package::{Lock, check_count};
+use super::package::{ParsedLockFile, check_count};
 use super::tree::walk_yaml;
 
 #[derive(Default)]
@@ -16,8 +16,8 @@ struct Package {
     is_optional: bool,
 }
 
-pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
+pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
     let mut package = Package::default();
     let mut has_snapshots = false;
     let mut lacks_snapshots = false;

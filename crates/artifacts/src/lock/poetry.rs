@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use pep440_rs::Version;
 use serde::Deserialize;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::marker::may_match;
 use super::package::{
-    Lock, LockedPackage, check_count, normalize_name, strip_url_secrets, version_of,
+    LockedPackage, ParsedLockFile, check_count, normalize_name, strip_url_secrets, version_of,
 };
 use super::toml_parts::for_each_part;
 
@@ -58,7 +58,7 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut packages = Vec::new();
     let mut metadata = Metadata::default();
     for_each_part(text, |part: Part| {
@@ -83,7 +83,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             versions.entry(version).or_default().push(archive);
         }
     }
-    let mut lock = Lock::default();
+    let mut lock = ParsedLockFile::default();
     for mut package in packages {
         if let Some(versions) = files_by_package.get_mut(&normalize_name(&package.name)) {
             let pinned_version = package.version.parse::<Version>().ok();
@@ -95,7 +95,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 }
 
 impl Package {
-    fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+    fn add_to(&self, lock: &mut ParsedLockFile, machines: &[TargetMachine]) -> Result<(), String> {
         let mut target_machines = Vec::new();
         for machine in machines {
             if self.is_needed_by(machine)? {
@@ -107,7 +107,7 @@ impl Package {
             return Ok(());
         } else if !matches!(&*kind, "" | "legacy" | "pypi") {
             let source = if kind == "file" { "a path" } else { "a URL" };
-            return lock.leave_out(&format!("pypi:{:.200}", self.name), source);
+            return lock.warn_skipped(&format!("pypi:{:.200}", self.name), source);
         }
         let mut package = LockedPackage::new("pypi", &self.name, &self.version, target_machines)?;
         package.indexes.push(strip_url_secrets(&self.source.url).unwrap_or_default());
@@ -122,7 +122,7 @@ impl Package {
         if package.files.is_empty() { lock.add(package) } else { lock.add_with_files(package) }
     }
 
-    fn is_needed_by(&self, machine: &Machine) -> Result<bool, String> {
+    fn is_needed_by(&self, machine: &TargetMachine) -> Result<bool, String> {
         let marker_matches = |marker: &str| match marker {
             "" | "*" => Ok(true),
             "<empty>" => Ok(false),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{Lock, LockedPackage, file_name, strip_url_secrets, version_of};
+use super::package::{LockedPackage, ParsedLockFile, file_name, strip_url_secrets, version_of};
 use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
@@ -37,8 +37,8 @@ struct Archive {
     hashes: BTreeMap<String, String>,
 }
 
-pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
+pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
     for_each_part(text, |part: Part| {
         if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))
         {
@@ -52,7 +52,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 }
 
 impl Package {
-    fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+    fn add_to(&self, lock: &mut ParsedLockFile, machines: &[TargetMachine]) -> Result<(), String> {
         let target_machines = matching_machines(self.marker.as_deref(), machines)?;
         if target_machines.is_empty() || self.directory.is_some() {
             return Ok(());
@@ -64,7 +64,7 @@ impl Package {
                 .filter(|archive| strip_url_secrets(&archive.url).is_some())
         };
         let Some(first_archive) = archives().next() else {
-            return lock.leave_out(&format!("pypi:{}", self.name), "a URL or a path");
+            return lock.warn_skipped(&format!("pypi:{}", self.name), "a URL or a path");
         };
         let version = self.version.clone().or_else(|| version_of(&first_archive.file_name()));
         let mut package =

@@ -1,9 +1,9 @@
 //! Reads pip's requirements files, as `pip freeze`, `pip-compile` and `uv export` write them.
 use std::path::{Path, PathBuf};
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::marker::matching_machines;
-use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, strip_url_secrets};
+use super::package::{LockedPackage, MAX_ENTRY_BYTES, ParsedLockFile, strip_url_secrets};
 use super::pip_options::{FormatControl, expand_option};
 use super::text::{MAX_FILE_BYTES, normalize_newlines};
 use super::unread::format_parse_error;
@@ -15,9 +15,9 @@ const MAX_INDEXES: usize = 32;
 pub(super) fn read(
     path: &Path,
     text: &str,
-    machines: &[Machine],
+    machines: &[TargetMachine],
     load: &dyn Fn(&Path) -> Result<String, String>,
-) -> Result<Lock, String> {
+) -> Result<ParsedLockFile, String> {
     let mut reader = RequirementsReader {
         machines,
         files: vec![path.to_owned()],
@@ -43,8 +43,8 @@ pub(super) fn read(
 
 #[derive(Default)]
 struct RequirementsReader<'a> {
-    machines: &'a [Machine],
-    lock: Lock,
+    machines: &'a [TargetMachine],
+    lock: ParsedLockFile,
     files: Vec<PathBuf>,
     index: String,
     extra_indexes: Vec<String>,
@@ -172,9 +172,9 @@ impl RequirementsReader<'_> {
             || source.starts_with("..")
             || source.starts_with("file:/")
         {
-            self.lock.leave_out(label, "a path")?;
+            self.lock.warn_skipped(label, "a path")?;
         } else if source.contains("://") || source.starts_with("git+") {
-            self.lock.leave_out(label, "a URL")?;
+            self.lock.warn_skipped(label, "a URL")?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ pub(super) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<
 
 /// The role that the next YAML event has in the enclosing collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Expected {
+enum YamlEventRole {
     Key,
     Value,
     Item,
@@ -32,11 +32,11 @@ pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
         }
         let value: &str = match &event {
             Event::MappingStart { .. } => {
-                collection_stack.push(Expected::Key);
+                collection_stack.push(YamlEventRole::Key);
                 continue;
             }
             Event::SequenceStart { .. } => {
-                collection_stack.push(Expected::Item);
+                collection_stack.push(YamlEventRole::Item);
                 continue;
             }
             Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
@@ -48,14 +48,14 @@ pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
             _ => continue,
         };
         match collection_stack.last_mut() {
-            Some(next) if *next == Expected::Key => {
+            Some(next) if *next == YamlEventRole::Key => {
                 keys.push(value.to_owned());
-                *next = Expected::Value;
+                *next = YamlEventRole::Value;
             }
-            Some(next) if *next == Expected::Value => {
+            Some(next) if *next == YamlEventRole::Value => {
                 visit(&keys, value)?;
                 keys.pop();
-                *next = Expected::Key;
+                *next = YamlEventRole::Key;
             }
             _ => visit(&keys, value)?,
         }

@@ -83,7 +83,8 @@ pub(super) fn detect_unsupported(text: &str) -> Option<(&'static str, &'static s
         .split(|character: char| !character.is_ascii_alphanumeric() && !"-_".contains(character))
         .next()?;
     let rest = first_line.strip_prefix(key)?;
-    let is_kind = straightway_mirrors::named(key).is_some() || key.eq_ignore_ascii_case("ollama");
+    let is_kind =
+        straightway_mirrors::find_preset(key).is_some() || key.eq_ignore_ascii_case("ollama");
     let name = if first_line.contains(" h1:") {
         return Some(("go.sum", USE_CLIENT_ADVICE));
     } else if first_line.starts_with('<') {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::marker::may_match;
-use super::package::{Lock, LockedPackage, check_count, file_name, strip_url_secrets};
+use super::package::{LockedPackage, ParsedLockFile, check_count, file_name, strip_url_secrets};
 use super::toml_parts::for_each_part;
 
 /// Where a package comes from, such as `registry = URL` or `editable = PATH`.
@@ -61,7 +61,7 @@ struct Archive {
     hash: Option<String>,
 }
 
-pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut file = UvLock::default();
     for_each_part(text, |part: UvLock| {
         if let Some(version) = part.version.filter(|version| *version != 1) {
@@ -74,7 +74,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         file.package.extend(part.package);
         check_count(file.package.len())
     })?;
-    let mut lock = Lock::default();
+    let mut lock = ParsedLockFile::default();
     let needed_packages = machines
         .iter()
         .map(|machine| file.packages_needed_by(machine))
@@ -91,7 +91,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         let Some(index_url) = entry.source.get("registry").and_then(|url| strip_url_secrets(url))
         else {
             let is_remote = entry.source.values().any(|location| location.contains("://"));
-            lock.leave_out(
+            lock.warn_skipped(
                 &format!("pypi:{}", entry.name),
                 if is_remote { "a URL" } else { "a path" },
             )?;
@@ -111,7 +111,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 
 impl UvLock {
     /// Returns the indices of the packages that `machine` needs when all extras and dependency groups are enabled.
-    fn packages_needed_by(&self, machine: &Machine) -> Result<HashSet<usize>, String> {
+    fn packages_needed_by(&self, machine: &TargetMachine) -> Result<HashSet<usize>, String> {
         let Manifest { requirements, dependency_groups } = &self.manifest;
         let mut pending: Vec<_> =
             requirements.iter().chain(dependency_groups.values().flatten()).collect();

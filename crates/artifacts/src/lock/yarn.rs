@@ -4,13 +4,16 @@ use std::mem::take;
 use data_encoding::{BASE64, HEXLOWER};
 use percent_encoding::percent_decode_str;
 
-use super::machine::Machine;
+use super::machine::TargetMachine;
 use super::npm_entry::{NpmEntry, split_name};
-use super::package::Lock;
+use super::package::ParsedLockFile;
 use super::tree::walk_yaml;
 
-pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
+pub(super) fn read_classic(
+    text: &str,
+    machines: &[TargetMachine],
+) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
     let indent = |line: &str| line.len() - line.trim_start().len();
     let is_blank = |line: &str| line.trim().is_empty() || line.trim().starts_with('#');
     let mut lines = (1_usize..).zip(text.lines()).filter(|(_, line)| !is_blank(line)).peekable();
@@ -64,8 +67,8 @@ fn unquote(text: &str) -> &str {
     text.trim().trim_matches('"')
 }
 
-pub(super) fn read_berry(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let mut lock = Lock::default();
+pub(super) fn read_berry(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
+    let mut lock = ParsedLockFile::default();
     let mut entry = NpmEntry::default();
     let mut resolution = String::new();
     let mut has_checksum = false;

@@ -3,4 +3,6 @@ mod claims;
 mod plan;
 
 pub(crate) use claims::{MemberClaims, StemClaim};
-pub(crate) use plan::{MAX_UNSPLIT_BYTES, Placement, Voter, VoterPresence, WantedStems, extent_at};
+pub(crate) use plan::{
+    MAX_UNSPLIT_BYTES, Placement, Voter, VoterReachability, WantedStems, extent_at,
+};

@@ -32,17 +32,17 @@ const RESERVE_DIVISOR: u64 = 16;
 pub(crate) struct Voter {
     pub(crate) id: u64,
     pub(crate) capacity: KeepCapacity,
-    pub(crate) presence: VoterPresence,
+    pub(crate) presence: VoterReachability,
 }
 
 /// The reachability of a voter. An unreachable voter stays assigned to its replicas, so that nothing moves when it returns. Other voters
 /// store substitute replicas if they have room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum VoterPresence {
-    Answering,
+pub(crate) enum VoterReachability {
+    Reachable,
     /// The voter is unreachable, but not yet considered lost. A file gets substitute replicas on other voters only if less than a majority
     /// of its replicas is reachable.
-    Silent,
+    Unreachable,
     /// The voter has been unreachable for `--repair-after`. Other voters store substitutes for all its replicas.
     Lost,
 }
@@ -139,15 +139,15 @@ impl Placement {
         let overhead = LEDGER_BASE_BYTES + stems.len() as u64 * LEDGER_BYTES_PER_STEM;
         let mut load = VoterLoad { voters: &voters, used_bytes: vec![overhead; voters.len()] };
         let mut rounds = vec![
-            (u64::MAX, 1, VoterPresence::Lost),
-            (MAX_SMALL_BYTES, copies, VoterPresence::Lost),
+            (u64::MAX, 1, VoterReachability::Lost),
+            (MAX_SMALL_BYTES, copies, VoterReachability::Lost),
         ];
         rounds.extend(
-            (2..=copies).map(|replica_count| (u64::MAX, replica_count, VoterPresence::Lost)),
+            (2..=copies).map(|replica_count| (u64::MAX, replica_count, VoterReachability::Lost)),
         );
         rounds.extend([
-            (u64::MAX, copies / 2 + 1, VoterPresence::Answering),
-            (u64::MAX, copies, VoterPresence::Silent),
+            (u64::MAX, copies / 2 + 1, VoterReachability::Reachable),
+            (u64::MAX, copies, VoterReachability::Unreachable),
         ]);
         for (max_bytes, replica_count, worst_presence) in rounds {
             for (stem, placed_stem) in
@@ -243,7 +243,7 @@ impl Placement {
     }
 
     /// Whether some part of the file with the key prefix `stem` is assigned to fewer than `copies` voters, for lack of space.
-    pub(crate) fn lacks_room(&self, stem: &str) -> bool {
+    pub(crate) fn lacks_space(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| {
             placed.extent_masks.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
         })
@@ -318,7 +318,7 @@ impl VoterLoad<'_> {
         stem: &str,
         placed_stem: &mut PlacedStem,
         replica_count: usize,
-        worst_presence: VoterPresence,
+        worst_presence: VoterReachability,
     ) {
         let voters = self.voters;
         let eligible_voters = || {
@@ -383,7 +383,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn place(files: &[u64], voters: &[(u64, VoterPresence)]) -> Placement {
+    fn place(files: &[u64], voters: &[(u64, VoterReachability)]) -> Placement {
         let mut wanted = WantedStems::default();
         for (at, mib) in files.iter().enumerate() {
             wanted.add(
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn replicas_give_way_as_the_voters_fill_and_none_exceeds_its_limit() {
-        let voters = [400, 400, 200].map(|mib| (mib, VoterPresence::Answering));
+        let voters = [400, 400, 200].map(|mib| (mib, VoterReachability::Reachable));
         for (mib, replicas) in [(100, 3), (300, 2), (900, 1), (1100, 0), (1 << 40, 0)] {
             let placement = place(&[mib, 1, 0], &voters);
             assert_eq!(
@@ -427,7 +427,7 @@ mod tests {
     #[test]
     fn only_bodies_and_slices_have_receivers() {
         let placement =
-            place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, VoterPresence::Answering)));
+            place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, VoterReachability::Reachable)));
         for key in ["0", "0#1", "1", "1#0", "1#a"] {
             assert!(placement.receivers(key, EXTENT_BYTES).eq([2]), "{key}");
         }
@@ -445,16 +445,18 @@ mod tests {
             ([100, 110, 90], &[1, 2, 3]),
         ];
         for (sizes, owners) in table {
-            let placement = place(&[200], &sizes.map(|mib| (mib, VoterPresence::Answering)));
+            let placement = place(&[200], &sizes.map(|mib| (mib, VoterReachability::Reachable)));
             assert_eq!(placement.receivers("0", EXTENT_BYTES).collect::<Vec<_>>(), owners);
         }
     }
 
     #[test]
     fn an_absent_voter_retains_its_places_and_others_stand_in() {
-        let mut voters = [(1000, VoterPresence::Answering); 5];
+        let mut voters = [(1000, VoterReachability::Reachable); 5];
         let before = place(&[300], &voters);
-        for (presence, replicas) in [(VoterPresence::Silent, 2), (VoterPresence::Lost, 3)] {
+        for (presence, replicas) in
+            [(VoterReachability::Unreachable, 2), (VoterReachability::Lost, 3)]
+        {
             voters[..2].fill((1000, presence));
             let after = place(&[300], &voters);
             assert_eq!(fewest(&after, 0b11100), Some(replicas));

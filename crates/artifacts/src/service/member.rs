@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
 use straightway_cache::Purge;
-use straightway_proxy::{MissedPurges, Proxy, ProxyCall, ResponseStore};
+use straightway_proxy::{MissedPurgeCause, Proxy, ProxyCall, ResponseStore};
 
 use super::Artifacts;
 use crate::cluster::{CallError, MemberAnswer, MemberCall};
@@ -26,17 +26,17 @@ pub struct LocalMember {
 
 impl LocalMember {
     /// Registers the response store that purges from the Raft log are applied to.
-    pub fn use_responses(&self, responses: &ResponseStore) {
+    pub fn set_response_store(&self, responses: &ResponseStore) {
         self.responses.get_or_init(|| responses.clone());
     }
 
     /// Registers the ledger that Raft log entries are applied to. Must be called before the first entry is applied.
-    pub fn use_ledger(&self, ledger: &Arc<SiteLedger>) {
+    pub fn set_ledger(&self, ledger: &Arc<SiteLedger>) {
         self.ledger.get_or_init(|| ledger.clone());
     }
 
     /// Registers the [`Artifacts`] that handle requests from other members.
-    pub fn use_artifacts(&self, artifacts: &Arc<Artifacts>) {
+    pub fn set_artifacts(&self, artifacts: &Arc<Artifacts>) {
         self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
     }
 
@@ -77,7 +77,7 @@ impl LocalMember {
             if let Some(ledger) = self.ledger()
                 && ledger.apply_entry(index, entry).await
             {
-                self.skip_purges(index, MissedPurges::OtherCache).await;
+                self.skip_purges(index, MissedPurgeCause::OtherCache).await;
             }
         })
     }
@@ -85,7 +85,7 @@ impl LocalMember {
     /// Records that the ledger changes and purges up to the log `index` were missed. Call this before installing a Raft snapshot that
     /// replaces those entries.
     #[inline(never)]
-    pub fn skip_entries(&self, index: u64, reason: MissedPurges) -> BoxFuture<'_, ()> {
+    pub fn skip_entries(&self, index: u64, reason: MissedPurgeCause) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Some(ledger) = self.ledger() {
                 ledger.skip_entries(index).await;
@@ -94,24 +94,25 @@ impl LocalMember {
         })
     }
 
-    async fn skip_purges(&self, index: u64, reason: MissedPurges) {
-        let change = async |responses: &ResponseStore| responses.skip_purges(reason).await;
+    async fn skip_purges(&self, index: u64, reason: MissedPurgeCause) {
+        let change =
+            async |responses: &ResponseStore| responses.handle_skipped_purges(reason).await;
         self.change_responses(index, &Purge::All, change).await;
     }
 
     /// Returns whether this member may have cached, or may be fetching, a response for `key`. Another member asks this only when it has
     /// found that response to be outdated. The call therefore also prevents in-flight responses for `key` from being stored.
-    pub fn may_keep(&self, key: &str) -> bool {
+    pub fn may_have_cached(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // Record a purge even if no request is in flight. A request relayed to another member counts as in flight only once its
             // response arrives, and that response must not be stored.
             proxy.note_purge(0, &Purge::Key(key.to_owned()));
             // Check the in-flight requests before the store. A response is stored before its request ends, so this order cannot miss both.
-            if proxy.is_asking_for(key) {
+            if proxy.is_fetching(key) {
                 return true;
             }
         }
-        self.responses.get().is_some_and(|responses| responses.may_hold(key))
+        self.responses.get().is_some_and(|responses| responses.may_contain(key))
     }
 
     /// Handles a request from a member, which may be the local member. Can be called on any runtime. The work continues if the future is
@@ -120,17 +121,17 @@ impl LocalMember {
     /// # Errors
     /// The request cannot be handled, for example because this node is starting. The message is meant for the requesting member.
     #[inline(never)]
-    pub fn answer(&self, call: MemberCall) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
+    pub fn handle_call(&self, call: MemberCall) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
         Box::pin(async move {
             let ledger = self.ledger().ok_or("it is starting")?;
             // Answer ledger calls even before `Artifacts` is open, because members that start together wait for each other's ledgers.
             match call {
-                MemberCall::LedgerStatus => return ledger.answer_status(),
+                MemberCall::LedgerStatus => return ledger.handle_status_call(),
                 MemberCall::LedgerCopy => {
                     return ledger
                         .runtime
                         .clone()
-                        .spawn(async move { ledger.answer_copy().await })
+                        .spawn(async move { ledger.handle_copy_call().await })
                         .await
                         .map_err(|_| STOPPING)?;
                 }
@@ -149,7 +150,7 @@ impl LocalMember {
                         | ProxyCall::RangeSums(_)
                 )
             );
-            let answer_future = async move { keeps.answer(call).await };
+            let answer_future = async move { keeps.handle_call(call).await };
             if runs_inline {
                 return answer_future.await;
             }

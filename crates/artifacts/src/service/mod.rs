@@ -11,16 +11,16 @@ use futures_util::future::BoxFuture;
 use straightway_ledger::{ItemId, Ledger, MirrorId, RepositoryId};
 use straightway_mirrors::ArtifactName;
 
-use straightway_proxy::keep::StoredPart;
+use straightway_proxy::keep::Completeness;
 use straightway_proxy::probe::InventoryError;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{
-    ChangeWatch, Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route,
+    ChangeSnapshot, Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use self::proxy_view::ProxyView;
+use self::proxy_view::ProxyMembership;
 use self::revocations::RevocationRecorder;
 use crate::cluster::ClusterLink;
 use crate::error::KeepError;
@@ -90,7 +90,7 @@ impl Artifacts {
 
     /// Returns the cluster interface for the node's proxy, or `None` on a standalone node.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
-        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.ledger.clone())))
+        Some(Arc::new(ProxyMembership::new(self.keeps.cluster()?.clone(), self.ledger.clone())))
     }
 
     /// Sets whether this member serves kept files while it cannot reach a majority (`--serve-without-majority`).
@@ -104,9 +104,9 @@ impl Artifacts {
     }
 
     /// Connects the artifacts and the proxy. Call it before the proxy gets its routes.
-    pub fn use_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
+    pub fn set_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
         self.keeps.set_proxy(proxy);
-        proxy.use_records(Arc::<Self>::downgrade(self));
+        proxy.set_record_source(Arc::<Self>::downgrade(self));
     }
 
     /// Runs `work` with an [`Inventory`] on a blocking thread. Returns the result, and the members that did not respond.
@@ -203,8 +203,8 @@ impl RecordSource for Artifacts {
         mirror_keys(&self.ledger.read(), routes)
     }
 
-    fn watch_changes(&self) -> Option<ChangeWatch> {
-        let watch = self.ledger.copy.revision.watch();
+    fn watch_changes(&self) -> Option<ChangeSnapshot> {
+        let watch = self.ledger.copy.revision.snapshot();
         (!self.keeps.is_behind()).then_some(watch)
     }
 
@@ -252,7 +252,7 @@ impl RecordSource for Artifacts {
             let mut fallbacks = Vec::new();
             let mut inventory = inventory;
             inventory.prefixes = &prefixes;
-            inventory.each(&name, |artifact| {
+            inventory.for_each_artifact(&name, |artifact| {
                 let Some(version) =
                     artifact.revision.filter(|_| artifact.route.root().as_ref() == Some(&root))
                 else {
@@ -297,7 +297,7 @@ impl RecordSource for Artifacts {
             match timeout(CLIENT_TIMEOUT, self.keeps.contents(urls)).await {
                 Ok(contents) => contents
                     .iter()
-                    .map(|content| content.part == StoredPart::Body || content.is_unknown)
+                    .map(|content| content.part == Completeness::Body || content.is_unknown)
                     .collect(),
                 Err(_) => vec![true; urls.len()],
             }

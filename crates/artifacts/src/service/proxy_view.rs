@@ -1,4 +1,4 @@
-//! [`ProxyView`]: the cluster as the proxy sees it.
+//! [`ProxyMembership`]: the cluster as the proxy sees it.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use straightway_cluster::ClusterError;
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
 
-use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall, Standing};
+use crate::cluster::{ClusterLink, KeeperChoice, LedgerSyncState, MemberAnswer, MemberCall};
 use crate::ledger::SiteLedger;
 
 /// How often a waiting request checks whether the cache has recovered from possibly missed purges.
@@ -18,13 +18,13 @@ const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Adapts a [`ClusterLink`] to the proxy's [`Membership`] trait. Reports the member as unable to serve while its cache may have missed a
 /// purge.
 #[derive(Debug)]
-pub(super) struct ProxyView {
+pub(super) struct ProxyMembership {
     cluster: Arc<dyn ClusterLink>,
     responses: ResponseStore,
     ledger: Arc<SiteLedger>,
 }
 
-impl ProxyView {
+impl ProxyMembership {
     pub(super) fn new(cluster: Arc<dyn ClusterLink>, ledger: Arc<SiteLedger>) -> Self {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
@@ -33,7 +33,7 @@ impl ProxyView {
     /// picks a reachable voter with room by rendezvous hashing. `None` means that the key's ordinary owner should be used.
     fn choose_receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Use ordinary hashing until the cluster has a ledger, because members of the previous release would choose a different voter.
-        if self.ledger.standing() == Standing::Unswitched {
+        if self.ledger.sync_state() == LedgerSyncState::Unswitched {
             return None;
         }
         let slice_len = self.responses.slice_len();
@@ -48,13 +48,13 @@ impl ProxyView {
     }
 }
 
-impl Membership for ProxyView {
+impl Membership for ProxyMembership {
     fn applied(&self) -> u64 {
         self.cluster.applied()
     }
 
     fn may_serve(&self) -> bool {
-        self.cluster.may_serve() && self.responses.doubt().is_none()
+        self.cluster.may_serve() && self.responses.missed_purge_count().is_none()
     }
 
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool> {
@@ -62,7 +62,7 @@ impl Membership for ProxyView {
             return Box::pin(std::future::ready(false));
         }
         let doubt_resolved = async {
-            while self.responses.doubt().is_some() {
+            while self.responses.missed_purge_count().is_some() {
                 tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
             }
         };
@@ -81,7 +81,7 @@ impl Membership for ProxyView {
             return self.cluster.member(receiver).filter(|_| receiver != self.cluster.id());
         }
         if !self.is_lasting(keeper_id) && self.responses.is_kept_anywhere(key) {
-            return self.cluster.keeper(key, KeeperChoice::LastingFirst);
+            return self.cluster.keeper(key, KeeperChoice::VotersFirst);
         }
         keeper
     }

@@ -8,7 +8,7 @@ use straightway_proxy::clock::now_ms;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::cluster::Standing;
+use crate::cluster::LedgerSyncState;
 use crate::ledger::{Requester, SiteLedger};
 
 /// How long a request whose credentials the origin rejected waits for the revocation to be recorded.
@@ -49,13 +49,14 @@ impl RevocationRecorder {
     fn may_reappear(&self, prefix: &str) -> bool {
         let ledger_copy = &self.ledger.copy;
         self.ledger.cluster().is_some()
-            || !ledger_copy.storage.disks.has_been_alone()
+            || !ledger_copy.storage.disks.was_always_single_disk()
                 && ledger_copy.read().is_touched_by(&Purge::Prefix(prefix.into()))
     }
 
     async fn commit(&self, revocations: Vec<ledger::Revocation>) -> bool {
         let permit = self.commit_permits.clone().try_acquire_owned().ok();
-        let Some(permit) = permit.filter(|_| self.ledger.standing() == Standing::Current) else {
+        let Some(permit) = permit.filter(|_| self.ledger.sync_state() == LedgerSyncState::Current)
+        else {
             return false;
         };
         let ledger = self.ledger.clone();

@@ -4,7 +4,7 @@ use straightway_proxy::BucketObject;
 
 use super::error::WarmError;
 use super::listing::WantedResponse;
-use super::requests::{ClientRequest, NodeRequests};
+use super::requests::{ClientRequest, WarmClient};
 use super::retry::RetryState;
 use super::selection::FileSelection;
 
@@ -15,7 +15,7 @@ const MAX_PAGES: usize = 2_000;
 
 /// Lists the bucket objects under `folder` that match `selection`. Returns `None` if the path is not routed to a bucket.
 pub(super) async fn list(
-    requests: NodeRequests<'_>,
+    requests: WarmClient<'_>,
     retries: &RetryState,
     folder: &str,
     selection: &FileSelection,

@@ -68,7 +68,7 @@ pub(super) async fn list(
             (Err(_), Some(document)) => document.json()?,
             (by_digest, _) => by_digest?.json()?,
         };
-        if !manifest.is_known() {
+        if !manifest.has_manifest_fields() {
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
         if let Some(children) = &manifest.manifests {
@@ -144,7 +144,9 @@ async fn find_attachments(
             let request = lister.build_get(format!("{repository}/manifests/{}", part.digest));
             let fetched_manifest = lister.fetch_optional::<ImageManifest>(request).await?;
             referrers.extend(
-                fetched_manifest.filter(|(manifest, _)| manifest.is_known()).map(|_| part.digest),
+                fetched_manifest
+                    .filter(|(manifest, _)| manifest.has_manifest_fields())
+                    .map(|_| part.digest),
             );
         }
         has_referrers_api = true;
@@ -155,7 +157,7 @@ async fn find_attachments(
         let fetched_manifest = lister.fetch_optional::<ImageManifest>(request).await?;
         tagged_digests.extend(
             fetched_manifest
-                .filter(|(manifest, _)| manifest.is_known())
+                .filter(|(manifest, _)| manifest.has_manifest_fields())
                 .map(|(_, document)| sha256(&document.bytes)),
         );
     }

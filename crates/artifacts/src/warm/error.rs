@@ -10,13 +10,13 @@ use thiserror::Error;
 pub enum WarmError {
     /// The node cannot be reached.
     #[error(transparent)]
-    NoNode(Box<dyn Error + Send + Sync>),
+    NodeUnreachable(Box<dyn Error + Send + Sync>),
     /// The run was interrupted by a signal or by node shutdown.
     #[error("the warming was stopped before its end; repeat it to fetch the rest")]
     Stopped,
     /// The response ended before it was complete.
     #[error("{path} was not received whole")]
-    Broken {
+    IncompleteResponse {
         /// The path of the request.
         path: String,
         /// The cause.
@@ -48,21 +48,21 @@ pub enum WarmError {
     NotInIndex(String),
     /// The files to warm do not fit into the cache.
     #[error("{0}")]
-    NoRoom(String),
+    NoSpace(String),
     /// The node rejected the request to keep a target as invalid, for example because no route caches the target.
     #[error("{0}")]
     NotKeepable(String),
     /// The admin listener cannot be reached.
     #[error("--keep needs the node's admin listener; name it with --admin-url")]
-    NoAdmin(#[source] Box<dyn Error + Send + Sync>),
+    AdminUnreachable(#[source] Box<dyn Error + Send + Sync>),
     /// A request to create, release or list keeps has failed.
     #[error("the node has not confirmed the change of its keeps")]
-    Keeps(#[source] Box<dyn Error + Send + Sync>),
+    KeepRequestFailed(#[source] Box<dyn Error + Send + Sync>),
 }
 
 impl WarmError {
     pub(super) fn unusable(path: &str, why: impl Into<String>) -> Self {
-        Self::Unusable { path: shown(path), why: why.into() }
+        Self::Unusable { path: display_path(path), why: why.into() }
     }
 
     /// Whether the upstream service reports the resource as missing or inaccessible (401, 403 or 404).
@@ -77,11 +77,11 @@ impl WarmError {
 
     /// Whether no further request can succeed, for any target.
     pub(super) fn is_fatal(&self) -> bool {
-        matches!(self, Self::NoNode(_) | Self::Stopped)
+        matches!(self, Self::NodeUnreachable(_) | Self::Stopped)
     }
 }
 
 /// Returns a path or URL for display, without its query, which may contain a signature.
-pub fn shown(path: &str) -> String {
+pub fn display_path(path: &str) -> String {
     path.split('?').next().unwrap_or_default().to_owned()
 }

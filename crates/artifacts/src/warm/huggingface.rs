@@ -40,7 +40,7 @@ pub(super) async fn list(
     name: &ArtifactName,
     selection: &FileSelection,
 ) -> Result<String, WarmError> {
-    let repository = HubRepository::named(&name.repository);
+    let repository = HubRepository::from_name(&name.repository);
     let mirror_path = lister.mirror_path;
     let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
     let revision = encoded_path(revision).replace('/', "%2F");

@@ -4,11 +4,11 @@ use futures_util::future::BoxFuture;
 
 use super::error::WarmError;
 use crate::error::KeepError;
-use crate::keep::messages::{KeepList, KeepRequest, LeaseAnswer, LeaseRequest};
+use crate::keep::messages::{KeepList, KeepRequest, LeaseRequest, LeaseResponse};
 
 /// How long `warm` protects the files from eviction, as given by `--keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeepTime {
+pub enum KeepDuration {
     /// Stop keeping the files.
     Release,
     /// Keep the files for this many milliseconds from now.
@@ -18,32 +18,32 @@ pub enum KeepTime {
 }
 
 /// A future that resolves to the keeps that a [`Keeper`] call created, released or listed.
-pub type KeepAnswer<'a> = BoxFuture<'a, Result<KeepList, WarmError>>;
+pub type KeepListFuture<'a> = BoxFuture<'a, Result<KeepList, WarmError>>;
 
 /// Creates, releases and lists the keeps (named sets of files protected from eviction) of one node.
 pub trait Keeper: Send + Sync {
     /// Creates all keeps in `request` atomically.
-    fn make(&self, request: KeepRequest) -> KeepAnswer<'_>;
+    fn make(&self, request: KeepRequest) -> KeepListFuture<'_>;
 
     /// Releases the keeps of `name`. If `lock` is a lock file's digest, releases only the keeps created for that lock file.
-    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a>;
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a>;
 
     /// Starts or renews a lease, which protects files from eviction while `warm` is running.
-    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>>;
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>>;
 
     /// Releases a lease on a best-effort basis. Errors are ignored.
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()>;
 
     /// Lists all keeps.
-    fn all(&self) -> KeepAnswer<'_>;
+    fn all(&self) -> KeepListFuture<'_>;
 }
 
 impl From<KeepError> for WarmError {
     fn from(error: KeepError) -> Self {
         match error {
-            KeepError::NoRoom(reason) => Self::NoRoom(reason),
+            KeepError::NoSpace(reason) => Self::NoSpace(reason),
             KeepError::Invalid(reason) => Self::NotKeepable(reason),
-            error => Self::Keeps(error.into()),
+            error => Self::KeepRequestFailed(error.into()),
         }
     }
 }

@@ -5,7 +5,7 @@ use straightway_mirrors::Digest;
 
 use super::error::WarmError;
 use super::platform::Platform;
-use super::requests::{ClientRequest, NodeRequests, ResponseReceipt};
+use super::requests::{ClientRequest, ResponseSummary, WarmClient};
 use super::retry::RetryState;
 use super::selection::FileSelection;
 use crate::lock::WheelGap;
@@ -51,7 +51,7 @@ pub(super) struct WantedResponse {
     /// The digests that the lock file allows for this file. Empty if any content is accepted.
     pub(super) allowed_digests: Vec<Digest>,
     /// The results of fetching the request and its `alias`. Empty until both responses have been received.
-    pub(super) receipts: Vec<ResponseReceipt>,
+    pub(super) receipts: Vec<ResponseSummary>,
 }
 
 /// A downloaded metadata document, such as a file listing or an image manifest.
@@ -64,7 +64,7 @@ pub(super) struct FetchedDocument {
 
 /// Queries a mirror to find the responses that must be cached for one `warm` target.
 pub(super) struct TargetLister<'a> {
-    pub(super) requests: NodeRequests<'a>,
+    pub(super) requests: WarmClient<'a>,
     pub(super) retries: &'a RetryState,
     pub(super) options: &'a WarmOptions,
     /// The path of the mirror, which ends with a slash.
@@ -139,7 +139,7 @@ impl TargetLister<'_> {
     async fn fetch_once(
         &self,
         request: &ClientRequest,
-    ) -> Result<(ResponseReceipt, FetchedDocument), WarmError> {
+    ) -> Result<(ResponseSummary, FetchedDocument), WarmError> {
         let mut bytes = Vec::new();
         let append_chunk = |chunk: &[u8]| {
             if bytes.len() + chunk.len() > MAX_DOCUMENT_BYTES {
@@ -166,7 +166,7 @@ impl TargetLister<'_> {
                 let parsed_document = document.json().ok().map(|json| (json, document));
                 self.wanted_responses.pop_if(|response| {
                     parsed_document.is_none()
-                        || !response.receipts.iter().all(ResponseReceipt::is_reported_stored)
+                        || !response.receipts.iter().all(ResponseSummary::is_reported_stored)
                 });
                 return Ok(parsed_document);
             }

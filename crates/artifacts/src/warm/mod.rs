@@ -1,7 +1,7 @@
 //! Prefetches files, models, images and packages into a node's cache.
 //!
 //! It sends the same requests as the real clients, over a [`Transport`]: HTTP for the command, or in-process calls when a node warms
-//! itself. [`Warming`] runs the steps.
+//! itself. [`WarmRun`] runs the steps.
 mod bucket;
 mod docker;
 mod error;
@@ -21,12 +21,15 @@ mod target;
 mod transport;
 mod warming;
 
-pub use self::error::{WarmError, shown};
-pub use self::keeper::{KeepAnswer, KeepTime, Keeper};
+pub use self::error::{WarmError, display_path};
+pub use self::keeper::{KeepDuration, KeepListFuture, Keeper};
 pub use self::listing::WarmOptions;
 pub use self::platform::Platform;
 pub use self::selection::{FilePattern, FileSelection};
 pub use self::summary::WarmSummary;
-pub use self::target::{WarmTarget, encoded};
-pub use self::transport::{LIST_FROM, MIRROR_PATH, NodeReply, TRANSIENT, Transport, WHERE_IS};
-pub use self::warming::{WarmObserver, Warming};
+pub use self::target::{WarmTarget, encode_request_target};
+pub use self::transport::{
+    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, TRANSIENT_HEADER,
+    Transport,
+};
+pub use self::warming::{WarmObserver, WarmRun};

@@ -8,7 +8,7 @@ use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
 use super::locked::url_to_node_path;
 use super::requests::ClientRequest;
-use super::target::encoded;
+use super::target::encode_request_target;
 use crate::lock::LockedPackage;
 
 /// The `Accept` header for npm's abbreviated package metadata. When offline, the mirror also serves this form to clients that request the
@@ -47,7 +47,7 @@ pub(super) async fn list(
     let path = format!(
         "{}{}",
         other_mirror.as_deref().unwrap_or(lister.mirror_path),
-        encoded(&name.repository).replace('/', "%2f")
+        encode_request_target(&name.repository).replace('/', "%2f")
     );
     if other_mirror.is_some() {
         lister.mirror_path = "/";

@@ -2,9 +2,9 @@
 use std::collections::{BTreeSet, HashSet};
 use std::str::FromStr;
 
-use straightway_mirrors::{ImagePart, ImagePlatform};
+use straightway_mirrors::{ImageDescriptor, ImagePlatform};
 
-use crate::lock::{Machine, PythonVersion};
+use crate::lock::{PythonVersion, TargetMachine};
 
 /// A value of `--platform`. An empty `os` stands for all platforms.
 #[derive(Debug, Clone, Default)]
@@ -29,14 +29,17 @@ impl FromStr for Platform {
 
 impl Platform {
     /// Returns every combination of `platforms` and `pythons`. The defaults are Linux on the local architecture, and any Python version.
-    pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
+    pub fn machines(
+        platforms: &[Self],
+        pythons: &[PythonVersion],
+    ) -> Result<Vec<TargetMachine>, String> {
         let default = platforms.is_empty().then(Self::host);
         let mut machines = Vec::new();
         for platform in platforms.iter().chain(&default) {
             for python in
                 pythons.iter().copied().map(Some).chain(pythons.is_empty().then_some(None))
             {
-                machines.push(Machine::new(
+                machines.push(TargetMachine::new(
                     &platform.0.os,
                     &platform.0.architecture,
                     platform.libc(),
@@ -89,10 +92,10 @@ impl Platform {
 /// Selects the manifests for `platforms` from an image index, and returns their digests. Includes their attestations, which docker also
 /// pulls. Fails if a platform has no image.
 pub(super) fn choose_manifests(
-    manifests: &[ImagePart],
+    manifests: &[ImageDescriptor],
     platforms: &[Platform],
 ) -> Result<Vec<String>, String> {
-    let matches_platform = |part: &ImagePart, requested: &Platform| {
+    let matches_platform = |part: &ImageDescriptor, requested: &Platform| {
         part.platform.as_ref().is_none_or(|offered| requested.includes(offered))
     };
     if let Some(Platform(missing_platform)) = platforms
@@ -113,7 +116,7 @@ pub(super) fn choose_manifests(
     let images: HashSet<_> = images.map(|part| &*part.digest).collect();
     let selected_manifests = manifests.iter().filter(|part| {
         images.contains(&*part.digest)
-            || part.attested().is_some_and(|image| images.contains(image))
+            || part.attested_digest().is_some_and(|image| images.contains(image))
     });
     Ok(selected_manifests.map(|part| part.digest.clone()).collect())
 }
@@ -129,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_platform_brings_its_manifests_and_their_attestations() {
-        let listed: Vec<ImagePart> = serde_json::from_value(serde_json::json!([
+        let listed: Vec<ImageDescriptor> = serde_json::from_value(serde_json::json!([
             { "digest": "a", "platform": { "os": "linux", "architecture": "amd64" } },
             { "digest": "6", "platform": { "os": "linux", "architecture": "arm", "variant": "v6" } },
             { "digest": "7", "platform": { "os": "linux", "architecture": "arm", "variant": "v7" } },

@@ -1,6 +1,6 @@
 //! Reproduces the requests with which pip and uv install one release of a Python project.
 use pep440_rs::Version;
-use straightway_mirrors::{ArtifactName, Place, ProjectFile};
+use straightway_mirrors::{ArtifactName, ProjectFile, UpstreamLocation};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
@@ -72,8 +72,8 @@ async fn list_from_index(
     let request = lister.build_get(format!("{index}{}/", name.repository));
     let page =
         lister.fetch_document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
-    let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
-        let place = Place { host: None, path: file.name.clone(), query: None };
+    let files = ProjectFile::parse_page(&page.bytes).into_iter().filter_map(|file| {
+        let place = UpstreamLocation { host: None, path: file.name.clone(), query: None };
         let version = name.kind.subject(&place)?.version?;
         Some(ReleaseFile { parsed_version: version.parse().ok(), version, file })
     });
@@ -140,7 +140,7 @@ fn select_locked_release(
         };
         let offered_files: Vec<_> =
             release_files().map(|entry| (&*entry.file.name, entry.file.digest.as_ref())).collect();
-        match package.choose(&offered_files) {
+        match package.select_files(&offered_files) {
             Err(reason) => error = unusable(reason),
             Ok(needed_flags) => {
                 let selected_files: Vec<_> = release_files()

@@ -10,13 +10,17 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_caching::{CACHE_STATUS, resolve_reference};
 use straightway_mirrors::Preset;
-use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse, QUESTION, WITH_SIZES};
-use straightway_proxy::extent::is_part;
-use straightway_proxy::{BucketPage, FOR_ANY_HOST, Reason, WARMING};
+use straightway_proxy::explain::{
+    CHECK_COMMAND, CheckReport, CheckedResponse, EXPLAIN_HEADER, WITH_SIZES_HEADER,
+};
+use straightway_proxy::extent::is_partial;
+use straightway_proxy::{BucketPage, Reason, WARM_FOR_ANY_HOST, WARM_HEADER};
 
-use super::error::{WarmError, shown};
+use super::error::{WarmError, display_path};
 use super::retry::retry_after;
-use super::transport::{LIST_FROM, MIRROR_PATH, NodeReply, Transport, WHERE_IS};
+use super::transport::{
+    BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply, Transport,
+};
 
 /// Maximum number of bytes read from an error response or a cache check report.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -52,7 +56,7 @@ pub(super) enum CacheOutcome {
 
 /// A summary of a completely received response.
 #[derive(Debug, Clone)]
-pub(super) struct ResponseReceipt {
+pub(super) struct ResponseSummary {
     /// The final request, after following any redirects.
     pub(super) request: ClientRequest,
     pub(super) outcome: CacheOutcome,
@@ -69,7 +73,7 @@ pub(super) struct OpenResponse {
 
 /// Sends the requests of `warm` to one node.
 #[derive(Clone, Copy)]
-pub(super) struct NodeRequests<'a>(pub(super) &'a dyn Transport);
+pub(super) struct WarmClient<'a>(pub(super) &'a dyn Transport);
 
 impl ClientRequest {
     pub(super) fn get(path: String, login: Option<&HeaderValue>) -> Self {
@@ -85,15 +89,15 @@ impl ClientRequest {
     fn headers(&self) -> HeaderMap {
         let mut headers =
             HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(USER_AGENT_VALUE))]);
-        let warming_value = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
-        headers.insert(WARMING, HeaderValue::from_static(warming_value));
+        let warming_value = if self.is_for_any_host { WARM_FOR_ANY_HOST } else { "?1" };
+        headers.insert(WARM_HEADER, HeaderValue::from_static(warming_value));
         headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
         headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
         headers
     }
 }
 
-impl ResponseReceipt {
+impl ResponseSummary {
     /// Whether the `Cache-Status` header reported the response as cached or being cached.
     pub(super) fn is_reported_stored(&self) -> bool {
         !matches!(self.outcome, CacheOutcome::NotStored(_))
@@ -121,7 +125,7 @@ impl OpenResponse {
     pub(super) async fn read(
         self,
         mut on_chunk: impl FnMut(&[u8]) -> Result<(), WarmError>,
-    ) -> Result<(ResponseReceipt, HeaderMap), WarmError> {
+    ) -> Result<(ResponseSummary, HeaderMap), WarmError> {
         let (head, mut body) = self.reply.into_parts();
         let mut body_len = 0;
         while let Some(chunk) = body.next().await.transpose()? {
@@ -130,11 +134,11 @@ impl OpenResponse {
         }
         let outcome = parse_cache_outcome(&head.headers);
         let etag = header_str(&head.headers, ETAG).map(Into::into);
-        Ok((ResponseReceipt { request: self.request, outcome, body_len, etag }, head.headers))
+        Ok((ResponseSummary { request: self.request, outcome, body_len, etag }, head.headers))
     }
 }
 
-impl NodeRequests<'_> {
+impl WarmClient<'_> {
     /// Sends a request and follows redirects within the node. Fails unless the final response is successful.
     pub(super) async fn open(
         self,
@@ -144,7 +148,7 @@ impl NodeRequests<'_> {
         let mut request = initial_request.clone();
         for _ in 0..=MAX_REDIRECTS {
             let reply = self.send(request.method.clone(), &request.path, request.headers()).await?;
-            if is_part(reply.status(), reply.headers()) {
+            if is_partial(reply.status(), reply.headers()) {
                 let reason =
                     "is answered with a part of the file; check how the origin handles ranges";
                 return Err(WarmError::unusable(path, reason));
@@ -186,9 +190,9 @@ impl NodeRequests<'_> {
     ) -> Result<Option<CheckReport>, WarmError> {
         let path = &request.path;
         let mut headers = request.headers();
-        headers.insert(QUESTION.0, HeaderValue::from_static(CHECK));
+        headers.insert(EXPLAIN_HEADER.0, HeaderValue::from_static(CHECK_COMMAND));
         if with_sizes {
-            headers.insert(WITH_SIZES, HeaderValue::from_static("?1"));
+            headers.insert(WITH_SIZES_HEADER, HeaderValue::from_static("?1"));
         }
         let reply = self.send(Method::OPTIONS, path, headers).await?;
         match reply.status() {
@@ -215,9 +219,9 @@ impl NodeRequests<'_> {
         let page_token = page_token.unwrap_or_default();
         let mut headers = HeaderMap::new();
         let header_value =
-            format!("{LIST_FROM}{}", utf8_percent_encode(page_token, NON_ALPHANUMERIC));
+            format!("{BUCKET_QUERY_PREFIX}{}", utf8_percent_encode(page_token, NON_ALPHANUMERIC));
         if let Ok(header_value) = header_value.try_into() {
-            headers.insert(QUESTION.0, header_value);
+            headers.insert(EXPLAIN_HEADER.0, header_value);
         }
         let reply = self.send(Method::OPTIONS, folder, headers).await?;
         match reply.status() {
@@ -235,11 +239,11 @@ impl NodeRequests<'_> {
     pub(super) async fn mirror_path(self, kind: &dyn Preset) -> Result<String, WarmError> {
         let preset_info = kind.about();
         let mut headers = HeaderMap::new();
-        if let Ok(header_value) = format!("{WHERE_IS}{}", preset_info.name).try_into() {
-            headers.insert(QUESTION.0, header_value);
+        if let Ok(header_value) = format!("{MIRROR_QUERY_PREFIX}{}", preset_info.name).try_into() {
+            headers.insert(EXPLAIN_HEADER.0, header_value);
         }
         let reply = self.send(Method::OPTIONS, preset_info.path, headers).await?;
-        Ok(header_str(reply.headers(), MIRROR_PATH).unwrap_or(preset_info.path).to_owned())
+        Ok(header_str(reply.headers(), MIRROR_PATH_HEADER).unwrap_or(preset_info.path).to_owned())
     }
 
     /// Resolves `link` against `path`. Returns `None` if the link points outside the node.
@@ -316,7 +320,7 @@ async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) ->
         message if status.is_client_error() => format!("{message}; {advice}"),
         message => message.to_owned(),
     };
-    WarmError::Refused { path: shown(path), status, detail, retry_after }
+    WarmError::Refused { path: display_path(path), status, detail, retry_after }
 }
 
 /// Reads the cache outcome from `Cache-Status`. Each cluster member that handled the response adds an entry, and the last of these entries

@@ -7,7 +7,7 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::CACHE_STATUS;
 
 use super::error::WarmError;
-use super::transport::TRANSIENT;
+use super::transport::TRANSIENT_HEADER;
 
 /// The backoff before each retry, in milliseconds. Up to 25% of random jitter is added, so that concurrent requests do not retry in
 /// lockstep.
@@ -47,7 +47,7 @@ impl RetryState {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
             // Retry a truncated body only once. A digest mismatch also truncates the body, and each attempt would then download the whole
             // file again.
-            Some(WarmError::Broken { .. }) if retry_count == 0 => Duration::ZERO,
+            Some(WarmError::IncompleteResponse { .. }) if retry_count == 0 => Duration::ZERO,
             Some(_) => return None,
             None => {
                 self.exhausted_requests.store(0, Relaxed);
@@ -79,7 +79,7 @@ pub(super) fn retry_after(
         // Retry only an upstream 429, which has a `Cache-Status` header. `send` has already retried any 429 from the node's own rate limit.
         429 => headers.contains_key(CACHE_STATUS),
         408 | 503 => true,
-        500 | 502 | 504 | 520..=524 => !is_node_error || headers.contains_key(TRANSIENT),
+        500 | 502 | 504 | 520..=524 => !is_node_error || headers.contains_key(TRANSIENT_HEADER),
         _ => false,
     };
     let requested_delay =

@@ -1,23 +1,23 @@
-//! [`CacheRooms`]: checks that files fit into the node or cluster, and builds the error message if they do not.
+//! [`SiteCapacity`]: checks that files fit into the node or cluster, and builds the error message if they do not.
 use std::collections::HashMap;
 
-use straightway_proxy::explain::{CacheRoom, CheckReport};
-use straightway_proxy::{Reason, size_to_hold};
+use straightway_proxy::explain::{CacheSpace, CheckReport};
+use straightway_proxy::{Reason, recommended_cache_size};
 
 use super::error::WarmError;
 use crate::units::human_bytes;
 
 /// The cache capacity of the node or cluster, as reported by the node during `warm`.
 #[derive(Debug, Default)]
-pub(super) struct CacheRooms {
-    caches: HashMap<Option<String>, CacheRoom>,
+pub(super) struct SiteCapacity {
+    caches: HashMap<Option<String>, CacheSpace>,
     /// The cache capacity in bytes of each live member. Empty while any member's capacity is unknown.
     capacities: Vec<u64>,
     /// The number of cluster members, or 0 for a standalone node.
     member_count: u64,
 }
 
-impl CacheRooms {
+impl SiteCapacity {
     pub(super) fn update(&mut self, report: &CheckReport) {
         self.member_count = report.members;
         self.caches.extend(report.caches.iter().map(|cache| (cache.member.clone(), cache.clone())));
@@ -49,7 +49,7 @@ impl CacheRooms {
         let subject = if self.member_count > 1 { "cluster" } else { "cache" };
         let kept_note = (other_kept_bytes > 0)
             .then(|| format!(", of which {} are kept", human_bytes(other_kept_bytes)));
-        Err(WarmError::NoRoom(format!(
+        Err(WarmError::NoSpace(format!(
             "the files take {}, but the {subject} has room for {}{}{}; {} would hold them",
             human_bytes(bytes),
             human_bytes(capacity),
@@ -124,7 +124,7 @@ impl CacheRooms {
             // the cache.
             Some(Reason::TooLarge) => format!(
                 "it is too large; --size {} would hold it, unless --max-object is set",
-                size_to_hold(len.saturating_mul(2).max(self.largest_capacity())),
+                recommended_cache_size(len.saturating_mul(2).max(self.largest_capacity())),
             ),
             Some(reason) => format!("{}; straightway explain says more", reason.name()),
         }
@@ -165,7 +165,7 @@ impl CacheRooms {
 
     /// Suggests a `--size` flag with which each cache could hold `bytes`.
     fn suggest_size_of_each(&self, bytes: u64) -> String {
-        let size = size_to_hold(bytes);
+        let size = recommended_cache_size(bytes);
         format!("--size {size}{}", if self.member_count > 1 { " on each member" } else { "" })
     }
 }
@@ -177,10 +177,10 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     /// Three members, of which the asked one has room for 1 GiB. Only the first report has sizes.
-    fn rooms(sizes: &[u64]) -> CacheRooms {
-        let mut rooms = CacheRooms::default();
+    fn rooms(sizes: &[u64]) -> SiteCapacity {
+        let mut rooms = SiteCapacity::default();
         for sizes in [sizes.to_vec(), Vec::new()] {
-            let caches = vec![CacheRoom { bytes: GIB, ..CacheRoom::default() }];
+            let caches = vec![CacheSpace { bytes: GIB, ..CacheSpace::default() }];
             rooms.update(&CheckReport { caches, sizes, members: 3, ..CheckReport::default() });
         }
         rooms

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use httpdate::fmt_http_date;
 use serde::Serialize;
 
-use super::error::shown;
+use super::error::display_path;
 use crate::keep::messages::KeepSummary;
 use crate::units::human_bytes;
 
@@ -49,13 +49,17 @@ impl WarmSummary {
             let expiry = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));
             let until_text =
                 keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(expiry(ms))));
-            format!("{} is kept {}", shown(&keep.name), until_text.as_deref().unwrap_or("forever"))
+            format!(
+                "{} is kept {}",
+                display_path(&keep.name),
+                until_text.as_deref().unwrap_or("forever")
+            )
         });
         let released_lines = self.released.iter().flatten().map(|keep| {
             let is_still_kept = self.still_kept.contains(&keep.name);
             let result =
                 if is_still_kept { "has one hold less, and stays kept" } else { "is released" };
-            format!("{} {result}", shown(&keep.name))
+            format!("{} {result}", display_path(&keep.name))
         });
         kept_lines.chain(released_lines)
     }

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::{ArtifactName, NameError};
 
-use super::error::shown;
+use super::error::display_path;
 use super::transport::Transport;
 use crate::lock::LockedPackage;
 
@@ -33,7 +33,7 @@ impl WarmTarget {
     pub fn read(text: &str, node: &dyn Transport) -> Result<Self, String> {
         let scheme = text.split_once(':').unwrap_or_default().0.to_ascii_lowercase();
         if text.starts_with('/') {
-            return Ok(Self::Path(encoded(text)));
+            return Ok(Self::Path(encode_request_target(text)));
         } else if matches!(&*scheme, "http" | "https") {
             return url_to_node_path(text, node).map(Self::Path);
         }
@@ -44,7 +44,9 @@ impl WarmTarget {
             Err(error) if error != NameError::NoKind => Err(error.to_string()),
             Ok((None, _)) | Err(_) => Err(format!(
                 "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE",
-                shown(text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)),
+                display_path(
+                    text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)
+                ),
             )),
         }
     }
@@ -75,7 +77,7 @@ impl WarmTarget {
 impl fmt::Display for WarmTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Path(path) => f.write_str(&shown(path)),
+            Self::Path(path) => f.write_str(&display_path(path)),
             Self::Locked(package) => package.name.fmt(f),
             Self::Model(name) | Self::Image(name) | Self::Package(name) => name.fmt(f),
         }
@@ -83,20 +85,21 @@ impl fmt::Display for WarmTarget {
 }
 
 /// Percent-encodes a user-supplied path or URL for use in a request, and drops any fragment.
-pub fn encoded(text: &str) -> String {
+pub fn encode_request_target(text: &str) -> String {
     utf8_percent_encode(text.split('#').next().unwrap_or_default(), URL_ENCODE_SET).to_string()
 }
 
 /// Parses the URL `text`, and returns its path and query. Fails if the URL contains credentials or does not point to the node.
 fn url_to_node_path(text: &str, node: &dyn Transport) -> Result<String, String> {
-    let url: Uri = encoded(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
+    let url: Uri =
+        encode_request_target(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
     if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
         return Err("a URL holds a user name or password; leave it out".into());
     }
     node.path_of(&url).ok_or_else(|| {
         format!(
             "{} is not at the node, and warm asks no other server; write the path under which the node serves it, or name the node with --url",
-            shown(text),
+            display_path(text),
         )
     })
 }

@@ -1,4 +1,4 @@
-//! [`Warming`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
+//! [`WarmRun`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
 mod confirm;
 mod item;
 mod keeping;
@@ -21,9 +21,9 @@ use self::keeping::KeepLease;
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse, WarmOptions};
 use super::locked::HashCheck;
-use super::requests::{CacheOutcome, ClientRequest, NodeRequests, ResponseReceipt};
+use super::requests::{CacheOutcome, ClientRequest, ResponseSummary, WarmClient};
 use super::retry::RetryState;
-use super::room::CacheRooms;
+use super::room::SiteCapacity;
 use super::selection::FileSelection;
 use super::summary::WarmSummary;
 use super::target::WarmTarget;
@@ -37,7 +37,7 @@ use crate::needs::ModelDependency;
 /// after its eviction.
 const MAX_ROUNDS: usize = 4;
 
-/// Receives the progress, failures and warnings of a [`Warming`].
+/// Receives the progress, failures and warnings of a [`WarmRun`].
 pub trait WarmObserver: Sync {
     /// Called before each round of downloads. The first round fetches all files, and later rounds refetch evicted files. `bytes` is the
     /// round's total size, if known.
@@ -55,14 +55,14 @@ pub trait WarmObserver: Sync {
 
 /// One run of the `warm` command. An error returned by a method aborts the run. The failure of a single target is only reported to the
 /// observer.
-pub struct Warming<'a> {
-    requests: NodeRequests<'a>,
+pub struct WarmRun<'a> {
+    requests: WarmClient<'a>,
     retries: RetryState,
     options: &'a WarmOptions,
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
     items: Vec<WarmItem>,
-    capacity: CacheRooms,
+    capacity: SiteCapacity,
     created_keeps: Option<Vec<KeepSummary>>,
     released_keeps: Option<Vec<KeepSummary>>,
     still_kept: Vec<String>,
@@ -80,7 +80,7 @@ struct TargetState {
     is_abandoned: AtomicBool,
 }
 
-impl<'a> Warming<'a> {
+impl<'a> WarmRun<'a> {
     /// Creates a run for `targets`, ignoring duplicates. Sends no requests.
     pub fn new(
         node: &'a dyn Transport,
@@ -96,13 +96,13 @@ impl<'a> Warming<'a> {
             artifact => seen.insert(artifact.to_string()),
         });
         Self {
-            requests: NodeRequests(node),
+            requests: WarmClient(node),
             retries: RetryState::default(),
             options,
             observer,
             targets: targets.map(TargetState::new).collect(),
             items: Vec::new(),
-            capacity: CacheRooms::default(),
+            capacity: SiteCapacity::default(),
             created_keeps: None,
             released_keeps: None,
             still_kept: Vec::new(),
@@ -139,12 +139,12 @@ impl<'a> Warming<'a> {
                 self.fail(&item.targets, &error, true);
             }
         }
-        if self.check_room().is_err() && self.capacity.kept_bytes() > 0 {
+        if self.check_capacity().is_err() && self.capacity.kept_bytes() > 0 {
             // A file may already be kept under another URL. A `HEAD` request tells the node the file's digest, so that it can detect this.
             self.fetch_sizes(|item| item.response.digest.is_some() && !item.is_stored).await?;
             self.query_cache().await?;
         }
-        self.check_room()
+        self.check_capacity()
     }
 
     /// Fetches all files, and then refetches any that are missing from the cache, for as long as each round makes progress.
@@ -162,7 +162,7 @@ impl<'a> Warming<'a> {
             let remaining = (self.bytes_of(&pending_items), pending_items.len());
             if pending_items.is_empty()
                 || remaining >= previous_remaining
-                || self.check_room().is_err()
+                || self.check_capacity().is_err()
             {
                 break;
             }
@@ -202,7 +202,7 @@ impl<'a> Warming<'a> {
 
     /// Builds the request that tells the node which models were warmed partially, with `--include` or `--exclude`. Returns `None` if there
     /// are no such models.
-    pub fn choice(&self) -> Option<ChoiceRequest> {
+    pub fn choice_request(&self) -> Option<ChoiceRequest> {
         let models = self.targets.iter().filter(|state| {
             state.is_explicit
                 && matches!(state.target, WarmTarget::Model(_))
@@ -410,7 +410,7 @@ impl<'a> Warming<'a> {
     }
 
     /// Fetches an item through the node, and its alias path if any, so that the node caches them. The bodies are discarded.
-    async fn fetch_item(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
+    async fn fetch_item(&self, item: &WarmItem) -> Result<Vec<ResponseSummary>, WarmError> {
         let WantedResponse { request, alias, is_file, allowed_digests, .. } = &item.response;
         let response = self.requests.open(request).await?;
         self.capacity.check_file_fits(
@@ -432,7 +432,7 @@ impl<'a> Warming<'a> {
         Ok(receipts)
     }
 
-    fn check_room(&self) -> Result<(), WarmError> {
+    fn check_capacity(&self) -> Result<(), WarmError> {
         let [storable_items, kept_items] =
             [self.select_items(WarmItem::may_be_stored), self.select_items(|item| item.is_kept)];
         self.capacity.check_total_fits(self.bytes_of(&storable_items), self.bytes_of(&kept_items))

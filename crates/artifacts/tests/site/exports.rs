@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use straightway_artifacts::commands::ExportRequest;
-use straightway_artifacts::warm::KeepTime;
+use straightway_artifacts::warm::KeepDuration;
 
 use crate::node::commands::Outcome;
 use crate::scenario::{Command, HoldTime, Interruption, Setup, Step, Target};
@@ -16,7 +16,7 @@ fn an_image_to_which_only_its_tag_leads_is_exported() {
     let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a node");
     let machine = &site.machines[0];
     let warming = machine.spawn(|node| async move {
-        node.warm(Target::Tag(Repository::Image), Some(KeepTime::Forever)).await
+        node.warm(Target::Tag(Repository::Image), Some(KeepDuration::Forever)).await
     });
     site.finish(warming).expect("an end").expect("a keep");
     let export = || {

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::json;
-use straightway_artifacts::keep::messages::{LeaseAnswer, LeaseRequest};
+use straightway_artifacts::keep::messages::{LeaseRequest, LeaseResponse};
 use straightway_artifacts::warm::{Keeper as _, WarmError};
 
 use crate::bundles;
@@ -73,7 +73,7 @@ impl Site {
         &self,
         repository: Repository,
         file: &File,
-    ) -> Task<Result<LeaseAnswer, WarmError>> {
+    ) -> Task<Result<LeaseResponse, WarmError>> {
         let wanted = json!({
             "path": repository.at_node(&file.path),
             "digest": format!("sha256:{}", file.digest),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_artifacts::warm::Transport as _;
-use straightway_proxy::explain::{CHECK, CheckReport, QUESTION, WITH_SIZES};
+use straightway_proxy::explain::{CHECK_COMMAND, CheckReport, EXPLAIN_HEADER, WITH_SIZES_HEADER};
 use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::node::machine::Machine;
@@ -49,8 +49,8 @@ fn a_small_member_tells_warm_the_sizes_of_all_members() {
     let site = Site::start(setup).expect("a cluster");
     site.timeline.pass(Duration::from_secs(2));
     let mut fields = HeaderMap::new();
-    fields.insert(QUESTION.0, HeaderValue::from_static(CHECK));
-    fields.insert(WITH_SIZES, HeaderValue::from_static("?1"));
+    fields.insert(EXPLAIN_HEADER.0, HeaderValue::from_static(CHECK_COMMAND));
+    fields.insert(WITH_SIZES_HEADER, HeaderValue::from_static("?1"));
     let checking = site.machines[1].spawn(|node| async move {
         let reply = node.send(Method::OPTIONS, "/v2/team/app/manifests/latest", fields).await;
         let body = reply.expect("a reply").into_body();

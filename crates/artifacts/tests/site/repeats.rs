@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use straightway_artifacts::warm::KeepTime;
+use straightway_artifacts::warm::KeepDuration;
 
 use crate::node::commands::Outcome;
 use crate::node::start::NAME_LIFETIME;
@@ -62,7 +62,7 @@ fn answers_are_remembered_until_the_ledger_changes_or_their_lifetime_ends() {
         assert_eq!(remembered(&site, repository, 2), all, "{repository:?}");
 
         let keeping = site.machines[0].spawn(|node| async move {
-            node.warm(Target::Exact(repository.version(0)), Some(KeepTime::Forever)).await
+            node.warm(Target::Exact(repository.version(0)), Some(KeepDuration::Forever)).await
         });
         site.finish(keeping).expect("an end").expect("a keep");
         assert!(!remembered(&site, repository, 0).contains(&true), "{repository:?}");

@@ -21,7 +21,7 @@ fn verify(site: &Site, version: Version, expected: CheckState) -> VerifyReport {
     let running = site.machines[0].spawn(|node| async move { node.verify(version.name()).await });
     let report = site.finish(running).expect("an end").expect("a report");
     assert_eq!(report.artifacts[0].state, expected, "{version:?}: {report:?}");
-    assert_eq!(report.sound, expected.is_sound());
+    assert_eq!(report.sound, expected.is_intact());
     report
 }
 

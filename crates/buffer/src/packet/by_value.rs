@@ -1,7 +1,7 @@
 //! Access to the thread-local pool with plain `BytesMut` values, which the caller must return explicitly.
 use bytes::BytesMut;
 
-use super::pool::{ThreadBufferPool, allocate, class_of, has_room, recycle, with_local};
+use super::pool::{ThreadBufferPool, allocate, class_of, has_spare_capacity, recycle, with_local};
 
 /// Takes an empty [`BytesMut`] with room for `size` bytes from this thread's pool. Pass it to [`return_buffer`] for reuse; dropping it
 /// frees the memory. [`take_buffer`](crate::packet::take_buffer) is faster, and recycles its buffer on drop.
@@ -21,7 +21,7 @@ pub fn get_buffer(size: usize) -> BytesMut {
     let idle = with_local(|local| {
         let mut boxed = local.take(size)?;
         let buffer = std::mem::take(&mut *boxed);
-        if has_room(&local.empty) {
+        if has_spare_capacity(&local.empty) {
             local.empty.push(boxed);
         }
         Some(buffer)
@@ -37,7 +37,7 @@ pub fn return_buffer(mut buffer: BytesMut) {
     buffer.clear();
     let class = class_of(&mut buffer);
     let kept = with_local(|ThreadBufferPool { idle, empty, stats }| {
-        let stack = idle.get_mut(class?).filter(|stack| has_room(stack))?;
+        let stack = idle.get_mut(class?).filter(|stack| has_spare_capacity(stack))?;
         let mut boxed = empty.pop()?;
         std::mem::swap(&mut *boxed, &mut buffer);
         stack.push(boxed);

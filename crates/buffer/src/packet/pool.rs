@@ -40,13 +40,13 @@ thread_local! {
     /// `END` empties the pool instead.
     static LOCAL: RefCell<ManuallyDrop<ThreadBufferPool>> =
         const { RefCell::new(ManuallyDrop::new(ThreadBufferPool::NEW)) };
-    static END: End = const { End };
+    static END: PoolExitGuard = const { PoolExitGuard };
 }
 
 /// Frees a thread's idle buffers when the thread ends.
-struct End;
+struct PoolExitGuard;
 
-impl Drop for End {
+impl Drop for PoolExitGuard {
     fn drop(&mut self) {
         let emptied = with_local(|local| {
             let stats = local.stats;
@@ -79,7 +79,7 @@ pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
     let class = class_of(&mut boxed);
     let mut boxed = Some(boxed);
     with_local(|ThreadBufferPool { idle, stats, .. }| {
-        let stack = idle.get_mut(class?).filter(|stack| has_room(stack))?;
+        let stack = idle.get_mut(class?).filter(|stack| has_spare_capacity(stack))?;
         stack.push(boxed.take()?);
         stats.returns += 1;
         Some(())
@@ -98,7 +98,7 @@ fn recycle_slow(boxed: Box<BytesMut>, class: Option<usize>) {
         let is_set_up = class.is_some() && local.set_up();
         let ThreadBufferPool { idle, stats, .. } = local;
         let stack = class.filter(|_| is_set_up).and_then(|class| idle.get_mut(class));
-        if let Some(stack) = stack.filter(|stack| has_room(stack)) {
+        if let Some(stack) = stack.filter(|stack| has_spare_capacity(stack)) {
             stack.extend(boxed.take());
             stats.returns += 1;
         } else {
@@ -110,7 +110,7 @@ fn recycle_slow(boxed: Box<BytesMut>, class: Option<usize>) {
 /// Whether the stack can take another buffer without growing. An allocation would slow down the hot
 /// path.
 #[inline]
-pub(crate) fn has_room(stack: &IdleStack) -> bool {
+pub(crate) fn has_spare_capacity(stack: &IdleStack) -> bool {
     stack.len() < PER_CLASS && stack.len() < stack.capacity()
 }
 

@@ -14,14 +14,14 @@ impl RawDiskCache {
     ///
     /// Includes expired and purged objects that are still in the index. Returns `false` if a disk error caused keys to be missed.
     #[doc(hidden)]
-    pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
+    pub fn for_each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
         for_each_key(&self.engine().listing, prefixes, visit)
     }
 
     /// Returns an upper bound on the body length of the object under `key`, in bytes, or `None` if there is no such object. Uses only the
     /// index, so the bound is `u64::MAX` for a body that is stored in several parts.
     #[doc(hidden)]
-    pub fn longest_body(&self, key: &str) -> Option<u64> {
+    pub fn body_len_upper_bound(&self, key: &str) -> Option<u64> {
         let catalog = &self.engine().catalog;
         let location = catalog.index.find(catalog.hash(key))?;
         let is_divided = location.role() == ExtentRole::Divided;
@@ -39,16 +39,16 @@ impl RawDiskCache {
     #[doc(hidden)]
     pub fn was_evicted(&self, key: &str) -> bool {
         let catalog = &self.engine().catalog;
-        catalog.ghosts.has(catalog.hash(key))
+        catalog.ghosts.contains(catalog.hash(key))
     }
 
     /// Starts to prefetch the header that [`Self::inspect`] will need for this key.
     #[doc(hidden)]
-    pub fn expect_inspection(&self, key: &str) {
+    pub fn prefetch_header(&self, key: &str) {
         let catalog = &self.engine().catalog;
         let file = self.engine().disk.device.file();
         if let Some((location, file)) = catalog.index.find(catalog.hash(key)).zip(file) {
-            file.will_need(location.unit() * UNIT_BYTES, BLOCK_BYTES);
+            file.will_need(location.offset_units() * UNIT_BYTES, BLOCK_BYTES);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 use crate::state::keeps::KeepSummary;
-use crate::write::WriteSide;
+use crate::write::WriteContext;
 use crate::write::keeps::KeepRecords;
 
 impl RawDiskCache {
@@ -85,7 +85,7 @@ impl RawDiskCache {
 
     /// Whether any keep lists keys to protect from eviction. A keep may also list no keys, and only store caller data in [`Keep::note`].
     pub(crate) fn protects_objects(&self) -> bool {
-        self.engine().catalog.keep_table().is_some_and(|table| table.last_end_ms() > 0)
+        self.engine().catalog.keep_table().is_some_and(|table| table.latest_expiry_ms() > 0)
     }
 
     /// Maximum number of bytes that can be protected from eviction: three quarters of the space for bodies.
@@ -105,7 +105,9 @@ impl RawDiskCache {
     /// has started.
     async fn with_records<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut KeepRecords, &Arc<WriteSide>) -> Result<T, CacheError> + Send + 'static,
+        work: impl FnOnce(&mut KeepRecords, &Arc<WriteContext>) -> Result<T, CacheError>
+        + Send
+        + 'static,
     ) -> Result<T, CacheError> {
         let mut records = self.engine().keep_records.clone().lock_owned().await;
         let writes = self.engine().writes.clone();

@@ -8,7 +8,7 @@ use crate::meta::ObjectMeta;
 impl RawDiskCache {
     /// Returns the metadata of the object under `key`. Unlike [`Self::stat`], also finds expired objects that still appear in listings.
     #[doc(hidden)]
-    pub async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
+    pub async fn stat_listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
         Ok(self.engine().reads.find_listed(key).await?.map(|description| description.meta.clone()))
     }
 

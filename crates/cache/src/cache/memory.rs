@@ -34,13 +34,13 @@ impl RawDiskCache {
     /// Lowering the limit releases memory at once, except for frames that readers are using. The call may block while it does so.
     pub fn set_memory(&self, mut bytes: u64) {
         if bytes > 0
-            && let Err(error) = self.0.threads.watch_memory(self.engine())
+            && let Err(error) = self.0.threads.start_memory_monitor(self.engine())
         {
             tracing::warn!(%error, "no thread can watch the memory; long bodies pass the page cache");
             bytes = 0;
         }
         let frames = self.engine().disk.frames();
-        frames.budget.set(bytes);
+        frames.budget.set_configured_limit(bytes);
         frames.update_limit();
     }
 
@@ -67,7 +67,7 @@ impl RawDiskCache {
     pub fn memory_stats(&self) -> MemoryStats {
         let frames = self.engine().disk.frames();
         MemoryStats {
-            setting: frames.budget.setting(),
+            setting: frames.budget.configured_limit(),
             limit: frames.limit(),
             resident: frames.resident_bytes(),
             lent: frames.bytes_in_use(),

@@ -196,12 +196,12 @@ impl RawDiskCache {
 
     /// The size of the largest object that the cache could hold, in bytes, ignoring the configured `max_object` limit.
     #[doc(hidden)]
-    pub fn largest_possible(&self) -> u64 {
+    pub fn max_storable_bytes(&self) -> u64 {
         self.0.engine.writes.max_storable_bytes
     }
 
     /// Starts storing a body of at most `limit` bytes. `limit` overrides the configured `max_object`, and is capped at
-    /// [`Self::largest_possible`].
+    /// [`Self::max_storable_bytes`].
     #[doc(hidden)]
     pub async fn writer_up_to(
         &self,
@@ -214,7 +214,7 @@ impl RawDiskCache {
         if self.engine().catalog.rules.has_overdue() {
             Box::pin(overdue::retry_matching(&self.engine().purging, key, &options.tags)).await?;
         }
-        let limit = limit.min(self.largest_possible());
+        let limit = limit.min(self.max_storable_bytes());
         ObjectWriter::new(self.0.engine.writes.clone(), key, len, limit, options)
     }
 
@@ -345,13 +345,13 @@ impl RawDiskCache {
 
     /// Retries failed removals and purges, to make them durable.
     #[doc(hidden)]
-    pub async fn settle_purges(&self) -> Result<(), CacheError> {
+    pub async fn retry_failed_purges(&self) -> Result<(), CacheError> {
         overdue::retry_all(&self.engine().purging).await
     }
 
     /// Whether `key` may have a stored object or an upload in progress. Never waits for the disk.
     #[doc(hidden)]
-    pub fn may_hold(&self, key: &str) -> bool {
+    pub fn may_contain(&self, key: &str) -> bool {
         let catalog = &self.engine().catalog;
         catalog.has_object_or_upload(catalog.hash(key))
     }
@@ -439,7 +439,7 @@ impl RawDiskCache {
     pub fn stats(&self) -> CacheStats {
         let engine = &self.0.engine;
         CacheStats {
-            objects: engine.catalog.index.client_objects(),
+            objects: engine.catalog.index.client_object_count(),
             bytes: engine.catalog.segments.space.lock().map.live_bytes(),
             capacity: self.0.info.capacity,
             ..engine.catalog.counters.snapshot()
@@ -470,7 +470,7 @@ impl RawDiskCache {
     /// # Errors
     /// The system has no memory.
     #[doc(hidden)]
-    pub fn long_buffer(
+    pub fn large_buffer(
         &self,
         remaining: u64,
     ) -> Result<Option<straightway_buffer::PooledBuffer>, straightway_buffer::BufferError> {
@@ -479,7 +479,7 @@ impl RawDiskCache {
 
     /// Returns the two pools of large I/O buffers, so that their statistics can be reported.
     #[doc(hidden)]
-    pub fn long_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
+    pub fn large_buffer_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
         let disk = &self.0.engine.disk;
         [&disk.memory.long, &disk.memory.spare]
     }

@@ -9,11 +9,11 @@ use crate::cache::RawDiskCache;
 use crate::durable::change::ExpectedExtent;
 use crate::engine::Engine;
 use crate::error::CacheError;
-use crate::format::extent::HeaderAnnex;
+use crate::format::extent::HeaderExtras;
 use crate::format::units::CHUNK_BYTES;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
-use crate::state::claim::BodyClaim;
+use crate::state::claim::PartsGuard;
 use crate::write::parts::PartWriter;
 use crate::write::queue::ExtentContent;
 use crate::write::tail::BodyTail;
@@ -73,7 +73,7 @@ impl RawDiskCache {
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
         let content = Box::new(ExtentContent {
             meta,
-            annex: HeaderAnnex { attributes, divided, ..description.annex.clone() },
+            annex: HeaderExtras { attributes, divided, ..description.annex.clone() },
             hash: description.hash,
             generation,
             body,
@@ -107,7 +107,7 @@ impl RawDiskCache {
     /// Opens the object under `key`, including an object retained past its expiry. The call counts as a lookup and affects the eviction
     /// order only if `counts_as_use` is true.
     #[doc(hidden)]
-    pub async fn find_expired(
+    pub async fn find_including_expired(
         &self,
         key: &str,
         counts_as_use: bool,
@@ -118,7 +118,7 @@ impl RawDiskCache {
 
 /// Separates a large body from its header on disk, by copying the body into parts (separately stored pieces). After that, a metadata change
 /// only writes a new header that refers to the same parts.
-async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
+async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<PartsGuard, CacheError> {
     let description = object.description();
     let mut part_writer =
         PartWriter::new(&engine.writes, description.hash, description.generation, Arc::default())?;
@@ -132,7 +132,7 @@ async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, 
         let mut chunk = engine.disk.short_buffer(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
-            return part_writer.finish(BodyTail::Own(chunk)).await;
+            return part_writer.finish(BodyTail::Owned(chunk)).await;
         }
         part_writer.put(chunk.freeze()).await?;
         offset = end;

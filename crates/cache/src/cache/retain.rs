@@ -12,7 +12,7 @@ const MAX_REMOVAL_BATCH: usize = 1024;
 
 /// A predicate that gets an object's key and tags, and returns `true` if the object stays.
 #[doc(hidden)]
-pub type SpareTest = Arc<dyn Fn(&str, &[&str]) -> bool + Send + Sync>;
+pub type RetainPredicate = Arc<dyn Fn(&str, &[&str]) -> bool + Send + Sync>;
 
 impl RawDiskCache {
     /// Durably removes every object for which `is_spared` returns `false`, including objects hidden from listings. Logs the count, with
@@ -21,11 +21,11 @@ impl RawDiskCache {
     /// # Errors
     /// Some of the objects may still be there.
     #[doc(hidden)]
-    pub async fn retain(&self, why: &str, is_spared: SpareTest) -> Result<(), CacheError> {
+    pub async fn retain(&self, why: &str, is_spared: RetainPredicate) -> Result<(), CacheError> {
         self.sync().await?;
         let cache = self.clone();
         let removal_result =
-            tokio::task::spawn_blocking(move || cache.remove_unspared(&is_spared)).await;
+            tokio::task::spawn_blocking(move || cache.remove_unretained(&is_spared)).await;
         let removal_result = removal_result.unwrap_or_else(|error| Err(io::Error::other(error)));
         let (objects, bytes) =
             removal_result.map_err(|source| self.io_error("dropping outdated objects", source))?;
@@ -38,7 +38,7 @@ impl RawDiskCache {
     }
 
     /// Removes every object for which `is_spared` returns `false`. Returns `(objects, bytes)` removed. Blocks.
-    fn remove_unspared(&self, is_spared: &SpareTest) -> io::Result<(u64, u64)> {
+    fn remove_unretained(&self, is_spared: &RetainPredicate) -> io::Result<(u64, u64)> {
         let engine = self.engine();
         let commit = |hashes: &mut Vec<u64>| -> io::Result<()> {
             let removal = |hash| IndexChange::Remove {

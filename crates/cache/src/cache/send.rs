@@ -10,7 +10,7 @@ use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::io::stall;
 use crate::read::Object;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::sys::socket::send_slices;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
@@ -46,7 +46,7 @@ impl std::fmt::Debug for SendOutcome {
 impl RawDiskCache {
     /// Sends `slices` in order, without waiting for the socket or the disk. The write may be short. Pages of the memory-mapped cache file
     /// are sent only after their checksums are verified. Verification needs the object that owns the pages, which must be `object` or have
-    /// been registered by [`Object::lend`].
+    /// been registered by [`Object::register_as_owner`].
     ///
     /// If `read_path` is [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. If `read_path` is
     /// [`ReadPath::Pread`], this method chooses: it sends long runs of cached bytes zero-copy, and records them in the statistics.
@@ -78,7 +78,7 @@ impl RawDiskCache {
         let records_stats =
             read_path == ReadPath::Pread && reads.zero_copy.prefers_sendfile(mapped_range.len);
         let read_path = if records_stats { ReadPath::Sendfile } else { read_path };
-        let range = if read_path == ReadPath::Sendfile && !reads.is_memory_short() {
+        let range = if read_path == ReadPath::Sendfile && !reads.has_memory_pressure() {
             mapped_range
         } else {
             FileRange { len: mapped_range.len.min(SEND_BYTES as u64), ..mapped_range }
@@ -206,7 +206,7 @@ impl RawDiskCache {
     ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
         let first_mapped = self.first_mapped(slices);
         let prefix = slices.iter().take(first_mapped.map_or(0, |(index, _)| index));
-        let transfer = FromDisk {
+        let transfer = DiskSendJob {
             reads: self.engine().reads.clone(),
             object,
             range: first_mapped.map(|(_, range)| range),
@@ -236,7 +236,7 @@ impl RawDiskCache {
     }
 
     /// Returns a verified copy of the bytes in `range`, a file range from [`Self::locate`]. The copy may cover only the start of the range.
-    /// The range must belong to `object`, or to an object registered by [`Object::lend`]. Unlike mapped bytes, the copy does not prevent
+    /// The range must belong to `object`, or to an object registered by [`Object::register_as_owner`]. Unlike mapped bytes, the copy does not prevent
     /// the disk space from being reused.
     #[doc(hidden)]
     pub fn copy_mapped(
@@ -281,7 +281,7 @@ impl RawDiskCache {
 
 /// Sends `slices[..index]`, followed by the first `part.len` bytes of `slices[index]`. May send less.
 fn send_part(
-    reads: &ReadSide,
+    reads: &ReadContext,
     socket: BorrowedFd<'_>,
     slices: &[IoSlice<'_>],
     (index, part): (usize, FileRange),
@@ -312,15 +312,15 @@ fn send_part(
 }
 
 /// Sends a range of the cache file with `sendfile`.
-fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
+fn sendfile(reads: &ReadContext, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
     let file = reads.disk.device.file().ok_or(io::ErrorKind::Unsupported)?;
     let range = reads.joined_maps.resolve(range).ok_or(io::ErrorKind::InvalidInput)?;
     file.sendfile(socket, range)
 }
 
 /// A job for a blocking thread: reads a range of the cache file, verifies it and sends it to a socket.
-struct FromDisk {
-    reads: Arc<ReadSide>,
+struct DiskSendJob {
+    reads: Arc<ReadContext>,
     /// The object expected to contain the file range. Its checksums are needed to verify the range.
     object: Option<Object>,
     range: Option<FileRange>,
@@ -331,7 +331,7 @@ struct FromDisk {
     use_sendfile: bool,
 }
 
-impl FromDisk {
+impl DiskSendJob {
     fn run(self) -> io::Result<usize> {
         let Some(range) = self.range else { return Ok(0) };
         let reads = &self.reads;

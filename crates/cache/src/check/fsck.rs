@@ -104,7 +104,7 @@ pub fn fsck(
         recover(&file, &superblock.layout, superblock.epoch, Some(index_memory), |_| false)
             .map_err(io_error("reading the index"))?;
     let RecoveredState { index, space_map: map, purges, damage, .. } = recovered;
-    let mut checker = Check {
+    let mut checker = FsckChecker {
         file: &file,
         superblock: &superblock,
         rules: &purges.rules,
@@ -118,14 +118,16 @@ pub fn fsck(
     checker.report.regions_used = superblock.layout.regions - map.free_regions();
     let total = index.len();
     let mut entries = Vec::new();
-    (0..index.shards()).for_each(|shard| index.copy_shard(shard, &mut entries));
+    (0..index.shard_count()).for_each(|shard| index.copy_shard(shard, &mut entries));
     // Check the parts of large bodies first, because an object is intact only if all its parts are. Within each group, follow file order so
     // that the disk can read ahead.
-    entries.sort_unstable_by_key(|(_, location)| (!location.is_internal(), location.unit()));
+    entries.sort_unstable_by_key(|(_, location)| {
+        (!location.is_part_or_internal(), location.offset_units())
+    });
     for (done, (hash, location)) in (1..).zip(entries) {
         if let Err(error) = checker.check_extent(hash, location) {
             // Report an unreadable sector as a damaged object, as a running node would, and continue the check.
-            let offset = location.unit() * UNIT_BYTES;
+            let offset = location.offset_units() * UNIT_BYTES;
             checker.report_damage(None, offset, format!("cannot be read: {error}"));
         }
         progress(FsckProgress { done, total, bytes: checker.report.bytes });
@@ -164,7 +166,7 @@ fn read_superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<Str
     }
 }
 
-struct Check<'a> {
+struct FsckChecker<'a> {
     file: &'a CacheFile,
     superblock: &'a Superblock,
     rules: &'a [PurgeRule],
@@ -174,9 +176,9 @@ struct Check<'a> {
     chunk: Vec<u8>,
 }
 
-impl Check<'_> {
+impl FsckChecker<'_> {
     fn check_extent(&mut self, hash: u64, location: Location) -> io::Result<()> {
-        let offset = location.unit() * UNIT_BYTES;
+        let offset = location.offset_units() * UNIT_BYTES;
         let remaining = self.superblock.layout.size - offset;
         let mut header_bytes =
             vec![0; usize::try_from(remaining.min(BLOCK_BYTES)).unwrap_or(BLOCK)];
@@ -187,7 +189,7 @@ impl Check<'_> {
             self.file.read_at(&mut header_bytes, offset)?;
         }
         // Report damage only for whole objects. A damaged part of a large body is reported later, under the object that it belongs to.
-        let is_object = !location.is_internal();
+        let is_object = !location.is_part_or_internal();
         let view = match ExtentHeader::parse(&header_bytes) {
             Ok(view) => view,
             Err(error) => {
@@ -229,7 +231,7 @@ impl Check<'_> {
     }
 
     fn has_all_parts(&self, view: &ExtentView<'_>) -> bool {
-        view.divided().is_none_or(|divided| {
+        view.part_layout().is_none_or(|divided| {
             (0..divided.part_count(view.body_len())).all(|part| {
                 let key = part::key(divided.body_id, part);
                 self.parts.contains(&hash_bytes(&self.superblock.secret, &key))

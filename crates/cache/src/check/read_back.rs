@@ -16,9 +16,9 @@ use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK_BYTES, CHUNK_BYTES, LONG_BUFFER_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::read::pin::PinGuard;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
 /// Maximum number of bytes that one [`ReadBack::step`] reads from a contiguously stored body. Only older formats store longer bodies
@@ -29,12 +29,12 @@ const STEP_BYTES: u64 = 32 * CHUNK;
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ReadBack {
-    reads: Arc<ReadSide>,
+    reads: Arc<ReadContext>,
     key: Arc<str>,
     hash: u64,
     location: Location,
     /// The object's metadata, or `None` until its header has been read.
-    description: Option<Arc<Description>>,
+    description: Option<Arc<ExtentDescription>>,
     position: Option<u64>,
     drops_unreadable: bool,
 }
@@ -51,7 +51,7 @@ enum StepFailure {
 
 /// A buffered reader for one extent (a stored header and body). Pins the extent, so that its space is not reused.
 struct ExtentReader<'a> {
-    reads: &'a ReadSide,
+    reads: &'a ReadContext,
     version: Version,
     buffer: PooledBuffer,
     /// The file offset of the bytes in `buffer`, or `u64::MAX` before the first read.
@@ -61,7 +61,7 @@ struct ExtentReader<'a> {
 
 impl ReadBack {
     /// Begins the check of a key's object. `None`: the index has no object for the key.
-    pub(crate) fn for_key(reads: &Arc<ReadSide>, key: &str) -> Option<Self> {
+    pub(crate) fn for_key(reads: &Arc<ReadContext>, key: &str) -> Option<Self> {
         let hash = reads.catalog.hash(key);
         let location = reads.catalog.index.find(hash)?;
         Some(Self {
@@ -89,7 +89,7 @@ impl ReadBack {
     /// Returns an ID for this stored copy of the object. The ID survives a restart, but changes when the object is rewritten on this or
     /// another disk.
     pub fn copy_id(&self) -> u64 {
-        self.hash ^ self.location.unit() ^ self.location.seq_bits().reverse_bits()
+        self.hash ^ self.location.offset_units() ^ self.location.seq_bits().reverse_bits()
     }
 
     /// The body offset at which the next [`Self::step`] begins. `None` once the whole object has passed the check.
@@ -205,18 +205,18 @@ impl<'a> ExtentReader<'a> {
     /// Creates a reader for the stored object or body part at `location`. The caller must have pinned its segment against reuse; the reader
     /// releases that pin on drop.
     fn new(
-        reads: &'a Arc<ReadSide>,
+        reads: &'a Arc<ReadContext>,
         (location, (first_region, seq)): (Location, (u32, u64)),
     ) -> Result<Self, StepFailure> {
         let pin = PinGuard::new(reads, first_region);
         let buffer = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
         let buffer = buffer.map_err(|error| StepFailure::Other(error.into()))?;
-        let version = Version { unit: location.unit(), seq };
+        let version = Version { unit: location.offset_units(), seq };
         Ok(Self { reads, version, buffer, buffer_offset: u64::MAX, _pin: pin })
     }
 
     /// Reads and parses the stored header. Fails if the header is damaged or its key hash differs from `hash`.
-    fn read_header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
+    fn read_header(&mut self, hash: u64) -> Result<Arc<ExtentDescription>, StepFailure> {
         let reads = self.reads;
         let version = self.version;
         let offset = version.unit * UNIT_BYTES;
@@ -231,7 +231,7 @@ impl<'a> ExtentReader<'a> {
     /// the end of the body.
     fn check_body(
         &mut self,
-        extent: &Description,
+        extent: &ExtentDescription,
         range: Range<u64>,
     ) -> Result<Range<u64>, StepFailure> {
         let is_whole = range == (0..extent.meta.len);
@@ -245,7 +245,7 @@ impl<'a> ExtentReader<'a> {
         }
         let is_intact = if is_whole {
             let stored_checksums =
-                extent.parse_sums(self.read_range(extent.trailer_offset..end_of_trailer, 0)?);
+                extent.parse_checksums(self.read_range(extent.trailer_offset..end_of_trailer, 0)?);
             stored_checksums
                 .is_some_and(|stored_checksums| stored_checksums.as_flattened() == checksums)
         } else {

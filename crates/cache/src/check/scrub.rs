@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::list::iter::ObjectIter;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 
 /// A stop signal for the scrubber thread, which also interrupts the thread's sleep.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl ScrubControl {
 
 /// Repeatedly verifies the checksums of all objects, at `rate` bytes per second. Returns after [`ScrubControl::stop`], or immediately if
 /// `rate` is zero.
-pub(crate) fn run(reads: &Arc<ReadSide>, control: &ScrubControl, rate: u64) {
+pub(crate) fn run(reads: &Arc<ReadContext>, control: &ScrubControl, rate: u64) {
     if rate == 0 {
         return;
     }

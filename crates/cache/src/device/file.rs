@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fd::BorrowedFd;
 
-use crate::device::now::ReadNow;
+use crate::device::now::NowaitReader;
 use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
@@ -91,7 +91,7 @@ pub(crate) struct CacheFile {
     /// Whether `sendfile` is safe on this file, meaning that overwriting the file does not change bytes already queued on a socket. Tested
     /// by `io/probe.rs`.
     is_sendfile_safe: AtomicBool,
-    read_now: ReadNow,
+    read_now: NowaitReader,
     pub(crate) watch: DiskWatch,
 }
 
@@ -172,7 +172,7 @@ impl CacheFile {
             verified_pages: None,
             size,
             is_sendfile_safe: AtomicBool::new(false),
-            read_now: ReadNow::default(),
+            read_now: NowaitReader::default(),
             watch: DiskWatch::default(),
         }
     }

@@ -8,7 +8,7 @@ use crate::sys::page_cache::{is_memory, read_without_waiting};
 
 /// Reads one file by `preadv2` with `RWF_NOWAIT` (since Linux 4.14), and remembers whether its file system supports that.
 #[derive(Debug, Default)]
-pub(super) struct ReadNow(AtomicU8);
+pub(super) struct NowaitReader(AtomicU8);
 
 /// `RWF_NOWAIT` is assumed to work, because the file system has not rejected it so far.
 const SUPPORTED: u8 = 0;
@@ -17,7 +17,7 @@ const UNSUPPORTED: u8 = 1;
 /// The file system does not support `RWF_NOWAIT`, but keeps its files in memory, so no read waits.
 const IN_MEMORY: u8 = 2;
 
-impl ReadNow {
+impl NowaitReader {
     /// Reads without waiting for the disk, stopping at the first byte that is not in the page cache. Returns the number of bytes read, or
     /// `None` if such reads are unsupported.
     pub(super) fn read(

@@ -42,10 +42,10 @@ impl RunningClock {
 /// early. Operations age only while a caller waits or calls [`Self::tick`], so a paused process is not mistaken for a stall.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
-pub struct DiskWatch(Arc<Mutex<Unfinished>>);
+pub struct DiskWatch(Arc<Mutex<PendingOperations>>);
 
 #[derive(Debug, Default)]
-struct Unfinished {
+struct PendingOperations {
     /// The start time of each pending operation, by sequence number. Bounded by the number of I/O threads and the `io_uring` queue depth.
     start_times: BTreeMap<u64, Duration>,
     next_id: u64,

@@ -26,8 +26,8 @@ impl Disks {
         Box::pin(self.finish_purge(mask, work)).await.map(drop)
     }
 
-    pub async fn settle_purges(&self) -> Result<(), CacheError> {
-        let work: Vec<_> = self.each().map(RawDiskCache::settle_purges).collect();
+    pub async fn retry_failed_purges(&self) -> Result<(), CacheError> {
+        let work: Vec<_> = self.active_caches().map(RawDiskCache::retry_failed_purges).collect();
         run_concurrently(work).await.map(drop)
     }
 
@@ -36,12 +36,12 @@ impl Disks {
             return disk.discard(keys).await;
         }
         let mut by_disk: Vec<(&DiskSlot, Vec<String>)> =
-            self.active().map(|slot| (slot, Vec::new())).collect();
+            self.active_slots().map(|slot| (slot, Vec::new())).collect();
         // Collect the disks that hold a key without being its default disk, and flush them below. A later purge would skip those disks, so
         // a crash must not bring the key back there.
         let mut flush_mask = 0;
         for key in keys {
-            let claimants = self.claimant_mask(key);
+            let claimants = self.may_contain_mask(key);
             flush_mask |= self.home_disk(key, claimants).bit & !self.home_disk(key, 0).bit;
             if claimants.count_ones() > 1 {
                 Box::pin(self.remove_spare(key)).await?;
@@ -60,26 +60,27 @@ impl Disks {
     pub async fn wait_for_changes(&self) -> Result<(), CacheError> {
         // Discard a key that cannot exist, as a barrier. Changes are applied in order, so the discard completes after all earlier changes.
         let barrier_keys = ["\0nothing".to_owned()];
-        let work: Vec<_> = self.each().map(|disk| disk.discard(&barrier_keys)).collect();
+        let work: Vec<_> = self.active_caches().map(|disk| disk.discard(&barrier_keys)).collect();
         run_concurrently(work).await.map(drop)
     }
 
     pub async fn flush(&self) -> Result<(), CacheError> {
-        let work: Vec<_> = self.each().map(RawDiskCache::flush).collect();
+        let work: Vec<_> = self.active_caches().map(RawDiskCache::flush).collect();
         run_concurrently(work).await.map(drop)
     }
 
     pub fn walk(&self) -> DiskWalk {
-        DiskWalk::new(self.each().map(RawDiskCache::iter).collect(), 0)
+        DiskWalk::new(self.active_caches().map(RawDiskCache::iter).collect(), 0)
     }
 
     pub async fn walk_prefix(&self, prefix: &str, cursor: u64) -> DiskWalk {
-        let work: Vec<_> = self.each().map(|disk| disk.iter_prefix(prefix, cursor)).collect();
+        let work: Vec<_> =
+            self.active_caches().map(|disk| disk.iter_prefix(prefix, cursor)).collect();
         DiskWalk::new(join_all(work).await, cursor)
     }
 
     pub async fn walk_tag(&self, tag: &str, cursor: u64) -> DiskWalk {
-        let work: Vec<_> = self.each().map(|disk| disk.iter_tag(tag, cursor)).collect();
+        let work: Vec<_> = self.active_caches().map(|disk| disk.iter_tag(tag, cursor)).collect();
         DiskWalk::new(join_all(work).await, cursor)
     }
 
@@ -89,7 +90,8 @@ impl Disks {
         after: Option<&str>,
         limit: usize,
     ) -> Option<Vec<String>> {
-        let work: Vec<_> = self.each().map(|disk| disk.sorted_keys(prefix, after, limit)).collect();
+        let work: Vec<_> =
+            self.active_caches().map(|disk| disk.sorted_keys(prefix, after, limit)).collect();
         let mut keys = Vec::new();
         for disk_keys in join_all(work).await {
             keys.append(&mut disk_keys?);
@@ -101,9 +103,9 @@ impl Disks {
         Some(keys)
     }
 
-    pub fn each_key(&self, prefixes: &[String], mut visit: impl FnMut(&str)) -> bool {
-        self.active().all(|slot| {
-            slot.cache.each_key(prefixes, |key| {
+    pub fn for_each_key(&self, prefixes: &[String], mut visit: impl FnMut(&str)) -> bool {
+        self.active_slots().all(|slot| {
+            slot.cache.for_each_key(prefixes, |key| {
                 if !self.is_spare(slot, key) {
                     visit(key);
                 }
@@ -117,7 +119,7 @@ impl Disks {
         needs_attributes: impl Fn(&str) -> bool,
         mut visit: impl FnMut(&str, u64, &[u8]),
     ) -> bool {
-        self.active().all(|slot| {
+        self.active_slots().all(|slot| {
             slot.cache.measure(prefixes, &needs_attributes, |key, bytes, attributes| {
                 if !self.is_spare(slot, key) {
                     visit(key, bytes, attributes);
@@ -137,10 +139,10 @@ impl Disks {
         let _placement_guard = self.0.placement_lock.lock();
         let mask = match scope {
             Purge::Key(key) => {
-                let claimants = self.claimant_mask(key);
+                let claimants = self.may_contain_mask(key);
                 claimants | self.home_disk(key, claimants).bit
             }
-            _ => self.arrangement(),
+            _ => self.active_mask(),
         };
         let pending_disks = self.slots_in(mask).map(|slot| slot.observer_id).collect();
         (mask, self.0.purges.begin(scope.clone(), pending_disks))
@@ -151,7 +153,7 @@ impl Disks {
         mask: u64,
         work: Vec<F>,
     ) -> Result<Vec<T>, CacheError> {
-        let flush_others = self.flush_drops(self.arrangement() & !mask);
+        let flush_others = self.flush_drops(self.active_mask() & !mask);
         let (purge_result, flush_result) = join(run_concurrently(work), flush_others).await;
         flush_result.and(purge_result)
     }

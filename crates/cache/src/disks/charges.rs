@@ -135,7 +135,11 @@ async fn sum_stored_bytes(slot: &DiskSlot, stem: &str, max_bytes: u64) -> Result
     let mut after = None;
     while bytes < max_bytes && !keys.is_empty() {
         for key in &keys {
-            bytes += slot.cache.find_expired(key, false).await?.map_or(0, |object| object.len());
+            bytes += slot
+                .cache
+                .find_including_expired(key, false)
+                .await?
+                .map_or(0, |object| object.len());
         }
         // The sorted key list is unavailable while it is rebuilt after a crash. In that case, use the disk's current reservation as an
         // estimate.

@@ -19,7 +19,7 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 impl Disks {
     /// Checks the health of all disks, and takes persistently failing disks out of service. Call it once a second.
     pub async fn check(&self) {
-        let slots: Vec<&DiskSlot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active_slots().collect();
         if slots.len() < 2 {
             return;
         }
@@ -52,7 +52,7 @@ impl Disks {
         let mut roster = self.0.roster.lock().await;
         let failed_mask =
             failed_disks.iter().fold(0, |failed_mask, (slot, _)| failed_mask | slot.bit);
-        let remaining_mask = self.arrangement() & !failed_mask;
+        let remaining_mask = self.active_mask() & !failed_mask;
         let next_roster =
             roster.with_members(self.slots_in(remaining_mask).map(|slot| slot.id).collect());
         self.write_roster(remaining_mask, &next_roster).await?;

@@ -14,14 +14,14 @@ impl Disks {
     /// Replaces a [`Keep`] (a record that protects objects from eviction), and redistributes its reserved space among the disks. Call this
     /// once the objects are stored, and after a disk joins or leaves. `keep` must not reserve more space than before, because the size
     /// limit is not checked. A missing disk lowers that limit, so a check could stop a purge from updating the record.
-    pub async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
+    pub async fn amend_keep(&self, keep: Keep) -> Result<(), CacheError> {
         self.put_keep(keep, false).await
     }
 
     pub async fn release(&self, name: &str) -> Result<bool, CacheError> {
         let keeps_guard = self.0.keeps_lock.lock().await;
         let previous_expiry_ms = self.kept_until_ms();
-        let work: Vec<_> = self.each().map(|disk| disk.release(name)).collect();
+        let work: Vec<_> = self.active_caches().map(|disk| disk.release(name)).collect();
         let was_kept = run_concurrently(work).await?.contains(&true);
         drop(keeps_guard);
         self.record_keep_expiry(previous_expiry_ms).await;
@@ -31,7 +31,7 @@ impl Disks {
     /// Reads the eviction protection record `name` from the first disk that has it. The reserved sizes in the result are only that disk's
     /// share.
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
-        let disks: Vec<&RawDiskCache> = self.each().collect();
+        let disks: Vec<&RawDiskCache> = self.active_caches().collect();
         let mut outcome = Ok(None);
         for disk in disks {
             match disk.read_keep(name).await {
@@ -46,7 +46,7 @@ impl Disks {
     /// Returns the sorted, deduplicated names of the [`Keep`] records on all disks.
     pub fn keep_names(&self) -> Vec<String> {
         let mut names: Vec<_> =
-            self.each().flat_map(RawDiskCache::keeps).map(|keep| keep.name).collect();
+            self.active_caches().flat_map(RawDiskCache::keeps).map(|keep| keep.name).collect();
         names.sort_unstable();
         names.dedup();
         names
@@ -56,7 +56,7 @@ impl Disks {
     pub fn is_kept(&self, key: &str) -> bool {
         match self.single_disk() {
             Some(only) => only.kept_until(key).is_some(),
-            None => self.each().any(|disk| disk.kept_until(key).is_some()),
+            None => self.active_caches().any(|disk| disk.kept_until(key).is_some()),
         }
     }
 
@@ -66,7 +66,7 @@ impl Disks {
 
     /// Returns the bytes reserved by all [`Keep`] records, or 0 if none of them lists any keys to protect from eviction.
     pub fn protected_bytes(&self) -> u64 {
-        if self.each().any(RawDiskCache::protects_objects) { self.kept_bytes() } else { 0 }
+        if self.active_caches().any(RawDiskCache::protects_objects) { self.kept_bytes() } else { 0 }
     }
 
     pub fn keep_limit(&self) -> u64 {
@@ -86,8 +86,8 @@ impl Disks {
 
     /// Returns the latest expiry time of any [`Keep`] that protects objects, in milliseconds since the Unix epoch, or 0 if there is none.
     pub(super) fn kept_until_ms(&self) -> u64 {
-        let tables = self.active().filter_map(|slot| slot.catalog().keep_table());
-        tables.map(|table| table.last_end_ms()).max().unwrap_or(0)
+        let tables = self.active_slots().filter_map(|slot| slot.catalog().keep_table());
+        tables.map(|table| table.latest_expiry_ms()).max().unwrap_or(0)
     }
 
     async fn record_keep_expiry(&self, previous_expiry_ms: u64) {
@@ -110,11 +110,11 @@ impl Disks {
 
     async fn keep_on_each(&self, keep: Keep, may_refuse: bool) -> Result<(), CacheError> {
         let _keeps_guard = self.0.keeps_lock.lock().await;
-        if self.has_been_alone() {
+        if self.was_always_single_disk() {
             let limit = if may_refuse { self.keep_limit() } else { u64::MAX };
             return self.first().keep_with_limit(keep, limit).await;
         }
-        let slots: Vec<&DiskSlot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active_slots().collect();
         let capacity = self.capacity();
         let requested_bytes = stems_of(&keep);
         let work: Vec<_> =
@@ -135,7 +135,7 @@ impl Disks {
                 limit => limit,
             };
             if let Err(error) = slot.cache.keep_with_limit(disk_keep, limit).await {
-                undo(&keep.name, changed_disks).await;
+                roll_back_keep(&keep.name, changed_disks).await;
                 return Err(scale_to_all_disks(error, capacity, slot.capacity()));
             }
             // Roll this disk back later only if its previous record was readable. The only other way to undo the change is to delete the
@@ -148,7 +148,7 @@ impl Disks {
     }
 }
 
-async fn undo(name: &str, changed_disks: Vec<(&RawDiskCache, Option<Keep>)>) {
+async fn roll_back_keep(name: &str, changed_disks: Vec<(&RawDiskCache, Option<Keep>)>) {
     for (disk, previous_keep) in changed_disks {
         let result = match previous_keep {
             Some(previous_keep) => disk.keep_with_limit(previous_keep, u64::MAX).await,

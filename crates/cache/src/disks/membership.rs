@@ -25,7 +25,7 @@ const ROSTER_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const OPTIONAL_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The disks that cannot be used, with their errors.
-type Faults = Vec<(PathBuf, CacheError)>;
+type FailedDisks = Vec<(PathBuf, CacheError)>;
 
 impl Disks {
     /// Opens several disks as one cache, with the default [`DiskPolicy`]. See [`Self::open_with`] for the parameters and the result.
@@ -140,7 +140,7 @@ impl Disks {
     pub async fn add(&self, builder: CacheBuilder) -> Result<(), CacheError> {
         let mut roster = self.0.roster.lock().await;
         let path = builder.path.clone();
-        if self.active().any(|slot| slot.path() == path) {
+        if self.active_slots().any(|slot| slot.path() == path) {
             return Ok(());
         }
         let was_absent = self.0.absent_disks.lock().iter().any(|(absent, _)| *absent == path);
@@ -165,7 +165,7 @@ impl Disks {
 
     /// Closes all disks. Errors from disks that were already taken out of service are ignored.
     pub async fn close(&self) -> Result<(), CacheError> {
-        let active_mask = self.arrangement();
+        let active_mask = self.active_mask();
         let [close_active, close_retired]: [Vec<_>; 2] = [active_mask, !active_mask]
             .map(|mask| self.slots_in(mask).map(|slot| slot.cache.close()).collect());
         join(
@@ -195,7 +195,7 @@ impl Disks {
         mut builder: CacheBuilder,
         roster: &mut Roster,
     ) -> Result<(), CacheError> {
-        check_count(self.opened().count() + 1)?;
+        check_count(self.opened_slots().count() + 1)?;
         let purges = &self.0.purges;
         let policy = self.0.policy;
         builder.memory_pools = Some(self.first().engine().disk.memory.clone());
@@ -209,19 +209,20 @@ impl Disks {
         // Lock the `Keep` records until this disk has joined. Purging a protected object updates its record first, so the disk cannot miss
         // such a purge.
         let _keeps_guard = self.0.keeps_lock.lock().await;
-        let keeps = read_keeps(self.active().collect()).await?;
+        let keeps = read_keeps(self.active_slots().collect()).await?;
         let join_context = JoinContext { keeps: &keeps, purges, policy };
         let mut keys = Vec::new();
         if has_left || is_foreign {
-            (disk, keys) = join_context.prepare_returning(disk, self.active().collect()).await?;
+            (disk, keys) =
+                join_context.prepare_returning(disk, self.active_slots().collect()).await?;
         }
         let slot = disk.slot;
         join_context.copy_keeps(&slot).await?;
-        let next_roster =
-            roster.with_members(self.active().map(|member| member.id).chain([slot.id]).collect());
+        let next_roster = roster
+            .with_members(self.active_slots().map(|member| member.id).chain([slot.id]).collect());
         // Write the new membership list to the existing disks first. The new disk must not record itself as a member before they know of
         // it, because they would not notice its absence.
-        self.write_roster(self.arrangement(), &next_roster).await?;
+        self.write_roster(self.active_mask(), &next_roster).await?;
         slot.cache.zero_copy().set_config(self.zero_copy(None).config());
         if keys.is_empty() {
             write_roster_to(&slot, &next_roster).await?;
@@ -231,10 +232,10 @@ impl Disks {
         }
         // Write the disk's new ID to it last. If the node crashes before that, the disk still counts as outdated, so startup checks it for
         // duplicate keys again.
-        let previous_mask = self.arrangement();
+        let previous_mask = self.active_mask();
         self.join_with_keys(slot, keys).await?;
         *roster = next_roster;
-        self.write_roster(self.arrangement() & !previous_mask, roster).await
+        self.write_roster(self.active_mask() & !previous_mask, roster).await
     }
 
     /// Puts a returning disk that holds `keys` into service. First removes from it each key that another disk stores or is uploading, so
@@ -248,7 +249,7 @@ impl Disks {
             let replaced_keys: Vec<String> = {
                 let _placement_guard = self.0.placement_lock.lock();
                 let replaced_keys: Vec<_> =
-                    keys.extract_if(.., |key| self.claimant_mask(key) != 0).collect();
+                    keys.extract_if(.., |key| self.may_contain_mask(key) != 0).collect();
                 if replaced_keys.is_empty() {
                     self.join(slot);
                     return Ok(());
@@ -286,7 +287,7 @@ async fn open_all(
     builders: Vec<CacheBuilder>,
     purges: &Arc<PendingPurges>,
     policy: DiskPolicy,
-) -> Result<(Vec<FoundDisk>, Faults), CacheError> {
+) -> Result<(Vec<FoundDisk>, FailedDisks), CacheError> {
     let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
     // Open the disks one at a time if any is sized as a percentage. Files opened concurrently on one file system would all count the same
     // free space.
@@ -306,7 +307,7 @@ async fn open_all(
         results = join_all(work).await;
     }
     let mut found_disks = Vec::new();
-    let mut faults = Faults::new();
+    let mut faults = FailedDisks::new();
     for (path, result) in paths.iter().zip(results) {
         match result {
             Ok(disk) => found_disks.push(disk),
@@ -370,7 +371,7 @@ async fn bring_up_to_date(
     found_disks: Vec<FoundDisk>,
     is_outdated: &[bool],
     join_context: &JoinContext<'_>,
-    faults: &mut Faults,
+    faults: &mut FailedDisks,
 ) -> Result<Vec<DiskSlot>, CacheError> {
     let mut found_disks: Vec<_> = found_disks.into_iter().enumerate().collect();
     found_disks.sort_by_key(|(index, _)| is_outdated[*index]);
@@ -400,7 +401,7 @@ async fn bring_up_to_date(
 async fn write_roster_to_all(
     slots: &mut Vec<DiskSlot>,
     mut roster: Roster,
-    faults: &mut Faults,
+    faults: &mut FailedDisks,
 ) -> Roster {
     // Write to existing members first, then to disks that hold objects. A new disk must not record itself as a member before they know of
     // it, because they would not notice its absence.

@@ -12,17 +12,17 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::{Known, Object};
-use crate::state::rules::UploadTicket;
+use crate::state::rules::UploadPurgeGuard;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions};
 use crate::write::queue::ExtentContent;
 
 /// A guard that holds the disk chosen for a change to a key. While the guard exists, the key stays on that disk (`home`) and is not copied
 /// to another disk.
-struct Placed<'a> {
+struct PlacementGuard<'a> {
     home: &'a DiskSlot,
     /// The bit mask of the disks from which the key must be removed before it is changed on `home`.
     removal_mask: u64,
-    _upload: UploadTicket,
+    _upload: UploadPurgeGuard,
 }
 
 impl Disks {
@@ -79,7 +79,7 @@ impl Disks {
             return Ok(());
         }
         let home = self.home_disk(key, self.holder_mask(key));
-        let found = home.cache.find_expired(key, false).await?;
+        let found = home.cache.find_including_expired(key, false).await?;
         let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
         let Some((spare_disk, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
         let meta = object.meta();
@@ -100,7 +100,7 @@ impl Disks {
     /// Whether `key` is on exactly one disk, and another disk could take a backup copy (see [`Self::add_spare`]). Never waits for the disk.
     pub fn lacks_spare(&self, key: &str) -> bool {
         self.single_disk().is_none() && {
-            let claimants = self.claimant_mask(key);
+            let claimants = self.may_contain_mask(key);
             claimants.is_power_of_two()
                 && self.next_in_rank(key, self.home_disk(key, claimants)).is_some()
         }
@@ -122,10 +122,10 @@ impl Disks {
         }
     }
 
-    pub fn may_hold(&self, key: &str) -> bool {
+    pub fn may_contain(&self, key: &str) -> bool {
         match self.single_disk() {
-            Some(disk) => disk.may_hold(key),
-            None => self.claimant_mask(key) != 0,
+            Some(disk) => disk.may_contain(key),
+            None => self.may_contain_mask(key) != 0,
         }
     }
 
@@ -157,23 +157,27 @@ impl Disks {
         placement.home.cache.writer_up_to(limit, key, len, options).await
     }
 
-    fn place(&self, key: &str) -> Placed<'_> {
+    fn place(&self, key: &str) -> PlacementGuard<'_> {
         let _placement_guard = self.0.placement_lock.lock();
-        let claimants = self.claimant_mask(key);
+        let claimants = self.may_contain_mask(key);
         let top_ranked = self.home_disk(key, claimants);
         let home =
             if claimants == 0 { self.home_of_kept(key).unwrap_or(top_ranked) } else { top_ranked };
         let upload = home.catalog().rules.begin_upload(home.catalog().hash(key));
         // Also remove the key from its highest-ranked disk, if that is not `home`. An unflushed removal on that disk could be undone by a
         // crash.
-        Placed { home, removal_mask: (claimants | top_ranked.bit) & !home.bit, _upload: upload }
+        PlacementGuard {
+            home,
+            removal_mask: (claimants | top_ranked.bit) & !home.bit,
+            _upload: upload,
+        }
     }
 
     /// Chooses the disk for a new object that is protected from eviction. Only disks with space reserved for `key` are candidates. Returns
     /// `None` if there are none.
     fn home_of_kept(&self, key: &str) -> Option<&DiskSlot> {
         let claims = self
-            .active()
+            .active_slots()
             .map(|slot| (slot, slot.claim_for(key)))
             .filter(|(_, claimed)| *claimed > 0);
         let ranked = claims.map(|(slot, bytes)| ((self.0.rank)(key, slot.seed, bytes), slot));
@@ -184,30 +188,34 @@ impl Disks {
     async fn remove_from_others(
         &self,
         key: &str,
-        placement: &Placed<'_>,
+        placement: &PlacementGuard<'_>,
     ) -> Result<(), CacheError> {
         let mut work = Vec::new();
         for slot in self.slots_in(placement.removal_mask) {
             let hash = slot.catalog().hash(key);
             slot.catalog().rules.purge_uploads(hash);
-            // Use `Overdue` as the cause, because it flushes the journal without notifying observers.
+            // Use `SilentFlushed` as the cause, because it flushes the journal without notifying observers.
             let change = IndexChange::Remove {
                 hash,
                 current: ExpectedExtent::Any,
-                why: RemovalCause::Overdue,
+                why: RemovalCause::SilentFlushed,
             };
             work.push(slot.cache.engine().committer.commit(change, None));
         }
         run_concurrently(work).await?;
-        self.flush_drops(self.arrangement() & !placement.home.bit).await
+        self.flush_drops(self.active_mask() & !placement.home.bit).await
     }
 
-    fn begin_spare(&self, home: &DiskSlot, object: &Object) -> Option<(&DiskSlot, UploadTicket)> {
+    fn begin_spare(
+        &self,
+        home: &DiskSlot,
+        object: &Object,
+    ) -> Option<(&DiskSlot, UploadPurgeGuard)> {
         let key = &object.meta().key;
         let spare_disk = self.next_in_rank(key, home)?;
         let _placement_guard = self.0.placement_lock.lock();
         let is_changing = home.catalog().rules.has_upload(object.description().hash);
-        if is_changing || self.claimant_mask(key) != home.bit {
+        if is_changing || self.may_contain_mask(key) != home.bit {
             return None;
         }
         // Register the upload before checking for purges, so that no purge is missed. A later purge applies to the upload, and a finished
@@ -220,12 +228,12 @@ impl Disks {
 
     fn next_in_rank(&self, key: &str, home: &DiskSlot) -> Option<&DiskSlot> {
         let rank = self.rank(key, home);
-        self.highest_ranked(key, self.active().filter(|slot| self.rank(key, slot) < rank))
+        self.highest_ranked(key, self.active_slots().filter(|slot| self.rank(key, slot) < rank))
     }
 
     /// Finds the disk whose index has the key of `saved_meta`, a previously opened object. Does not check whether the object was purged,
     /// because a disk's purge rules apply only to that disk's objects.
     fn slot_of(&self, saved_meta: &Known) -> Option<&DiskSlot> {
-        self.active().find(|slot| slot.catalog().index.find(saved_meta.0.hash).is_some())
+        self.active_slots().find(|slot| slot.catalog().index.find(saved_meta.0.hash).is_some())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::cache::RawDiskCache;
-use crate::cache::retain::SpareTest;
+use crate::cache::retain::RetainPredicate;
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
@@ -18,7 +18,7 @@ pub struct DiskPolicy {
     /// Builds the predicate that selects which objects survive when a disk rejoins the cache. It is called as `spared(old, current)`, with
     /// the disk's and the cache's [`Keep`] records (exemptions from eviction). By default, an object survives if its record has the same
     /// `note` field in both lists. So change the record before purging a protected object, or a rejoining disk could bring the object back.
-    pub spared: fn(&[Keep], &[Keep]) -> SpareTest,
+    pub spared: fn(&[Keep], &[Keep]) -> RetainPredicate,
     /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
     /// the placeholder although it is older.
     pub is_stopgap: fn(&Object) -> bool,
@@ -32,7 +32,7 @@ pub struct DiskPolicy {
 impl Default for DiskPolicy {
     fn default() -> Self {
         Self {
-            spared: spare_unchanged_keeps,
+            spared: retain_unchanged_keeps,
             is_stopgap: |_| false,
             has_other_record: false,
             open: |builder| Box::pin(builder.open()),
@@ -40,7 +40,7 @@ impl Default for DiskPolicy {
     }
 }
 
-fn spare_unchanged_keeps(old_keeps: &[Keep], current_keeps: &[Keep]) -> SpareTest {
+fn retain_unchanged_keeps(old_keeps: &[Keep], current_keeps: &[Keep]) -> RetainPredicate {
     let notes: HashMap<_, _> = old_keeps.iter().map(|keep| (&keep.name, &keep.note)).collect();
     let unchanged_keeps =
         current_keeps.iter().filter(|keep| notes.get(&keep.name) == Some(&&keep.note));

@@ -11,12 +11,12 @@ use crate::scope::Purge;
 /// The purges under way, with one entry for each waiting caller.
 #[derive(Debug, Default)]
 pub(super) struct PendingPurges {
-    in_progress: Mutex<Vec<UnderWay>>,
+    in_progress: Mutex<Vec<PendingPurge>>,
     next_id: AtomicU64,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct PendingPurge {
     id: u64,
     scope: Purge,
     /// The IDs of the disks that have not applied the purge yet.
@@ -49,7 +49,7 @@ impl PendingPurges {
 
     pub(super) fn begin(&self, scope: Purge, pending_disks: Vec<u64>) -> PurgeGuard<'_> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.in_progress.lock().push(UnderWay { id, scope, pending_disks });
+        self.in_progress.lock().push(PendingPurge { id, scope, pending_disks });
         PurgeGuard { purges: self, id }
     }
 

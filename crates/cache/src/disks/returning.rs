@@ -68,7 +68,7 @@ impl JoinContext<'_> {
                 .cache
                 .read_keep_after_updates(&keep.name)
                 .await?
-                .is_some_and(|stored| stored.is_same(keep))
+                .is_some_and(|stored| stored.eq_ignoring_stems(keep))
             {
                 let unlimited_bytes =
                     stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
@@ -118,7 +118,7 @@ async fn supersede_older_copies(
         let removal = IndexChange::Remove {
             hash,
             current: ExpectedExtent::Is(Some(location)),
-            why: RemovalCause::Overdue,
+            why: RemovalCause::SilentFlushed,
         };
         if !other_disk.cache.engine().committer.commit(removal, None).await?.applied {
             return Ok(false);
@@ -134,8 +134,11 @@ async fn recency(
     key: &str,
     policy: DiskPolicy,
 ) -> Result<Option<(u64, bool)>, CacheError> {
-    let object =
-        slot.cache.find_expired(key, false).await?.filter(|object| !(policy.is_stopgap)(object));
+    let object = slot
+        .cache
+        .find_including_expired(key, false)
+        .await?
+        .filter(|object| !(policy.is_stopgap)(object));
     Ok(object.map(|object| {
         (object.meta().stored_ms, !object.meta().is_expired(object.meta().stored_ms))
     }))

@@ -17,7 +17,7 @@ impl Disks {
     pub fn is_mapped(&self, slice: &[u8]) -> bool {
         match self.single_disk() {
             Some(disk) => disk.locate(slice).is_some(),
-            None => self.opened().any(|slot| slot.cache.locate(slice).is_some()),
+            None => self.opened_slots().any(|slot| slot.cache.locate(slice).is_some()),
         }
     }
 
@@ -53,13 +53,13 @@ impl Disks {
     }
 
     /// Copies and verifies a memory-mapped `slice`; may return only a prefix. The slice must belong to `object`, or to an object registered
-    /// by [`Object::lend`].
+    /// by [`Object::register_as_owner`].
     pub fn copy_mapped(
         &self,
         object: Option<Object>,
         slice: &[u8],
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
-        let location = self.opened().find_map(|slot| Some((slot, slot.cache.locate(slice)?)));
+        let location = self.opened_slots().find_map(|slot| Some((slot, slot.cache.locate(slice)?)));
         let copy_future = location.map(|(slot, range)| {
             slot.cache.copy_mapped(object.filter(|object| slot.has_opened(object)), range)
         });
@@ -78,12 +78,12 @@ impl Disks {
 
     /// Changes the settings of the zero-copy paths of all disks.
     pub fn set_zero_copy(&self, config: ZeroCopyConfig) {
-        for slot in self.opened() {
+        for slot in self.opened_slots() {
             slot.cache.zero_copy().set_config(config);
         }
     }
 
     fn slot_containing(&self, slice: &[u8]) -> Option<&DiskSlot> {
-        self.opened().find(|slot| slot.cache.locate(slice).is_some())
+        self.opened_slots().find(|slot| slot.cache.locate(slice).is_some())
     }
 }

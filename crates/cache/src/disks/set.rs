@@ -141,29 +141,29 @@ impl Disks {
     }
 
     /// The disks in use.
-    pub fn each(&self) -> impl Iterator<Item = &RawDiskCache> {
-        self.active().map(|slot| &slot.cache)
+    pub fn active_caches(&self) -> impl Iterator<Item = &RawDiskCache> {
+        self.active_slots().map(|slot| &slot.cache)
     }
 
     /// Returns the bit mask of the disks in use, which changes whenever a disk joins or leaves. Bit 0 is the first disk.
-    pub fn arrangement(&self) -> u64 {
+    pub fn active_mask(&self) -> u64 {
         self.0.active_mask.load(Ordering::SeqCst)
     }
 
     /// Returns a value that changes with each store, removal, eviction and purge. To detect changes reliably, call this before reading the
     /// objects. Takes no lock.
     pub fn revision(&self) -> CacheRevision {
-        let active_mask = self.arrangement();
-        let change_counts = self.active().map(|slot| {
+        let active_mask = self.active_mask();
+        let change_counts = self.active_slots().map(|slot| {
             let catalog = slot.catalog();
-            let key_changes = slot.cache.engine().listing.key_index.changes();
-            catalog.index.changes() + catalog.rules.changes() + key_changes
+            let key_changes = slot.cache.engine().listing.key_index.change_count();
+            catalog.index.change_count() + catalog.rules.change_count() + key_changes
         });
         CacheRevision { active_mask, change_count: change_counts.sum() }
     }
 
     /// Whether the cache has exactly one disk, and no record of any former disk.
-    pub fn has_been_alone(&self) -> bool {
+    pub fn was_always_single_disk(&self) -> bool {
         self.single_disk().is_some() && !self.has_lost_disk()
     }
 
@@ -215,7 +215,7 @@ impl Disks {
     /// Puts a disk into service. Must not be called concurrently. The caller must check that fewer than [`MAX_DISKS`] disks have been
     /// opened.
     pub(super) fn join(&self, mut slot: DiskSlot) {
-        let index = self.opened().count();
+        let index = self.opened_slots().count();
         let Some(cell) = self.0.other_slots.get(index - 1) else { return };
         slot.bit = 1 << index;
         let bit = cell.get_or_init(|| slot).bit;
@@ -231,7 +231,7 @@ impl Disks {
     }
 
     fn watch_active(&self) {
-        self.0.watch.aggregate(self.each().map(RawDiskCache::disk_watch).collect());
+        self.0.watch.aggregate(self.active_caches().map(RawDiskCache::disk_watch).collect());
     }
 
     /// Returns the only disk, or `None` if a second disk has joined since the cache was opened.
@@ -245,16 +245,16 @@ impl Disks {
     }
 
     /// Iterates over all opened disks, including disks that were taken out of service.
-    pub(super) fn opened(&self) -> impl Iterator<Item = &DiskSlot> {
+    pub(super) fn opened_slots(&self) -> impl Iterator<Item = &DiskSlot> {
         std::iter::once(&self.0.first).chain(self.0.other_slots.iter().map_while(OnceLock::get))
     }
 
     pub(super) fn slots_in(&self, mask: u64) -> impl Iterator<Item = &DiskSlot> {
-        self.opened().filter(move |slot| slot.bit & mask != 0)
+        self.opened_slots().filter(move |slot| slot.bit & mask != 0)
     }
 
-    pub(super) fn active(&self) -> impl Iterator<Item = &DiskSlot> {
-        self.slots_in(self.arrangement())
+    pub(super) fn active_slots(&self) -> impl Iterator<Item = &DiskSlot> {
+        self.slots_in(self.active_mask())
     }
 
     /// Returns the bit mask of the disks in use whose index contains `key`.
@@ -263,18 +263,20 @@ impl Disks {
     }
 
     /// Returns the bit mask of the disks in use that may store `key` or have an upload of it in progress.
-    pub(super) fn claimant_mask(&self, key: &str) -> u64 {
+    pub(super) fn may_contain_mask(&self, key: &str) -> u64 {
         self.mask_where(|catalog| catalog.has_object_or_upload(catalog.hash(key)))
     }
 
     fn mask_where(&self, predicate: impl Fn(&Catalog) -> bool) -> u64 {
-        self.active().filter(|slot| predicate(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
+        self.active_slots()
+            .filter(|slot| predicate(slot.catalog()))
+            .fold(0, |mask, slot| mask | slot.bit)
     }
 
     /// Returns the disk with the highest placement score for `key` among the bit mask `holder_mask`. If `holder_mask` is 0, chooses among
     /// all disks in use.
     pub(super) fn home_disk(&self, key: &str, holder_mask: u64) -> &DiskSlot {
-        let mask = if holder_mask == 0 { self.arrangement() } else { holder_mask };
+        let mask = if holder_mask == 0 { self.active_mask() } else { holder_mask };
         let mut slots = self.slots_in(mask);
         let home =
             if mask.is_power_of_two() { slots.next() } else { self.highest_ranked(key, slots) };

@@ -18,7 +18,7 @@ pub struct DiskReport {
     pub path: PathBuf,
     /// Why the disk is out of service, or `None` if it is in use. A disk that is out of service reports all statistics as zero.
     pub fault: Option<String>,
-    /// Whether the cache file was still at its path and untruncated at the last [`Disks::look_for_files`].
+    /// Whether the cache file was still at its path and untruncated at the last [`Disks::check_file_presence`].
     pub presence: Presence,
     /// Whether a disk operation has been pending for at least the `stall_timeout` timeout passed to [`Disks::reports`].
     pub is_stalled: bool,
@@ -41,13 +41,13 @@ impl Disks {
     pub fn max_object(&self) -> u64 {
         match self.single_disk() {
             Some(only) => only.info().max_object,
-            None => self.each().map(|disk| disk.info().max_object).min().unwrap_or(0),
+            None => self.active_caches().map(|disk| disk.info().max_object).min().unwrap_or(0),
         }
     }
 
     /// Maximum size in bytes of a body that is split into several objects, and so can span all disks.
-    pub fn largest_possible(&self) -> u64 {
-        self.sum(RawDiskCache::largest_possible)
+    pub fn max_storable_bytes(&self) -> u64 {
+        self.sum(RawDiskCache::max_storable_bytes)
     }
 
     pub fn bytes_hit_within(&self, period: Duration) -> u64 {
@@ -57,7 +57,7 @@ impl Disks {
     /// Returns the combined properties of the disks in use. Capacities and index sizes are summed, and `max_object` is the minimum. An I/O
     /// feature is reported only if every disk has it.
     pub fn info(&self) -> CacheInfo {
-        let combined_info = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
+        let combined_info = self.active_caches().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
             add!(sum, info: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
             sum.direct &= info.direct;
             sum.mapped &= info.mapped;
@@ -73,8 +73,8 @@ impl Disks {
     /// Returns the summed statistics of all disks. Event counters include disks that were taken out of service, so that they never
     /// decrease.
     pub fn stats(&self) -> CacheStats {
-        let active_mask = self.arrangement();
-        self.opened().fold(CacheStats::default(), |mut sum, slot| {
+        let active_mask = self.active_mask();
+        self.opened_slots().fold(CacheStats::default(), |mut sum, slot| {
             let stats = slot.cache.stats();
             if slot.bit & active_mask != 0 {
                 add!(sum, stats: objects, bytes, capacity);
@@ -86,7 +86,7 @@ impl Disks {
     }
 
     pub fn zero_copy_stats(&self) -> ZeroCopyStats {
-        self.opened().fold(ZeroCopyStats::default(), |mut sum, slot| {
+        self.opened_slots().fold(ZeroCopyStats::default(), |mut sum, slot| {
             let stats = slot.cache.zero_copy_stats_now();
             add!(sum, stats: mmap_reads, mmap_bytes, sendfile_transfers, sendfile_bytes, mmap_skipped, writev_transfers);
             add!(sum, stats: writev_bytes, pread_reads, pread_bytes, bytes_copied, bytes_served, cold_reads, pins_held);
@@ -108,7 +108,7 @@ impl Disks {
     /// Returns a report for each disk, listing the disks in use first. A disk is reported as stalled if an operation has been pending for
     /// `stall_timeout`.
     pub fn reports(&self, stall_timeout: Duration) -> Vec<DiskReport> {
-        let active_reports = self.active().map(|slot| DiskReport {
+        let active_reports = self.active_slots().map(|slot| DiskReport {
             path: slot.path().to_owned(),
             fault: None,
             presence: *slot.presence.lock(),
@@ -128,11 +128,11 @@ impl Disks {
 
     /// Checks whether each disk's cache file has been deleted, replaced or truncated. Calls `report(path, previous, current)` with each
     /// result.
-    pub async fn look_for_files(
+    pub async fn check_file_presence(
         &self,
         report: fn(&std::path::Path, Presence, Presence),
     ) -> Result<(), CacheError> {
-        let slots: Vec<&DiskSlot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active_slots().collect();
         let mut outcome = Ok(());
         for slot in slots {
             match slot.cache.presence().await {
@@ -155,7 +155,7 @@ impl Disks {
     pub(super) fn sum(&self, value_of: impl Fn(&RawDiskCache) -> u64) -> u64 {
         match self.single_disk() {
             Some(disk) => value_of(disk),
-            None => self.each().map(value_of).sum(),
+            None => self.active_caches().map(value_of).sum(),
         }
     }
 }

@@ -97,7 +97,7 @@ impl RosterEvidence<'_> {
         for disk in returning_disks {
             let disk_keeps = read_keeps(vec![&disk.slot]).await?;
             if disk_keeps.len() != keeps.len()
-                || disk_keeps.iter().zip(&keeps).any(|(keep, other)| !keep.is_same(other))
+                || disk_keeps.iter().zip(&keeps).any(|(keep, other)| !keep.eq_ignoring_stems(other))
             {
                 let reason = format!(
                     "{} and another disk have run without each other, and their keeps differ. Start with only the disks whose keeps \

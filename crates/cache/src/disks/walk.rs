@@ -20,7 +20,7 @@ impl DiskWalk {
     /// Returns the next object's metadata, or `None` once all disks are exhausted.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         loop {
-            let Some(index) = self.lowest_hash_walk() else {
+            let Some(index) = self.lowest_hash_iterator() else {
                 self.cursor = self.iterators.first().map_or(self.cursor, ObjectIter::cursor);
                 return None;
             };
@@ -41,7 +41,7 @@ impl DiskWalk {
     }
 
     /// Returns the index in `iterators` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
-    fn lowest_hash_walk(&mut self) -> Option<usize> {
+    fn lowest_hash_iterator(&mut self) -> Option<usize> {
         let iterators = self.iterators.iter_mut().enumerate();
         iterators
             .filter_map(|(index, iterator)| Some((iterator.next_hash()?, index)))

@@ -8,9 +8,9 @@ use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
 use crate::meta::Version;
 use crate::state::catalog::Catalog;
-use crate::state::claim::{BodyClaim, NewPart};
-use crate::state::description::Description;
-use crate::state::rules::{PurgeTally, UploadTicket};
+use crate::state::claim::{NewPart, PartsGuard};
+use crate::state::description::ExtentDescription;
+use crate::state::rules::{PurgeTally, UploadPurgeGuard};
 
 /// The precondition of an index change: the location that the key must currently point to. `Is(None)` requires the key to be absent.
 #[derive(Debug, Clone, Copy)]
@@ -39,18 +39,18 @@ pub(crate) enum IndexChange {
     /// Points a key to a newly written object. `upload` is a guard that lets concurrent purges apply to the object before it is in the
     /// index. The guard is held until this change is applied or rejected.
     Insert {
-        description: Arc<Description>,
+        description: Arc<ExtentDescription>,
         current: ExpectedExtent,
-        upload: UploadTicket,
+        upload: UploadPurgeGuard,
         /// The newly written parts of a large body, if any. Parts that are not in the index yet are committed together with the object.
-        claim: Option<BodyClaim>,
+        claim: Option<PartsGuard>,
         /// Whether this is a metadata-only update, which reuses the stored body of the replaced object.
         renews: bool,
     },
     /// Inserts parts of a large body before the object itself is committed. Also used for the cache's internal data.
-    Parts(Vec<NewPart>),
+    InsertParts(Vec<NewPart>),
     /// Removes the body parts of an object that no longer exists, by their key hashes.
-    DropParts(Vec<u64>),
+    RemoveParts(Vec<u64>),
     Move {
         hash: u64,
         from: Location,
@@ -62,7 +62,7 @@ pub(crate) enum IndexChange {
         current: ExpectedExtent,
         why: RemovalCause,
     },
-    Free {
+    FreeSegment {
         seq: u64,
         first: u32,
     },
@@ -79,7 +79,7 @@ impl IndexChange {
         Self::Remove {
             hash: catalog.hash("\0flush"),
             current: ExpectedExtent::Any,
-            why: RemovalCause::Overdue,
+            why: RemovalCause::SilentFlushed,
         }
     }
 
@@ -110,7 +110,7 @@ pub(crate) enum RemovalCause {
     Evicted { key: String },
     /// A removal that flushes the journal but does not notify observers. Used to retry a client's failed removal or purge, to remove a
     /// duplicate from a second disk, and to force a flush.
-    Overdue,
+    SilentFlushed,
     /// A client removes the key. `live` is true if the key had a readable object.
     Removed { key: String, live: bool },
     /// A client purges the key. `live` is true if the key had an object that appears in listings.

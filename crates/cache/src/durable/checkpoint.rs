@@ -78,22 +78,23 @@ fn write_with(durable: &DurableState, may_have_orphans: bool) -> io::Result<()> 
     let number = journal.next_checkpoint();
     let journal_start = journal.head();
     // Read the sorted key index's write counter before copying the main index. Objects stored after this point are in the journal.
-    let key_write_count = durable.keys.stored();
+    let key_write_count = durable.keys.stored_count();
     let swept_generations = durable.catalog.rules.swept_generations();
     let (generation, rules) = durable.catalog.rules.snapshot();
     let base_offset =
         durable.disk.layout.checkpoint_offsets[usize::from(!number.is_multiple_of(2))];
     let failed_flushes = *durable.disk.failed_flushes.lock();
     let buffer = durable.disk.aligned_buffer(WRITE_BUFFER_BYTES)?;
-    let mut writer = Dump { durable, base_offset, next_page: 0, checkpoint_number: number, buffer };
+    let mut writer =
+        CheckpointWriter { durable, base_offset, next_page: 0, checkpoint_number: number, buffer };
     let (segments, next_seq) = snapshot_segments(&durable.catalog.segments);
     let segment_count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
-        writer.put(|number, page_no| encode_segments(number, page_no, page))?;
+        writer.put_page(|number, page_no| encode_segments(number, page_no, page))?;
     }
     let rule_pages = split_rules_into_pages(&rules);
     for page_rules in &rule_pages {
-        writer.put(|number, page_no| encode_rules(number, page_no, page_rules))?;
+        writer.put_page(|number, page_no| encode_rules(number, page_no, page_rules))?;
     }
     let entry_count = writer.put_index()?;
     writer.flush()?;
@@ -140,7 +141,7 @@ fn snapshot_segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
 #[expect(clippy::cast_possible_truncation, reason = "a page has 240")]
 const FULL_PAGE_ENTRIES: usize = ENTRIES_PER_PAGE as usize;
 
-struct Dump<'a> {
+struct CheckpointWriter<'a> {
     durable: &'a DurableState,
     base_offset: u64,
     next_page: u64,
@@ -149,8 +150,8 @@ struct Dump<'a> {
     buffer: PooledBuffer,
 }
 
-impl Dump<'_> {
-    fn put(
+impl CheckpointWriter<'_> {
+    fn put_page(
         &mut self,
         encode: impl Fn(u64, u64) -> [u8; crate::format::BLOCK_BYTES],
     ) -> io::Result<()> {
@@ -178,18 +179,18 @@ impl Dump<'_> {
         let durable = self.durable;
         let mut entries: Vec<(u64, Location)> = Vec::new();
         let mut entry_count = 0;
-        for shard in 0..durable.catalog.index.shards() {
+        for shard in 0..durable.catalog.index.shard_count() {
             durable.catalog.index.copy_shard(shard, &mut entries);
             entries.retain(|(_, location)| !durable.catalog.is_stale(*location));
             // All pages but the last one must be full, because recovery relies on that.
-            let is_last_shard = shard + 1 == durable.catalog.index.shards();
+            let is_last_shard = shard + 1 == durable.catalog.index.shard_count();
             let writable_count = if is_last_shard {
                 entries.len()
             } else {
                 entries.len() / FULL_PAGE_ENTRIES * FULL_PAGE_ENTRIES
             };
             for page in entries[..writable_count].chunks(FULL_PAGE_ENTRIES) {
-                self.put(|number, page_no| encode_entries(number, page_no, page))?;
+                self.put_page(|number, page_no| encode_entries(number, page_no, page))?;
                 entry_count += page.len() as u64;
             }
             entries.drain(..writable_count);
@@ -257,6 +258,6 @@ mod tests {
         std::fs::write(dir.path().join("after"), image).expect("copied");
         let cache = open("after").await.expect("opens");
         let catalog = &cache.engine().catalog;
-        assert_eq!(catalog.index.find(catalog.hash("hot")).map(Location::freq), Some(1));
+        assert_eq!(catalog.index.find(catalog.hash("hot")).map(Location::use_count), Some(1));
     }
 }

@@ -7,14 +7,14 @@ use crate::durable::change::{CommitOutcome, CommitReply, IndexChange};
 use crate::durable::journal::{Journal, ResumePoint};
 use crate::error::CacheError;
 use crate::queue::{self, Receiver, Sender};
-use crate::segment::reserve::HeldSpace;
+use crate::segment::reserve::PinnedReservation;
 
 /// A queued change.
 pub(crate) struct QueuedChange {
     pub(super) change: IndexChange,
     pub(super) reply: CommitReply,
     /// Prevents the disk space of the newly written data from being reclaimed before the index points to it.
-    pub(super) held_space: Option<HeldSpace>,
+    pub(super) held_space: Option<PinnedReservation>,
     /// The permit that bounds the queue length. Held here rather than by the caller, because the caller may be cancelled while the change
     /// is still queued.
     _permit: Option<OwnedSemaphorePermit>,
@@ -33,7 +33,7 @@ impl QueuedChange {
     /// caller can queue.
     pub(crate) fn new(
         change: IndexChange,
-        held_space: HeldSpace,
+        held_space: PinnedReservation,
         reply: CommitReply,
         permit: OwnedSemaphorePermit,
     ) -> Self {
@@ -79,7 +79,7 @@ impl Committer {
     pub(crate) async fn commit(
         &self,
         change: IndexChange,
-        held_space: Option<HeldSpace>,
+        held_space: Option<PinnedReservation>,
     ) -> Result<CommitOutcome, CacheError> {
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
@@ -116,7 +116,7 @@ impl Committer {
     pub(crate) fn commit_blocking(
         &self,
         change: IndexChange,
-        held_space: Option<HeldSpace>,
+        held_space: Option<PinnedReservation>,
     ) -> Result<CommitOutcome, CacheError> {
         let (reply, reply_rx) = oneshot::channel();
         self.submit(change, held_space, reply)?;
@@ -133,7 +133,7 @@ impl Committer {
     /// each one took effect.
     pub(crate) fn commit_batch_blocking(
         &self,
-        changes: Vec<(IndexChange, Option<HeldSpace>)>,
+        changes: Vec<(IndexChange, Option<PinnedReservation>)>,
     ) -> Vec<bool> {
         let outcomes = self.try_commit_batch_blocking(changes);
         outcomes.into_iter().map(|outcome| outcome.unwrap_or(false)).collect()
@@ -142,7 +142,7 @@ impl Committer {
     /// Like [`Self::commit_batch_blocking`], but returns the error of each change that has failed.
     pub(crate) fn try_commit_batch_blocking(
         &self,
-        changes: Vec<(IndexChange, Option<HeldSpace>)>,
+        changes: Vec<(IndexChange, Option<PinnedReservation>)>,
     ) -> Vec<Result<bool, CacheError>> {
         let mut results = Vec::with_capacity(changes.len());
         let mut changes = changes.into_iter().peekable();
@@ -170,7 +170,7 @@ impl Committer {
     pub(crate) fn submit(
         &self,
         change: IndexChange,
-        held_space: Option<HeldSpace>,
+        held_space: Option<PinnedReservation>,
         reply: CommitReply,
     ) -> Result<(), CacheError> {
         self.enqueue(QueuedChange { change, reply, held_space, _permit: None })
@@ -203,7 +203,7 @@ mod tests {
             has_lost_changes: false,
         };
         let (committer, queue) = Committer::new(1, &resume);
-        let change = || IndexChange::DropParts(Vec::new());
+        let change = || IndexChange::RemoveParts(Vec::new());
         assert!(committer.commit(change(), None).now_or_never().is_none());
         let several = vec![change(), change(), change()];
         assert!(committer.commit_all(several).now_or_never().is_none());

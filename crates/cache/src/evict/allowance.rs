@@ -4,17 +4,17 @@ use crate::format::units::CHUNK_BYTES;
 /// A token bucket that limits how many bytes eviction may copy to save recently used objects. It starts full, so that hot objects survive
 /// the first scan.
 #[derive(Debug)]
-pub(super) struct CopyAllowance {
+pub(super) struct CopyBudget {
     available_bytes: u64,
     bucket_size: u64,
 }
 
-/// The refill rate of the [`CopyAllowance`] token bucket, as a percentage of the evicted bytes.
+/// The refill rate of the [`CopyBudget`] token bucket, as a percentage of the evicted bytes.
 const REFILL_PERCENT: u64 = 2;
-/// The size of the [`CopyAllowance`] token bucket, as a percentage of the cache's capacity.
+/// The size of the [`CopyBudget`] token bucket, as a percentage of the cache's capacity.
 const BUCKET_PERCENT: u64 = 25;
 
-impl CopyAllowance {
+impl CopyBudget {
     pub(super) fn new(capacity: u64) -> Self {
         let bucket_size = capacity / 100 * BUCKET_PERCENT;
         Self { available_bytes: bucket_size, bucket_size }
@@ -53,13 +53,13 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn copies(allowance: &mut CopyAllowance, uses: u64) -> usize {
+    fn copies(allowance: &mut CopyBudget, uses: u64) -> usize {
         std::iter::from_fn(|| allowance.try_spend(MIB, MIB, uses).then_some(())).count()
     }
 
     #[test]
     fn objects_with_fewer_uses_leave_the_allowance_to_those_with_more() {
-        let mut allowance = CopyAllowance::new(1000 * MIB);
+        let mut allowance = CopyBudget::new(1000 * MIB);
         let granted = [0, 1, 2, 3].map(|uses| copies(&mut allowance, uses));
         assert!(granted[0] == 0 && !granted[1..].contains(&0), "{granted:?}");
         assert!(allowance.try_spend(MIB, 100 * MIB, 1), "one part saves a hundred");

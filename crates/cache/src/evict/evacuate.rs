@@ -6,15 +6,15 @@ use std::sync::Arc;
 use crate::durable::change::IndexChange;
 use crate::evict::EvictionContext;
 use crate::evict::owners::{IndexEntry, owner_hash};
-use crate::evict::turn::SegmentTurn;
+use crate::evict::turn::SegmentEviction;
 use crate::format::extent;
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::HeldSpace;
+use crate::segment::reserve::PinnedReservation;
 use crate::segment::space::{Segment, SegmentClass};
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::write::pack::PackBuffer;
 
 /// Copies surviving objects out of a segment before the segment is freed.
@@ -25,11 +25,11 @@ pub(crate) struct Evacuator<'a> {
 }
 
 /// An object that was copied, but whose index entry still points to the old location.
-struct Copied {
+struct CopiedExtent {
     hash: u64,
     from: Location,
     to: Location,
-    held_space: HeldSpace,
+    held_space: PinnedReservation,
     /// The key hash of the object that the copied data belongs to, or `None` for the cache's internal data.
     owner_hash: Option<u64>,
 }
@@ -42,7 +42,7 @@ impl<'a> Evacuator<'a> {
     /// Copies the data listed in `turn.copies` to other segments, and updates the index. Objects protected from eviction go to dedicated
     /// segments. Other objects go to the main eviction queue, except that compaction leaves large objects in their current queue. Data is
     /// skipped if there is no free space.
-    pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
+    pub(super) fn run(&mut self, turn: &SegmentEviction<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;
         let is_compaction = turn.is_compaction;
@@ -66,8 +66,8 @@ impl<'a> Evacuator<'a> {
         if let Err(error) = self.pack.flush(&*disk.device).and_then(flush) {
             return tracing::warn!(%error, "live objects could not be copied forward; those that are not kept are evicted");
         }
-        let moves =
-            copies.into_iter().map(|Copied { hash, from, to, held_space, owner_hash: owner }| {
+        let moves = copies.into_iter().map(
+            |CopiedExtent { hash, from, to, held_space, owner_hash: owner }| {
                 (
                     owner,
                     (
@@ -75,7 +75,8 @@ impl<'a> Evacuator<'a> {
                         Some(held_space),
                     ),
                 )
-            });
+            },
+        );
         let (owners, moves): (Vec<_>, Vec<_>) = moves.unzip();
         let outcomes = owners.into_iter().zip(self.eviction.committer.commit_batch_blocking(moves));
         let moved_objects: HashSet<u64> =
@@ -89,11 +90,11 @@ impl<'a> Evacuator<'a> {
         kind: SegmentClass,
         (hash, from): IndexEntry,
         is_compaction: bool,
-    ) -> io::Result<Option<Copied>> {
+    ) -> io::Result<Option<CopiedExtent>> {
         let eviction = self.eviction;
-        let offset = from.unit() * UNIT_BYTES;
+        let offset = from.offset_units() * UNIT_BYTES;
         let header = eviction.disk.read_header(offset)?;
-        let version = Version { unit: from.unit(), seq: segment.seq };
+        let version = Version { unit: from.offset_units(), seq: segment.seq };
         let must_stay = eviction.catalog.is_unevictable(hash, from);
         let Some(description) = eviction.reads.parse_header(&header, version) else {
             // Drop the entry, because its header is damaged. If it was internal data, the component that owns it will notice and rewrite
@@ -143,19 +144,19 @@ impl<'a> Evacuator<'a> {
         }
         let to =
             Location::new(reservation.offset / UNIT_BYTES, reservation.seq, description.units());
-        let to = to.with_role(from.role()).with_freq(from.freq());
+        let to = to.with_role(from.role()).with_use_count(from.use_count());
         let owner = match from.role() {
             ExtentRole::Object | ExtentRole::Divided => Some(hash),
             ExtentRole::Part => owner_hash(&description),
             ExtentRole::Internal => None,
         };
-        Ok(Some(Copied { hash, from, to, held_space, owner_hash: owner }))
+        Ok(Some(CopiedExtent { hash, from, to, held_space, owner_hash: owner }))
     }
 
     /// Whether the object stored at `location` has expired. If `location` holds only one part of a large object, checks that large object
     /// instead. An expired large object is also removed from the index.
-    fn has_expired(&self, description: &Description, location: Location) -> bool {
-        let is_expired = |description: &Description| {
+    fn has_expired(&self, description: &ExtentDescription, location: Location) -> bool {
+        let is_expired = |description: &ExtentDescription| {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())
                 && !description.annex.outlives_expiry
         };
@@ -180,7 +181,7 @@ impl<'a> Evacuator<'a> {
 fn copy_large(
     eviction: &EvictionContext,
     source_offset: u64,
-    held_space: &HeldSpace,
+    held_space: &PinnedReservation,
     extent_len: u64,
 ) -> io::Result<()> {
     let mut buffer = eviction.disk.aligned_buffer(64 * 1024)?;
@@ -218,7 +219,7 @@ mod tests {
         cache.store_with("k", vec![1; 300_000].into(), options).await.expect("stored");
         let engine = cache.engine();
         let mut entries = Vec::new();
-        for shard in 0..engine.catalog.index.shards() {
+        for shard in 0..engine.catalog.index.shard_count() {
             engine.catalog.index.copy_shard(shard, &mut entries);
         }
         entries.retain(|(_, location)| location.role() == ExtentRole::Part);

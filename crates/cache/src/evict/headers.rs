@@ -6,7 +6,7 @@ use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::segment::space::Segment;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 
 /// The read size in bytes for scanning the headers in a segment of small objects.
 const WINDOW_BYTES: u64 = 256 * 1024;
@@ -26,15 +26,15 @@ impl<'a> HeaderReader<'a> {
     }
 
     /// Reads the metadata of the object or body part at `location`. Returns `None` if its header is damaged or unreadable.
-    pub(super) fn describe(&mut self, location: Location) -> Option<Arc<Description>> {
-        let version = Version { unit: location.unit(), seq: self.segment.seq };
+    pub(super) fn describe(&mut self, location: Location) -> Option<Arc<ExtentDescription>> {
+        let version = Version { unit: location.offset_units(), seq: self.segment.seq };
         let cached = self.eviction.catalog.descriptions.find(version);
         cached
             .or_else(|| self.parse_in_window(version))
             .or_else(|| self.eviction.reads.load_header_blocking(version).ok())
     }
 
-    fn parse_in_window(&mut self, version: Version) -> Option<Arc<Description>> {
+    fn parse_in_window(&mut self, version: Version) -> Option<Arc<ExtentDescription>> {
         let offset = self.segment.kind.is_small().then_some(version.unit * UNIT_BYTES)?;
         if !self.buffered_range.contains(&offset) {
             self.buffered_range = offset..offset + WINDOW_BYTES;

@@ -6,12 +6,12 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::evict::turn::SegmentTurn;
+use crate::evict::turn::SegmentEviction;
 use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
 use crate::segment::space::{Segment, SegmentClass};
 use crate::state::catalog::Catalog;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::state::keeps::{Footprint, KeepTable};
 
 /// Eviction skips a segment that holds protected objects if compacting it would free at most `segment size / SET_ASIDE_DIVISOR` bytes.
@@ -135,7 +135,7 @@ impl<'a> KeptSegments<'a> {
     /// Objects are protected by key prefix, and each prefix declares its size. A prefix may exceed that size as long as all protected
     /// objects fit within a cache-wide limit. Once that limit is reached, the excess objects can be evicted, so that they cannot fill the
     /// cache permanently.
-    pub(super) fn protect_kept(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
+    pub(super) fn protect_kept(&mut self, turn: &mut SegmentEviction<'_>) -> KeptContent {
         self.forget(turn.segment.first_region);
         let catalog = self.catalog;
         let Some(table) = &self.table else {
@@ -145,7 +145,7 @@ impl<'a> KeptSegments<'a> {
         let tolerated_excess = self.tolerated_excess();
         let mut stem_weights = HashMap::new();
         let mut excess = self.total_excess;
-        turn.protect(|object: &Description, footprint| {
+        turn.protect(|object: &ExtentDescription, footprint| {
             let is_expired = object.meta.is_expired(now_ms) && !object.annex.outlives_expiry;
             let cover = table.covering_stem(&catalog.secret, &object.meta.key);
             let Some(cover) = cover.filter(|_| !is_expired && !catalog.rules.is_purged(object))
@@ -189,7 +189,7 @@ impl<'a> KeptSegments<'a> {
         if let Some(segment) = map.segment_mut(first_region) {
             segment.kind = segment.kind.to_kept();
         }
-        map.contents.note_changed(first_region);
+        map.contents.mark_changed(first_region);
     }
 
     /// Makes a protected segment evictable by moving it to the probation queue, where eviction normally begins. `first_region` is the index
@@ -205,7 +205,7 @@ impl<'a> KeptSegments<'a> {
             } else {
                 SegmentClass::LargeProbation
             };
-            map.contents.note_changed(first_region);
+            map.contents.mark_changed(first_region);
         }
     }
 
@@ -239,7 +239,7 @@ impl<'a> KeptSegments<'a> {
         for (stem, weight) in content.stem_weights {
             self.set_weight(stem, self.weight_of(stem).saturating_sub(weight));
         }
-        self.catalog.segments.space.lock().map.contents.note_changed(first_region);
+        self.catalog.segments.space.lock().map.contents.mark_changed(first_region);
     }
 
     /// Converts `footprint` into a single size in bytes. Protected objects have two limits: disk bytes and index entries. To make the two

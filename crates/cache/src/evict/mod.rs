@@ -21,7 +21,7 @@ mod unpin;
 use std::sync::Arc;
 
 use crate::durable::queue::Committer;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
@@ -30,6 +30,6 @@ use crate::state::disk::Disk;
 pub(crate) struct EvictionContext {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) reads: Arc<ReadContext>,
     pub(crate) committer: Arc<Committer>,
 }

@@ -5,7 +5,7 @@ use crate::state::ghosts::QueueSnapshot;
 
 /// The properties of a closed segment that decide when it is freed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SegmentStanding {
+pub(super) struct SegmentRank {
     /// The segment's position in the order of eviction. Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
@@ -43,7 +43,7 @@ pub(super) struct ChoiceLimits {
 /// The eviction and compaction order of all segments that are no longer being written. A segment is identified by its first region.
 #[derive(Debug, Default)]
 pub(super) struct ReclaimOrder {
-    standings: HashMap<u32, SegmentStanding>,
+    standings: HashMap<u32, SegmentRank>,
     /// The two eviction queues: probation (new objects) and main (reused objects). Each entry is a segment's `(age, first region)`.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
@@ -62,7 +62,7 @@ const MAX_SPARSE_CANDIDATES: usize = 64;
 
 impl ReclaimOrder {
     /// Inserts or updates the segment that starts at `first_region`. Removes the segment if `standing` is `None`.
-    pub(super) fn set(&mut self, first_region: u32, standing: Option<SegmentStanding>) {
+    pub(super) fn set(&mut self, first_region: u32, standing: Option<SegmentRank>) {
         if let Some(old) = self.standings.remove(&first_region) {
             if self.queues[usize::from(old.is_main)].remove(&(old.age, first_region)) {
                 self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
@@ -131,7 +131,7 @@ impl ReclaimOrder {
     }
 }
 
-impl SegmentStanding {
+impl SegmentRank {
     fn gain_permille(&self) -> u64 {
         self.reclaimable_bytes * 1000 / self.bytes.max(1)
     }
@@ -146,8 +146,8 @@ mod tests {
     const WISH: ChoiceLimits =
         ChoiceLimits { max_dead_segments: 2, free_bytes: 100, probation_percent: 10 };
 
-    fn standing(age: u32, is_main: bool, live_bytes: u64) -> SegmentStanding {
-        SegmentStanding {
+    fn standing(age: u32, is_main: bool, live_bytes: u64) -> SegmentRank {
+        SegmentRank {
             age: age.into(),
             is_main,
             is_set_aside: false,

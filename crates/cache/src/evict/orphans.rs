@@ -5,7 +5,7 @@ use crate::durable::change::IndexChange;
 use crate::evict::EvictionContext;
 use crate::format::part;
 use crate::read::Object;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::state::orphans::{Orphan, OrphanSearch};
 
 /// Maximum number of body parts in one index change.
@@ -32,11 +32,14 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
                         ..part_count.min(first_part + MAX_PARTS_PER_CHANGE as u64))
                         .map(|part| eviction.catalog.part_hash(body_id, part))
                         .collect();
-                    eviction.committer.commit_blocking(IndexChange::DropParts(hashes), None).is_ok()
+                    eviction
+                        .committer
+                        .commit_blocking(IndexChange::RemoveParts(hashes), None)
+                        .is_ok()
                 });
                 if !all_removed {
                     // The journal write failed. Count the body as unfinished, so that the next startup searches for its leftover parts.
-                    eviction.catalog.orphans.count_claim(true);
+                    eviction.catalog.orphans.count_indexed_upload(true);
                 }
             }
         }
@@ -90,14 +93,17 @@ impl OrphanSearch {
             );
         }
         let all_removed = orphaned_parts.chunks(MAX_PARTS_PER_CHANGE).all(|some| {
-            eviction.committer.commit_blocking(IndexChange::DropParts(some.to_vec()), None).is_ok()
+            eviction
+                .committer
+                .commit_blocking(IndexChange::RemoveParts(some.to_vec()), None)
+                .is_ok()
         });
         eviction.catalog.orphans.end_search(all_removed);
         None
     }
 }
 
-fn body_and_part_count(description: &Description) -> Option<(u64, u64)> {
+fn body_and_part_count(description: &ExtentDescription) -> Option<(u64, u64)> {
     let divided = description.annex.divided?;
     Some((divided.body_id, divided.part_count(description.meta.len)))
 }
@@ -161,7 +167,7 @@ mod tests {
             writer.put(chunk.freeze()).await.expect("written");
         }
         let claim = writer.finish(BodyTail::default()).await.expect("written");
-        let journaled = IndexChange::Parts(claim.last().to_vec());
+        let journaled = IndexChange::InsertParts(claim.last_batch().to_vec());
         engine.committer.commit(journaled, None).await.expect("committed");
         let with_parts = parts(engine);
         if after_checkpoint {
@@ -205,7 +211,7 @@ mod tests {
 
     fn parts(engine: &Engine) -> u64 {
         let mut entries = Vec::new();
-        (0..engine.catalog.index.shards())
+        (0..engine.catalog.index.shard_count())
             .for_each(|shard| engine.catalog.index.copy_shard(shard, &mut entries));
         entries.iter().filter(|(_, location)| location.role() == ExtentRole::Part).count() as u64
     }

@@ -13,7 +13,7 @@ use crate::format::part::parse_body_id;
 use crate::meta::Version;
 use crate::read::Object;
 use crate::state::claim::PARTS_PER_BATCH;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 
 /// An entry of the index: the hash of a key, and the location of its extent.
 pub(super) type IndexEntry = (u64, Location);
@@ -21,7 +21,7 @@ pub(super) type IndexEntry = (u64, Location);
 /// A large object with parts of its body in the segment that is being freed.
 #[derive(Debug)]
 pub(super) struct PartOwner {
-    pub(super) record: Arc<Description>,
+    pub(super) record: Arc<ExtentDescription>,
     /// The object's parts in the segment that is being freed.
     pub(super) parts: Vec<IndexEntry>,
 }
@@ -29,7 +29,7 @@ pub(super) struct PartOwner {
 /// A large object, stored in several parts, that is about to be evicted.
 #[derive(Debug)]
 pub(super) struct VictimObject {
-    pub(super) record: Arc<Description>,
+    pub(super) record: Arc<ExtentDescription>,
     /// The index entries of the object's header and of its body parts in all segments.
     pub(super) extents: Vec<IndexEntry>,
 }
@@ -39,7 +39,7 @@ impl VictimObject {
     pub(super) fn is_used(&self) -> bool {
         let mut parts =
             self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Part);
-        parts.all(|(_, location)| location.freq() > 0)
+        parts.all(|(_, location)| location.use_count() > 0)
     }
 
     /// Builds the index change that removes the object's header. It must be committed before [`Self::part_removals`].
@@ -54,13 +54,16 @@ impl VictimObject {
     pub(super) fn part_removals(&self) -> Vec<IndexChange> {
         let parts = self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
-        hashes.chunks(PARTS_PER_BATCH).map(|batch| IndexChange::DropParts(batch.to_vec())).collect()
+        hashes
+            .chunks(PARTS_PER_BATCH)
+            .map(|batch| IndexChange::RemoveParts(batch.to_vec()))
+            .collect()
     }
 }
 
 impl EvictionContext {
     /// Opens the object whose body includes `part`. Returns `None` if that object was removed or replaced.
-    pub(super) fn owner_of(&self, part: &Description) -> Option<Object> {
+    pub(super) fn owner_of(&self, part: &ExtentDescription) -> Option<Object> {
         let hash = owner_hash(part)?;
         let location = self
             .catalog
@@ -83,7 +86,7 @@ impl EvictionContext {
         let mut owners: Vec<PartOwner> = Vec::new();
         let mut index_by_body = HashMap::new();
         for (hash, location) in parts {
-            let version = Version { unit: location.unit(), seq };
+            let version = Version { unit: location.offset_units(), seq };
             let cached = self.catalog.descriptions.find(version);
             let Some(part) = cached.or_else(|| self.reads.load_header_blocking(version).ok())
             else {
@@ -103,14 +106,15 @@ impl EvictionContext {
     }
 
     /// Moves the use count from a large object's header to all parts of its body. A part with a higher count is unchanged.
-    pub(super) fn move_use_count_to_parts(&self, record: &Description) {
+    pub(super) fn move_use_count_to_parts(&self, record: &ExtentDescription) {
         let index = &self.catalog.index;
-        let Some(location) = index.find(record.hash).filter(|location| location.freq() > 0) else {
+        let Some(location) = index.find(record.hash).filter(|location| location.use_count() > 0)
+        else {
             return;
         };
         index.set_use_count(record.hash, location, 0);
         for (hash, part) in self.parts_of(record) {
-            index.set_use_count(hash, part, part.freq().max(location.freq()));
+            index.set_use_count(hash, part, part.use_count().max(location.use_count()));
         }
     }
 
@@ -125,7 +129,10 @@ impl EvictionContext {
 
     /// Returns the current metadata of the object that `record` describes. A metadata update may have written a new header for the same
     /// body. Returns `None` if the object was removed or now has a different body.
-    fn current_description(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
+    fn current_description(
+        &self,
+        record: &Arc<ExtentDescription>,
+    ) -> Option<Arc<ExtentDescription>> {
         let location = self.catalog.index.find(record.hash)?;
         if location.is_same_extent(record.location()) {
             return Some(record.clone());
@@ -134,7 +141,7 @@ impl EvictionContext {
         (renewed.annex.divided == record.annex.divided).then_some(renewed)
     }
 
-    fn parts_of(&self, record: &Description) -> impl Iterator<Item = IndexEntry> {
+    fn parts_of(&self, record: &ExtentDescription) -> impl Iterator<Item = IndexEntry> {
         let len = record.meta.len;
         let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
             (0..divided.part_count(len))
@@ -145,6 +152,6 @@ impl EvictionContext {
 }
 
 /// Returns the key hash of the object that owns this body part.
-pub(super) fn owner_hash(part: &Description) -> Option<u64> {
+pub(super) fn owner_hash(part: &ExtentDescription) -> Option<u64> {
     Some(u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?))
 }

@@ -58,7 +58,7 @@ const MIN_DEAD_FRACTION: (u64, u64) = (1, 4);
 /// Chooses up to `count` segments to free. Prefers segments without live objects, then one segment worth compacting, then the oldest
 /// segments. A segment is compacted only if its live objects fit into `free_bytes`.
 #[doc(hidden)]
-pub fn victims(
+pub fn choose_victims(
     segments: &[SegmentView],
     total_regions: u32,
     region_bytes: u64,
@@ -227,21 +227,21 @@ mod tests {
             segment.live_bytes = 80;
         }
         let chosen = |all: &[SegmentView]| {
-            let chosen = victims(all, 8, 100, 2, 100);
+            let chosen = choose_victims(all, 8, 100, 2, 100);
             (chosen[0].reason, chosen.iter().map(|victim| victim.leader).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&all), (Reason::Oldest, vec![0, 1]));
         all[4].live_bytes = 75;
         all[5].live_bytes = 60;
         assert_eq!(chosen(&all), (Reason::Sparse, vec![5]));
-        assert_eq!(victims(&all, 8, 100, 1, 59)[0].reason, Reason::Oldest);
+        assert_eq!(choose_victims(&all, 8, 100, 1, 59)[0].reason, Reason::Oldest);
         all[6].live_bytes = 0;
         all[7].live_bytes = 0;
         assert_eq!(chosen(&all), (Reason::Dead, vec![6, 7]));
         for segment in &mut all {
             segment.pinned = true;
         }
-        assert!(victims(&all, 8, 100, 2, 100).is_empty());
+        assert!(choose_victims(&all, 8, 100, 2, 100).is_empty());
     }
 
     #[test]

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use crate::durable::change::IndexChange;
 use crate::evict::EvictionContext;
-use crate::evict::allowance::CopyAllowance;
+use crate::evict::allowance::CopyBudget;
 use crate::evict::evacuate::Evacuator;
 use crate::evict::order::{ChoiceLimits, ReclaimChoice};
 use crate::evict::owners::VictimObject;
-use crate::evict::survey::SegmentSurvey;
-use crate::evict::turn::SegmentTurn;
+use crate::evict::survey::SegmentSelector;
+use crate::evict::turn::SegmentEviction;
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
@@ -28,7 +28,7 @@ use crate::state::ghosts::EvictedObject;
 /// How long eviction may fail to make space for a waiting writer before long-running readers are asked to release their segments.
 const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Eviction counts as stuck once more than this many consecutive attempts have gained no space and [`NO_PROGRESS_TIMEOUT`] has elapsed.
-const MAX_NO_PROGRESS_TURNS: u32 = 8;
+const MAX_NO_PROGRESS_ATTEMPTS: u32 = 8;
 /// The delay between eviction attempts while they keep failing to gain space. Each attempt costs copies and a flush.
 const NO_PROGRESS_DELAY: Duration = Duration::from_millis(20);
 
@@ -49,7 +49,7 @@ const MAX_KEPT_SCANS_PER_CALL: u32 = 4;
 /// (reused objects) are still in use, eviction shrinks the probation queue instead, down to this size.
 const MIN_PROBATION_PERCENT: u64 = 5;
 
-/// Runs the eviction thread until [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop) is called.
+/// Runs the eviction thread until [`SpaceWaitQueue::stop`](crate::segment::reserve::SpaceWaitQueue::stop) is called.
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     let evacuator = match Evacuator::new(eviction) {
         Ok(evacuator) => evacuator,
@@ -63,8 +63,8 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
         segments: &eviction.catalog.segments,
         draining_segments: Vec::new(),
         evacuator,
-        survey: SegmentSurvey::new(&eviction.catalog),
-        allowance: CopyAllowance::new(eviction.disk.layout.capacity()),
+        survey: SegmentSelector::new(&eviction.catalog),
+        allowance: CopyBudget::new(eviction.disk.layout.capacity()),
         warned_index_full: false,
         no_progress_since: None,
     };
@@ -89,8 +89,8 @@ struct Reclaimer<'a> {
     /// The segments that have been emptied, but cannot be reused until their last reader finishes.
     draining_segments: Vec<u32>,
     evacuator: Evacuator<'a>,
-    survey: SegmentSurvey<'a>,
-    allowance: CopyAllowance,
+    survey: SegmentSelector<'a>,
+    allowance: CopyBudget,
     /// Whether the warning about a full index has been logged.
     warned_index_full: bool,
     /// When eviction first failed to make space for the waiting writers, and the number of attempts since. `None` while eviction succeeds.
@@ -122,7 +122,7 @@ impl<'a> Reclaimer<'a> {
         let (since, attempts) = no_progress_since.unwrap_or_else(|| (Instant::now(), 0));
         self.no_progress_since = Some((since, attempts.saturating_add(1)));
         // Require many attempts as well as the timeout. On a slow disk, a few useful compactions can exceed the timeout.
-        let is_stuck = attempts > MAX_NO_PROGRESS_TURNS && since.elapsed() > NO_PROGRESS_TIMEOUT;
+        let is_stuck = attempts > MAX_NO_PROGRESS_ATTEMPTS && since.elapsed() > NO_PROGRESS_TIMEOUT;
         if !emptied_segment || is_stuck {
             self.survey.kept_segments.lower_excess_tolerance();
             self.eviction.unpin_unfinished(true);
@@ -148,7 +148,7 @@ impl<'a> Reclaimer<'a> {
                 return;
             }
             self.free_drained();
-            if self.segments.demand.is_urgent() {
+            if self.segments.demand.wake_if_writers_wait() {
                 return;
             }
         }
@@ -200,15 +200,15 @@ impl<'a> Reclaimer<'a> {
                 None => return false,
                 Some(ReclaimChoice::Dead(first_regions)) => self.begin_evictions(&first_regions),
                 Some(ReclaimChoice::Sparse(first_region)) => {
-                    let mut turn = SegmentTurn::begin(self.eviction, first_region);
+                    let mut turn = SegmentEviction::begin(self.eviction, first_region);
                     if let Some(turn) = &mut turn {
                         self.survey.kept_segments.protect_kept(turn);
                     }
-                    turn.map(SegmentTurn::compact).into_iter().collect()
+                    turn.map(SegmentEviction::compact).into_iter().collect()
                 }
                 Some(ReclaimChoice::Oldest(first_region)) => {
-                    let mut turn = SegmentTurn::begin(self.eviction, first_region)
-                        .map(SegmentTurn::gather_use_counts);
+                    let mut turn = SegmentEviction::begin(self.eviction, first_region)
+                        .map(SegmentEviction::gather_use_counts);
                     if let Some(turn) = turn.take_if(|turn| {
                         second_chances < MAX_SECOND_CHANCES && turn.is_mostly_used()
                     }) {
@@ -257,7 +257,9 @@ impl<'a> Reclaimer<'a> {
             // Do not demote a pinned segment. It may hold parts of an unfinished upload, which the scan misses because they are not in the
             // index yet.
             let is_pinned = self.segments.pins.is_pinned(first_region);
-            let Some(mut turn) = SegmentTurn::begin(self.eviction, first_region) else { continue };
+            let Some(mut turn) = SegmentEviction::begin(self.eviction, first_region) else {
+                continue;
+            };
             let kept_segments = &mut self.survey.kept_segments;
             let content = kept_segments.protect_kept(&mut turn);
             if kept_segments.is_nearly_all_kept(&turn.segment, &content) {
@@ -273,18 +275,18 @@ impl<'a> Reclaimer<'a> {
     fn free_adjacent_regions(&mut self, regions: u32) -> bool {
         let _eviction_guard = self.catalog.keeps.eviction_lock.lock();
         self.survey.kept_segments.reload_keeps();
-        let first_regions = self.survey.choose_run(regions);
+        let first_regions = self.survey.choose_contiguous(regions);
         let turns = self.begin_evictions(&first_regions);
         self.empty_segments(turns, false)
     }
 
     /// Starts to evict the given segments, even if their objects were recently used. `first_regions` identifies each segment by its first
     /// region. Skips segments that are full of unevictable objects.
-    fn begin_evictions(&mut self, first_regions: &[u32]) -> Vec<SegmentTurn<'a>> {
+    fn begin_evictions(&mut self, first_regions: &[u32]) -> Vec<SegmentEviction<'a>> {
         let eviction = self.eviction;
         let turns = first_regions
             .iter()
-            .filter_map(|first_region| SegmentTurn::begin(eviction, *first_region));
+            .filter_map(|first_region| SegmentEviction::begin(eviction, *first_region));
         turns.filter_map(|turn| self.set_aside_or_select(turn.gather_use_counts(), false)).collect()
     }
 
@@ -292,9 +294,9 @@ impl<'a> Reclaimer<'a> {
     /// from eviction instead and returns `None`. `is_index_full` is true if the goal is to free index entries rather than disk space.
     fn set_aside_or_select(
         &mut self,
-        mut turn: SegmentTurn<'a>,
+        mut turn: SegmentEviction<'a>,
         is_index_full: bool,
-    ) -> Option<SegmentTurn<'a>> {
+    ) -> Option<SegmentEviction<'a>> {
         let kept_segments = &mut self.survey.kept_segments;
         let content = kept_segments.protect_kept(&mut turn);
         if kept_segments.is_nearly_all_kept(&turn.segment, &content)
@@ -309,7 +311,7 @@ impl<'a> Reclaimer<'a> {
 
     /// Copies the surviving objects out of the segments in `turns`, evicts the other objects, and frees the segments with one flush.
     /// `is_index_full` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
-    fn empty_segments(&mut self, mut turns: Vec<SegmentTurn<'_>>, is_index_full: bool) -> bool {
+    fn empty_segments(&mut self, mut turns: Vec<SegmentEviction<'_>>, is_index_full: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
         let victims = turns
@@ -324,7 +326,7 @@ impl<'a> Reclaimer<'a> {
             if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
                 segment.is_freeing = true;
             }
-            changes.push(IndexChange::Free { seq: *seq, first: *first });
+            changes.push(IndexChange::FreeSegment { seq: *seq, first: *first });
         }
         let changes = changes.into_iter().map(|change| (change, None)).collect();
         let outcomes = eviction.committer.commit_batch_blocking(changes);
@@ -345,7 +347,9 @@ impl<'a> Reclaimer<'a> {
                 continue;
             }
             for (hash, location) in turn.extents {
-                if eviction.catalog.index.remove_if(hash, location) && !location.is_internal() {
+                if eviction.catalog.index.remove_if(hash, location)
+                    && !location.is_part_or_internal()
+                {
                     self.record_eviction(hash, location, &turn.segment, is_index_full);
                     eviction.catalog.queue_orphaned_parts(location);
                 }
@@ -358,7 +362,7 @@ impl<'a> Reclaimer<'a> {
 
     /// Copies the objects that survive eviction out of a segment. If any data that must survive might have been left behind, cancels the
     /// eviction and returns `false`.
-    fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
+    fn evacuate(&mut self, turn: &SegmentEviction<'_>) -> bool {
         let segments = self.segments;
         // Start copying only if all protected objects fit. A partial copy would use up the last free regions, and leave no room to empty
         // any other segment.
@@ -405,8 +409,8 @@ impl<'a> Reclaimer<'a> {
         let catalog = self.catalog;
         catalog.counters.evictions.add(1);
         catalog.counters.index_evictions.add(u64::from(is_index_full));
-        self.add_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
-        let version = Version { unit: location.unit(), seq: segment.seq };
+        self.add_ghost(hash, location.size_units() * UNIT_BYTES, location.use_count() > 0, segment);
+        let version = Version { unit: location.offset_units(), seq: segment.seq };
         if let Some(description) = catalog.descriptions.find(version) {
             catalog.descriptions.remove(version);
             catalog.observer.removed(&description.meta.key, Removal::Evicted);

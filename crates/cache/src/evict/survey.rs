@@ -2,7 +2,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::evict::kept::KeptSegments;
-use crate::evict::order::{ChoiceLimits, ReclaimChoice, ReclaimOrder, SegmentStanding};
+use crate::evict::order::{ChoiceLimits, ReclaimChoice, ReclaimOrder, SegmentRank};
 use crate::evict::owners::IndexEntry;
 use crate::evict::policy::{self, SegmentView};
 use crate::format::units::UNIT_BYTES;
@@ -10,7 +10,7 @@ use crate::segment::space::{Segment, SegmentClass, SpaceMap};
 use crate::state::catalog::Catalog;
 
 /// Chooses the segments to free.
-pub(super) struct SegmentSurvey<'a> {
+pub(super) struct SegmentSelector<'a> {
     catalog: &'a Catalog,
     order: ReclaimOrder,
     pub(super) kept_segments: KeptSegments<'a>,
@@ -20,12 +20,12 @@ pub(super) struct SegmentSurvey<'a> {
     /// decides whether to exclude them from eviction.
     maybe_kept: BTreeSet<u32>,
     /// The eviction history of each segment, keyed by the segment's first region.
-    histories: HashMap<u32, History>,
+    histories: HashMap<u32, EvictionHistory>,
 }
 
 /// Records how earlier evictions affected a segment, to decide whether it is worth compacting.
 #[derive(Debug, Default)]
-struct History {
+struct EvictionHistory {
     seq: u64,
     /// The bytes of evicted objects in this segment. This dead space does not count as a reason to compact the segment. The remaining
     /// objects are probably as cold as the evicted ones, and so are not worth copying.
@@ -35,7 +35,7 @@ struct History {
     stuck_live_bytes: Option<u64>,
 }
 
-impl<'a> SegmentSurvey<'a> {
+impl<'a> SegmentSelector<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
         let kept_segments = KeptSegments::new(catalog);
         let mut maybe_kept = BTreeSet::new();
@@ -72,7 +72,7 @@ impl<'a> SegmentSurvey<'a> {
 
     /// Chooses the cheapest segments to evict in order to free a contiguous area of `regions` regions (the cache file's allocation units).
     /// This scans all segments, but is needed only if the region size is at most 1 MiB.
-    pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
+    pub(super) fn choose_contiguous(&mut self, regions: u32) -> Vec<u32> {
         let catalog = self.catalog;
         let pick = |kept_segments: &KeptSegments<'_>| {
             let map = &catalog.segments.space.lock().map;
@@ -91,7 +91,8 @@ impl<'a> SegmentSurvey<'a> {
                 draining: segment.is_draining,
             };
             let views: Vec<SegmentView> = map.segments().map(view).collect();
-            policy::pick_run(&views, catalog.layout.regions, regions).map(|run| map.leaders_in(run))
+            policy::pick_run(&views, catalog.layout.regions, regions)
+                .map(|run| map.first_regions_in(run))
         };
         let first_regions = pick(&self.kept_segments).or_else(|| {
             self.refresh_order();
@@ -147,7 +148,7 @@ impl<'a> SegmentSurvey<'a> {
     fn refresh_order(&mut self) {
         let space = &self.catalog.segments.space;
         for first_region in std::mem::take(&mut self.open_segments) {
-            space.lock().map.contents.note_changed(first_region);
+            space.lock().map.contents.mark_changed(first_region);
         }
         // Bound the loop, because writers may keep adding changed segments.
         for _ in 0..self.catalog.layout.regions {
@@ -168,11 +169,11 @@ impl<'a> SegmentSurvey<'a> {
             }) {
                 self.maybe_kept.insert(first_region);
             }
-            self.order.set(first_region, closed_segment.map(|segment| self.standing(map, segment)));
+            self.order.set(first_region, closed_segment.map(|segment| self.rank_of(map, segment)));
         }
     }
 
-    fn standing(&self, map: &SpaceMap, segment: &Segment) -> SegmentStanding {
+    fn rank_of(&self, map: &SpaceMap, segment: &Segment) -> SegmentRank {
         let region_bytes = self.catalog.layout.region_size;
         let bytes = u64::from(segment.region_count) * region_bytes;
         let live_bytes = segment.live_bytes;
@@ -195,7 +196,7 @@ impl<'a> SegmentSurvey<'a> {
         };
         let age = segment.eviction_order;
         let is_main = segment.kind.is_main();
-        SegmentStanding {
+        SegmentRank {
             age,
             is_main,
             is_set_aside: kept_reclaimable.is_some(),
@@ -205,10 +206,10 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    fn history(&mut self, segment: &Segment) -> &mut History {
+    fn history(&mut self, segment: &Segment) -> &mut EvictionHistory {
         let history = self.histories.entry(segment.first_region).or_default();
         if history.seq != segment.seq {
-            *history = History { seq: segment.seq, ..History::default() };
+            *history = EvictionHistory { seq: segment.seq, ..EvictionHistory::default() };
         }
         history
     }

@@ -3,14 +3,14 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use crate::evict::EvictionContext;
-use crate::evict::allowance::CopyAllowance;
+use crate::evict::allowance::CopyBudget;
 use crate::evict::headers::HeaderReader;
 use crate::evict::owners::{IndexEntry, PartOwner, VictimObject};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
 use crate::segment::space::Segment;
 use crate::state::catalog::Catalog;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::state::keeps::Footprint;
 
 /// A segment gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
@@ -20,7 +20,7 @@ const SECOND_CHANCE_PERCENT: u64 = 50;
 const SMALL_SECOND_CHANCE_PERCENT: u64 = 40;
 
 /// The state of one segment's eviction or compaction, including which objects are to be copied out.
-pub(super) struct SegmentTurn<'a> {
+pub(super) struct SegmentEviction<'a> {
     eviction: &'a EvictionContext,
     catalog: &'a Catalog,
     pub(super) segment: Segment,
@@ -49,14 +49,14 @@ pub(super) struct SegmentTurn<'a> {
 }
 
 /// An object that may be saved from eviction by copying, if the copy budget allows.
-struct Candidate<'a> {
+struct CopyCandidate<'a> {
     extents: &'a [IndexEntry],
     bytes: u64,
     object_bytes: u64,
     use_count: u64,
 }
 
-impl<'a> SegmentTurn<'a> {
+impl<'a> SegmentEviction<'a> {
     /// Starts to evict the segment that begins at region `first_region`, and marks it as draining. Returns `None` if the segment is gone,
     /// open for writing or already draining.
     pub(super) fn begin(eviction: &'a EvictionContext, first_region: u32) -> Option<Self> {
@@ -77,7 +77,7 @@ impl<'a> SegmentTurn<'a> {
         };
         let find = |hash: u64| Some((hash, catalog.index.find(hash).filter(is_in_segment)?));
         let mut extents: Vec<IndexEntry> = hashes.into_iter().filter_map(find).collect();
-        extents.sort_unstable_by_key(|(hash, location)| (location.unit(), *hash));
+        extents.sort_unstable_by_key(|(hash, location)| (location.offset_units(), *hash));
         extents.dedup_by_key(|(hash, _)| *hash);
         let (required_extents, mut unread_parts): (Vec<IndexEntry>, Vec<IndexEntry>) =
             extents.iter().partition(|(hash, location)| catalog.is_unevictable(*hash, *location));
@@ -101,7 +101,10 @@ impl<'a> SegmentTurn<'a> {
 
     /// Marks the objects for which `is_kept` returns `true` as required to survive, together with the cache's internal data. `is_kept`
     /// receives each object's metadata and the space that the object uses in this segment.
-    pub(super) fn protect(&mut self, mut is_kept: impl FnMut(&Description, Footprint) -> bool) {
+    pub(super) fn protect(
+        &mut self,
+        mut is_kept: impl FnMut(&ExtentDescription, Footprint) -> bool,
+    ) {
         self.find_owners(|_| true);
         let align =
             if self.segment.kind.is_small() { UNIT_BYTES } else { self.eviction.disk.align };
@@ -147,7 +150,7 @@ impl<'a> SegmentTurn<'a> {
     /// use count. A read increments only the header's count, so the parts can look unused. If a part's count is 0, this method therefore
     /// moves the header's count to all parts of the object.
     pub(super) fn gather_use_counts(mut self) -> Self {
-        self.find_owners(|location| location.freq() == 0);
+        self.find_owners(|location| location.use_count() == 0);
         for owner in self.owners.values() {
             self.eviction.move_use_count_to_parts(&owner.record);
         }
@@ -163,7 +166,7 @@ impl<'a> SegmentTurn<'a> {
     /// Whether recently used or unevictable data fills so much of the segment that freeing it is not worth the copying.
     pub(super) fn is_mostly_used(&self) -> bool {
         let is_used = |(_, location): &&IndexEntry| {
-            location.freq() > 0 || location.role() == ExtentRole::Divided
+            location.use_count() > 0 || location.role() == ExtentRole::Divided
         };
         let required = self.required_extents.iter().filter(|extent| !is_used(extent));
         bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
@@ -188,17 +191,20 @@ impl<'a> SegmentTurn<'a> {
 
     /// Selects the recently used objects to copy out of the segment, within the byte budget `allowance`. Each copy's use count is
     /// decremented.
-    pub(super) fn select_survivors(mut self, allowance: &mut CopyAllowance) -> Self {
+    pub(super) fn select_survivors(mut self, allowance: &mut CopyBudget) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
             allowance.refill(self.bytes());
         }
         let whole_objects =
             self.extents.chunks(1).filter(|extent| extent[0].1.role() == ExtentRole::Object);
-        let whole_objects = whole_objects.map(|extent| Candidate::new(extent, bytes_of(extent)));
-        let divided_objects =
-            self.owners.values().map(|owner| Candidate::new(&owner.parts, owner.record.meta.len));
-        let mut candidates: Vec<Candidate<'_>> = whole_objects.chain(divided_objects).collect();
+        let whole_objects =
+            whole_objects.map(|extent| CopyCandidate::new(extent, bytes_of(extent)));
+        let divided_objects = self
+            .owners
+            .values()
+            .map(|owner| CopyCandidate::new(&owner.parts, owner.record.meta.len));
+        let mut candidates: Vec<CopyCandidate<'_>> = whole_objects.chain(divided_objects).collect();
         candidates.retain(|candidate| {
             !candidate.extents.iter().any(|(hash, _)| self.kept_hashes.contains(hash))
         });
@@ -208,11 +214,11 @@ impl<'a> SegmentTurn<'a> {
             self.extents.iter().filter(|(_, location)| location.role() == ExtentRole::Divided);
         let mut copies: Vec<IndexEntry> = records.chain(&self.required_extents).copied().collect();
         let mut remaining_bytes = self.copy_limit();
-        for Candidate { extents, bytes, object_bytes, use_count } in candidates {
+        for CopyCandidate { extents, bytes, object_bytes, use_count } in candidates {
             if bytes <= remaining_bytes && allowance.try_spend(bytes, object_bytes, use_count) {
                 remaining_bytes -= bytes;
                 let decrement_use = |(hash, location): &IndexEntry| {
-                    (*hash, location.with_freq(location.freq().saturating_sub(1)))
+                    (*hash, location.with_use_count(location.use_count().saturating_sub(1)))
                 };
                 copies.extend(extents.iter().map(decrement_use));
             }
@@ -223,7 +229,7 @@ impl<'a> SegmentTurn<'a> {
     /// Sets the data to copy out of the segment. Objects protected from eviction are copied first, because free space may run out.
     fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
         copies.sort_unstable_by_key(|(hash, location)| {
-            (!self.kept_hashes.contains(hash), location.unit())
+            (!self.kept_hashes.contains(hash), location.offset_units())
         });
         copies.dedup_by_key(|(hash, _)| *hash);
         Self { copies, ..self }
@@ -274,9 +280,9 @@ impl<'a> SegmentTurn<'a> {
     }
 }
 
-impl<'a> Candidate<'a> {
+impl<'a> CopyCandidate<'a> {
     fn new(extents: &'a [IndexEntry], object_bytes: u64) -> Self {
-        let use_count = extents.iter().map(|(_, location)| location.freq()).min().unwrap_or(0);
+        let use_count = extents.iter().map(|(_, location)| location.use_count()).min().unwrap_or(0);
         Self { extents, bytes: bytes_of(extents), object_bytes, use_count }
     }
 }

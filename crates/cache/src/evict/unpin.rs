@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use crate::durable::change::IndexChange;
 use crate::evict::EvictionContext;
 use crate::format::units::UNIT_BYTES;
-use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, PinnedRun};
+use crate::state::claim::{NewPart, PARTS_PER_BATCH, PartsGuard, PinnedRun};
 
 impl EvictionContext {
     /// Unpins segments held by unfinished uploads, so that eviction can free them. An upload pins a whole segment even if it uses little of
@@ -18,21 +18,24 @@ impl EvictionContext {
         // Skip uploads whose state is locked by their writer. A later call handles them.
         let mut guards: Vec<_> =
             shared_claims.iter().filter_map(|claim| claim.try_lock().ok()).collect();
-        let mut claims: Vec<&mut BodyClaim> =
+        let mut claims: Vec<&mut PartsGuard> =
             guards.iter_mut().filter_map(|claim| claim.as_mut()).collect();
-        let runs: Vec<&PinnedRun> = claims.iter().flat_map(|claim| claim.pinned()).collect();
+        let runs: Vec<&PinnedRun> = claims.iter().flat_map(|claim| claim.pinned_runs()).collect();
         let first_regions = self.choose_segments_to_unpin(&runs, is_stuck);
         let mut parts: Vec<NewPart> = Vec::new();
         for claim in &mut claims {
             let previous_len = parts.len();
-            let runs = claim.pinned().iter().filter(|run| first_regions.contains(&run.leader()));
+            let runs = claim
+                .pinned_runs()
+                .iter()
+                .filter(|run| first_regions.contains(&run.first_region()));
             parts.extend(runs.flat_map(|run| &run.parts));
             if parts.len() > previous_len {
                 claim.mark_maybe_indexed();
             }
         }
         let commit = |batch: &[NewPart]| {
-            self.committer.commit_blocking(IndexChange::Parts(batch.to_vec()), None).is_ok()
+            self.committer.commit_blocking(IndexChange::InsertParts(batch.to_vec()), None).is_ok()
         };
         if parts.chunks(PARTS_PER_BATCH).all(commit) {
             for claim in claims {
@@ -46,7 +49,7 @@ impl EvictionContext {
         // The bytes of the parts in each segment, and whether one of them is still being written.
         let mut pinned_segments: HashMap<u32, (u64, bool)> = HashMap::new();
         for run in runs {
-            let (bytes, is_busy) = pinned_segments.entry(run.leader()).or_default();
+            let (bytes, is_busy) = pinned_segments.entry(run.first_region()).or_default();
             *bytes += run.parts.iter().map(|part| part.units * UNIT_BYTES).sum::<u64>();
             *is_busy |= run.space.has_io_guard();
         }

@@ -9,7 +9,7 @@ use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
 use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
-const HEAD_MAGIC: [u8; 8] = *b"SwChkHed";
+const HEADER_MAGIC: [u8; 8] = *b"SwChkHed";
 const PAGE_MAGIC: [u8; 8] = *b"SwChkPag";
 
 /// The header of a checkpoint.
@@ -40,7 +40,7 @@ impl CheckpointHeader {
     pub(crate) fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
         let mut writer = FieldWriter::new(&mut block);
-        writer.put(&HEAD_MAGIC);
+        writer.put(&HEADER_MAGIC);
         for field in [
             self.epoch,
             self.number,
@@ -60,7 +60,7 @@ impl CheckpointHeader {
     }
 
     pub(crate) fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
-        let mut reader = unseal(block, HEAD_MAGIC, "a checkpoint's header")?;
+        let mut reader = unseal(block, HEADER_MAGIC, "a checkpoint's header")?;
         let epoch = reader.u64()?;
         let number = reader.u64()?;
         let journal_start = reader.u64()?;
@@ -297,7 +297,7 @@ mod tests {
             drop(decode_segments(&page, 0, 0));
             drop(decode_entries(&page, 0, 0));
             drop(decode_rules(&page, 0, 0));
-            drop(CheckpointHeader::decode(&checks::sealed(HEAD_MAGIC, &content)));
+            drop(CheckpointHeader::decode(&checks::sealed(HEADER_MAGIC, &content)));
         }
     }
 

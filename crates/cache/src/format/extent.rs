@@ -60,12 +60,12 @@ pub(crate) struct ExtentHeader<'a> {
     meta: &'a ObjectMeta,
     hash: u64,
     generation: u64,
-    annex: &'a HeaderAnnex,
+    annex: &'a HeaderExtras,
 }
 
 /// The header fields that are not part of the public [`ObjectMeta`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct HeaderAnnex {
+pub(crate) struct HeaderExtras {
     /// Opaque bytes supplied by the caller. The parts of a large body have their own headers, in which this field holds the key hash of the
     /// object that the part belongs to.
     pub(crate) attributes: Bytes,
@@ -98,7 +98,7 @@ impl ChecksumStamp {
 
 /// The layout of an extent (header, body, checksums). Offsets are relative to the extent's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ExtentShape {
+pub(crate) struct ExtentLayout {
     pub(crate) header_len: usize,
     pub(crate) body_offset: u32,
     pub(crate) trailer_offset: u64,
@@ -112,7 +112,7 @@ impl<'a> ExtentHeader<'a> {
         meta: &'a ObjectMeta,
         hash: u64,
         generation: u64,
-        annex: &'a HeaderAnnex,
+        annex: &'a HeaderExtras,
     ) -> Self {
         Self { meta, hash, generation, annex }
     }
@@ -143,14 +143,14 @@ impl<'a> ExtentHeader<'a> {
     }
 
     /// Computes the layout of a small extent, in which the body closely follows the header and the total length is padded to 64 bytes.
-    pub(crate) fn small_shape(&self) -> ExtentShape {
+    pub(crate) fn small_layout(&self) -> ExtentLayout {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
         let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         let trailer_offset = body_offset as u64 + inline_len;
         let extent_len =
             (trailer_offset + trailer_len(inline_len, true)).next_multiple_of(UNIT_BYTES);
-        ExtentShape {
+        ExtentLayout {
             header_len,
             body_offset: u32::try_from(body_offset).unwrap_or(u32::MAX),
             trailer_offset,
@@ -159,10 +159,10 @@ impl<'a> ExtentHeader<'a> {
     }
 
     /// Computes the layout of a large extent, in which the header and the total length are padded to whole 4096-byte blocks.
-    pub(crate) fn large_shape(&self) -> ExtentShape {
+    pub(crate) fn large_layout(&self) -> ExtentLayout {
         let trailer_offset = LARGE_HEADER_BYTES + self.meta.len;
         let extent_len = large_extent_len(self.meta.len);
-        ExtentShape {
+        ExtentLayout {
             header_len: self.header_len(),
             body_offset: LARGE_HEADER,
             trailer_offset,
@@ -175,7 +175,7 @@ impl<'a> ExtentHeader<'a> {
         &self,
         bytes: &mut [u8],
         seq: u64,
-        shape: &ExtentShape,
+        shape: &ExtentLayout,
     ) -> Result<(), FormatError> {
         let meta = self.meta;
         let found = bytes.len();
@@ -418,16 +418,16 @@ impl<'a> ExtentView<'a> {
     pub(crate) fn inline_len(&self) -> u64 {
         if self.divided.is_some() { 0 } else { self.body_len }
     }
-    pub(crate) fn divided(&self) -> Option<DividedBody> {
+    pub(crate) fn part_layout(&self) -> Option<DividedBody> {
         self.divided
     }
     pub(crate) fn attributes(&self) -> &'a [u8] {
         self.attributes
     }
     /// Copies the header fields that are not part of [`ObjectMeta`].
-    pub(crate) fn annex(&self) -> HeaderAnnex {
+    pub(crate) fn extras(&self) -> HeaderExtras {
         let attributes = Bytes::copy_from_slice(self.attributes);
-        HeaderAnnex { attributes, divided: self.divided, outlives_expiry: self.outlives_expiry }
+        HeaderExtras { attributes, divided: self.divided, outlives_expiry: self.outlives_expiry }
     }
     pub(crate) fn body_offset(&self) -> u32 {
         self.body_offset
@@ -454,7 +454,7 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
 }
 
 /// Writes a small `body`, its checksum and `stamp` into the extent's `buffer`, at the offset given by `shape`.
-pub(crate) fn put_body(buffer: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
+pub(crate) fn put_body(buffer: &mut [u8], shape: &ExtentLayout, body: &[u8], stamp: ChecksumStamp) {
     let start = shape.body_offset as usize;
     buffer[start..start + body.len()].copy_from_slice(body);
     if !body.is_empty() {

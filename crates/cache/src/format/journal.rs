@@ -9,7 +9,7 @@ pub(crate) const BLOCK_BYTES: usize = BLOCK;
 const MAGIC: [u8; 8] = *b"SwJournl";
 const ERROR_SUBJECT: &str = "a journal block";
 /// Bytes of a block's header: magic number, epoch, sequence number, last synced block and count of records.
-const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
+const HEADER_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 
 /// One change, as the journal stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl BlockBuilder {
     pub(crate) fn new(epoch: u64, seq: u64, last_flushed_block: u64) -> Self {
         Self {
             block: Box::new([0; BLOCK]),
-            offset: HEAD_BYTES,
+            offset: HEADER_BYTES,
             record_count: 0,
             header_fields: [epoch, seq, last_flushed_block],
         }

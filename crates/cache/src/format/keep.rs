@@ -7,7 +7,7 @@ use crate::format::{FieldReader, FormatError};
 const MAGIC: [u8; 8] = *b"SwKeeper";
 const ERROR_SUBJECT: &str = "the record of a keep";
 /// The length in bytes of an encoded `Keep`'s fixed prefix: the magic number and the total length.
-pub(crate) const START_BYTES: usize = 16;
+pub(crate) const PREFIX_BYTES: usize = 16;
 /// Maximum length of an encoded [`Keep`], in bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
 /// Maximum number of `Keep` records (exemptions from eviction) in a cache file. Small files allow fewer (see [`slot_count`]).
@@ -48,13 +48,13 @@ impl Keep {
 
     /// Whether two keeps have the same `name`, `until_ms` and `note`. Ignores `stems`, because their byte counts differ between the disks
     /// of one cache.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn eq_ignoring_stems(&self, other: &Self) -> bool {
         (&self.name, self.until_ms, &self.note) == (&other.name, other.until_ms, &other.note)
     }
 
     pub(crate) fn encoded_len(&self) -> u64 {
         let stems_len: usize = self.stems.iter().map(|entry| 8 + 4 + entry.stem.len()).sum();
-        (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems_len) as u64
+        (PREFIX_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems_len) as u64
     }
 
     /// Encodes the keep for storage. If two stored records have the same name, the record with the higher `sequence` wins.
@@ -79,7 +79,7 @@ impl Keep {
     /// Decodes a complete record into the keep and its sequence number.
     pub(crate) fn decode(record: &[u8]) -> Result<(Self, u64), FormatError> {
         let mut r = FieldReader::new(record, ERROR_SUBJECT);
-        r.take(START_BYTES)?;
+        r.take(PREFIX_BYTES)?;
         let sequence = r.u64()?;
         let until_ms = r.u64()?;
         let name = read_string(&mut r)?;
@@ -92,7 +92,7 @@ impl Keep {
     }
 }
 
-/// Reads the total length of an encoded [`Keep`] from its first [`START_BYTES`] bytes.
+/// Reads the total length of an encoded [`Keep`] from its first [`PREFIX_BYTES`] bytes.
 pub(crate) fn record_len(prefix: &[u8]) -> Result<usize, FormatError> {
     let mut r = FieldReader::new(prefix, ERROR_SUBJECT);
     if r.array()? != MAGIC {

@@ -46,7 +46,7 @@ const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
 /// The target sizes for a new file layout, before they are clamped to their limits.
 #[derive(Debug, Clone, Copy)]
-struct Sizes {
+struct LayoutTargets {
     region_bytes: u64,
     /// Bytes of each copy of the journal.
     journal_bytes: u64,
@@ -54,7 +54,7 @@ struct Sizes {
     growth_factor: u64,
 }
 
-impl Sizes {
+impl LayoutTargets {
     fn for_file_size(size: u64) -> Self {
         // Aim for at least 512 regions, so that the few that are always free or half filled waste little space. Small files get only 256 or
         // 64, because small regions waste more on part headers and unused tails.
@@ -81,7 +81,7 @@ impl FileLayout {
                 .min(SMALL_OBJECT_ENTRY_CAP)
                 .max(index_slots_for(size, USUAL_MEAN_BYTES).unwrap_or(u64::from(u32::MAX))),
         };
-        Self::with_sizes(size, block_size, entries, Sizes::for_file_size(size))
+        Self::with_targets(size, block_size, entries, LayoutTargets::for_file_size(size))
             .map(Self::aligned_to_folios)
     }
 
@@ -100,19 +100,19 @@ impl FileLayout {
         average_object: u64,
     ) -> Result<Self, FormatError> {
         let entries = index_slots_for(size, average_object)?.next_multiple_of(4);
-        let sizes = Sizes {
+        let sizes = LayoutTargets {
             region_bytes: (size / 64).next_power_of_two(),
             journal_bytes: size / 64,
             growth_factor: 1,
         };
-        Self::with_sizes(size, block_size, entries, sizes)
+        Self::with_targets(size, block_size, entries, sizes)
     }
 
-    fn with_sizes(
+    fn with_targets(
         size: u64,
         block_size: u32,
         entries: u64,
-        sizes: Sizes,
+        sizes: LayoutTargets,
     ) -> Result<Self, FormatError> {
         let refuse = |what, value, reason| Err(FormatError::Field { what, value, reason });
         if !block_size.is_power_of_two() || !(512..=1 << 20).contains(&block_size) {
@@ -220,7 +220,7 @@ impl FileLayout {
             && self.region_size.is_power_of_two()
             && self.region_size >= 64 * 1024
             && self.block_size.is_power_of_two()
-            && self.region_size.is_multiple_of(self.align())
+            && self.region_size.is_multiple_of(self.alignment())
             && self.regions > 0
             && self.journal_blocks >= 16
             && self.max_entries() > 0
@@ -239,7 +239,7 @@ impl FileLayout {
     }
 
     /// Alignment of large extents.
-    pub(crate) fn align(&self) -> u64 {
+    pub(crate) fn alignment(&self) -> u64 {
         BLOCK.max(u64::from(self.block_size))
     }
 
@@ -286,8 +286,8 @@ mod tests {
                 prop_assert_eq!(layout.checkpoint_offsets, [layout.journal_offsets[1] + ring, layout.journal_offsets[1] + ring + dump]);
                 prop_assert!(layout.data_offset >= layout.checkpoint_offsets[1] + dump);
                 prop_assert!(layout.data_offset + layout.capacity() <= size);
-                prop_assert!(layout.data_offset.is_multiple_of(layout.align()));
-                prop_assert!(layout.region_size.is_multiple_of(layout.align()));
+                prop_assert!(layout.data_offset.is_multiple_of(layout.alignment()));
+                prop_assert!(layout.region_size.is_multiple_of(layout.alignment()));
                 prop_assert!(layout.regions >= 8 && layout.journal_blocks >= 16);
                 // A full index and one segment for every region fit after the header.
                 prop_assert!(layout.max_entries() >= size / average.unwrap_or(8192));

@@ -17,10 +17,10 @@ pub(crate) struct Location(NonZeroU64);
 const UNIT_BITS: u32 = 38;
 const UNIT_SHIFT: u32 = 64 - UNIT_BITS;
 const SEQ_SHIFT: u32 = UNIT_SHIFT - SEQ_LOW_BITS;
-const CLASS_SHIFT: u32 = 4;
-const FREQ_SHIFT: u32 = 2;
+const SIZE_CLASS_SHIFT: u32 = 4;
+const USE_COUNT_SHIFT: u32 = 2;
 const ROLE_MASK: u64 = 0b11;
-const PLACE_MASK: u64 = !(0b1111);
+const EXTENT_MASK: u64 = !(0b1111);
 
 /// The kind of data that an extent (a contiguous record in the cache file) holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -44,8 +44,9 @@ impl Location {
     /// both in 64-byte units. An offset of 0 is raised to 1.
     pub(crate) fn new(unit: u64, seq: u64, units: u64) -> Self {
         let unit = unit.clamp(1, (1 << UNIT_BITS) - 1);
-        let raw =
-            unit << UNIT_SHIFT | Self::seq_low(seq) << SEQ_SHIFT | size_class(units) << CLASS_SHIFT;
+        let raw = unit << UNIT_SHIFT
+            | Self::seq_low(seq) << SEQ_SHIFT
+            | size_class(units) << SIZE_CLASS_SHIFT;
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
@@ -58,7 +59,7 @@ impl Location {
         self.0.get()
     }
 
-    pub(crate) fn unit(self) -> u64 {
+    pub(crate) fn offset_units(self) -> u64 {
         self.get() >> UNIT_SHIFT
     }
 
@@ -74,16 +75,16 @@ impl Location {
 
     /// The extent's length in units of 64 bytes, rounded up by at most an eighth.
     pub(crate) fn size_units(self) -> u64 {
-        class_units(self.get() >> CLASS_SHIFT & 0xff)
+        class_units(self.get() >> SIZE_CLASS_SHIFT & 0xff)
     }
 
     /// The extent's use count, from 0 to 3. Reads raise it and eviction lowers it.
-    pub(crate) fn freq(self) -> u64 {
-        self.get() >> FREQ_SHIFT & 3
+    pub(crate) fn use_count(self) -> u64 {
+        self.get() >> USE_COUNT_SHIFT & 3
     }
 
-    pub(crate) fn with_freq(self, freq: u64) -> Self {
-        let raw = self.get() & !(3 << FREQ_SHIFT) | (freq.min(3) << FREQ_SHIFT);
+    pub(crate) fn with_use_count(self, freq: u64) -> Self {
+        let raw = self.get() & !(3 << USE_COUNT_SHIFT) | (freq.min(3) << USE_COUNT_SHIFT);
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
@@ -103,13 +104,13 @@ impl Location {
     }
 
     /// Whether the extent holds a body part or internal data. Such extents are not counted or listed as objects.
-    pub(crate) fn is_internal(self) -> bool {
+    pub(crate) fn is_part_or_internal(self) -> bool {
         matches!(self.role(), ExtentRole::Part | ExtentRole::Internal)
     }
 
     /// Whether two locations refer to the same extent, ignoring their use counts and roles.
     pub(crate) fn is_same_extent(self, other: Self) -> bool {
-        self.get() & PLACE_MASK == other.get() & PLACE_MASK
+        self.get() & EXTENT_MASK == other.get() & EXTENT_MASK
     }
 }
 
@@ -140,16 +141,16 @@ mod tests {
     proptest! {
         #[test]
         fn parts_come_back(unit in 1..(1u64 << UNIT_BITS), seq in 0..1u64 << 40, units in 0..2_000_000u64, freq in 0..4u64) {
-            let location = Location::new(unit, seq, units).with_freq(freq);
-            prop_assert_eq!(location.unit(), unit);
+            let location = Location::new(unit, seq, units).with_use_count(freq);
+            prop_assert_eq!(location.offset_units(), unit);
             prop_assert_eq!(location.seq_bits(), Location::seq_low(seq));
-            prop_assert_eq!(location.freq(), freq);
+            prop_assert_eq!(location.use_count(), freq);
             prop_assert_eq!(Location::from_raw(location.get()), Some(location));
             prop_assert!(location.is_same_extent(Location::new(unit, seq, units)));
             prop_assert!(!location.is_same_extent(Location::new(unit, seq + 1, units)));
             for role in [ExtentRole::Object, ExtentRole::Divided, ExtentRole::Part, ExtentRole::Internal] {
                 let marked = location.with_role(role);
-                prop_assert_eq!((marked.role(), marked.freq()), (role, freq));
+                prop_assert_eq!((marked.role(), marked.use_count()), (role, freq));
                 prop_assert!(marked.is_same_extent(location));
                 prop_assert_eq!(marked.with_role(ExtentRole::Object), location);
             }

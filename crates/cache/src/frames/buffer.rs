@@ -10,10 +10,10 @@ use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
 /// still in the CPU cache when they are checksummed.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct BodyBuffer(Memory);
+pub struct BodyBuffer(BufferBacking);
 
 #[derive(Debug)]
-enum Memory {
+enum BufferBacking {
     Pooled(AppendBuffer),
     /// Memory in the in-memory body cache. It extends to the end of the 2 MiB piece of the body that is being received.
     Framed(FrameSpace),
@@ -21,7 +21,7 @@ enum Memory {
 
 impl From<PooledBuffer> for BodyBuffer {
     fn from(buffer: PooledBuffer) -> Self {
-        Self(Memory::Pooled(buffer.into()))
+        Self(BufferBacking::Pooled(buffer.into()))
     }
 }
 
@@ -30,16 +30,16 @@ impl BodyBuffer {
     #[expect(clippy::len_without_is_empty, reason = "no caller asks that")]
     pub fn len(&self) -> usize {
         match &self.0 {
-            Memory::Pooled(buffer) => buffer.len(),
-            Memory::Framed(space) => space.len(),
+            BufferBacking::Pooled(buffer) => buffer.len(),
+            BufferBacking::Framed(space) => space.len(),
         }
     }
 
     /// Returns the unfilled part of the buffer. Call [`Self::advance`] after writing to it.
     pub fn unfilled(&mut self) -> &mut [u8] {
         match &mut self.0 {
-            Memory::Pooled(buffer) => buffer.unfilled(),
-            Memory::Framed(space) => {
+            BufferBacking::Pooled(buffer) => buffer.unfilled(),
+            BufferBacking::Framed(space) => {
                 let max_bytes = LONG_BUFFER_BYTES - space.len();
                 let unfilled = space.unfilled();
                 let len = unfilled.len().min(max_bytes);
@@ -52,9 +52,9 @@ impl BodyBuffer {
     pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
         let capacity = self.unfilled().len();
         match &mut self.0 {
-            Memory::Pooled(buffer) => return buffer.advance(len),
-            Memory::Framed(space) if len <= capacity => space.advance(len),
-            Memory::Framed(_) => return Err(BufferError::BeyondCapacity { len, capacity }),
+            BufferBacking::Pooled(buffer) => return buffer.advance(len),
+            BufferBacking::Framed(space) if len <= capacity => space.advance(len),
+            BufferBacking::Framed(_) => return Err(BufferError::BeyondCapacity { len, capacity }),
         }
         Ok(())
     }
@@ -62,17 +62,17 @@ impl BodyBuffer {
     /// Returns the filled bytes without copying them.
     pub fn filled(&self) -> Bytes {
         match &self.0 {
-            Memory::Pooled(buffer) => buffer.filled(),
-            Memory::Framed(space) => space.filled().lend(),
+            BufferBacking::Pooled(buffer) => buffer.filled(),
+            BufferBacking::Framed(space) => space.filled().lend(),
         }
     }
 
     /// Turns this full buffer into a buffer for the next bytes of the same allocation. Returns `None` if the allocation is used up or came
     /// from a buffer pool.
     pub fn into_next(self) -> Option<Self> {
-        let Memory::Framed(mut space) = self.0 else { return None };
+        let BufferBacking::Framed(mut space) = self.0 else { return None };
         space.skip_filled();
-        (!space.unfilled().is_empty()).then_some(Self(Memory::Framed(space)))
+        (!space.unfilled().is_empty()).then_some(Self(BufferBacking::Framed(space)))
     }
 }
 
@@ -99,21 +99,21 @@ impl FrameCache {
         let remaining = remaining.and_then(|remaining| usize::try_from(remaining).ok());
         let space =
             self.allocate(remaining.map_or(FRAME_BYTES, |remaining| remaining.min(FRAME_BYTES)))?;
-        Some(BodyBuffer(Memory::Framed(space)))
+        Some(BodyBuffer(BufferBacking::Framed(space)))
     }
 }
 
 /// Adds a body to the in-memory cache while it is being written, one 2 MiB window at a time. Only bytes that were received contiguously
 /// into the cache's memory are added.
 #[derive(Debug)]
-pub(crate) struct WindowKeeper {
+pub(crate) struct WindowInserter {
     body_id: u64,
     written_bytes: u64,
     /// The bytes received so far of the body's current 2 MiB piece, or `None` if this piece is not being cached.
     window: Option<FrameBytes>,
 }
 
-impl WindowKeeper {
+impl WindowInserter {
     pub(crate) fn new(body_id: u64) -> Self {
         Self { body_id, written_bytes: 0, window: None }
     }

@@ -78,13 +78,13 @@ pub(crate) struct FrameCache {
 
 /// A guard that marks a 2 MiB piece of a body as being read from the disk. Dropping the guard wakes the readers that wait for that piece.
 #[derive(Debug)]
-pub(crate) struct LoadTicket {
+pub(crate) struct LoadGuard {
     loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
     key: WindowKey,
     _done_sender: watch::Sender<()>,
 }
 
-impl Drop for LoadTicket {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         self.loads.lock().remove(&self.key);
     }
@@ -120,7 +120,7 @@ impl FrameCache {
     pub(crate) fn set_limit(&self, bytes: u64) {
         let requested_frames = bytes_to_frames(bytes);
         let arena =
-            if requested_frames > 0 { self.reserve(requested_frames) } else { self.arena() };
+            if requested_frames > 0 { self.reserve_arena(requested_frames) } else { self.arena() };
         let Some(arena) = arena else { return };
         let limit = requested_frames.min(arena.capacity());
         self.limit.store(limit, Ordering::Relaxed);
@@ -132,7 +132,7 @@ impl FrameCache {
 
     /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `requested_frames` frames.
     /// Returns `None` if both attempts failed.
-    fn reserve(&self, requested_frames: usize) -> Option<&Arc<Arena>> {
+    fn reserve_arena(&self, requested_frames: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
             let max_frames = bytes_to_frames(self.max_bytes);
@@ -244,7 +244,7 @@ impl FrameCache {
 
     /// Records a read of `bytes` bytes from the body piece `key`, for the statistics and the eviction order.
     pub(crate) fn record_read(&self, key: WindowKey, bytes: usize) {
-        let from_disk = self.table.read().note_read(key, bytes);
+        let from_disk = self.table.read().record_read(key, bytes);
         self.bytes_from_disk.add(from_disk as u64);
         self.bytes_from_memory.add((bytes - from_disk) as u64);
     }
@@ -260,14 +260,14 @@ impl FrameCache {
 
     /// Registers a disk read of the body piece `key`. If that piece is already being read, returns `Err` with a channel that closes when
     /// the other read ends.
-    pub(crate) fn begin_load(&self, key: WindowKey) -> Result<LoadTicket, watch::Receiver<()>> {
+    pub(crate) fn begin_load(&self, key: WindowKey) -> Result<LoadGuard, watch::Receiver<()>> {
         let mut loads = self.loads.lock();
         if let Some(running_load) = loads.get(&key) {
             return Err(running_load.clone());
         }
         let (done_sender, done_receiver) = watch::channel(());
         loads.insert(key, done_receiver);
-        Ok(LoadTicket { loads: self.loads.clone(), key, _done_sender: done_sender })
+        Ok(LoadGuard { loads: self.loads.clone(), key, _done_sender: done_sender })
     }
 }
 

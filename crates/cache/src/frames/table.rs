@@ -35,7 +35,7 @@ pub(crate) enum WindowSource {
 }
 
 #[derive(Debug)]
-struct Window {
+struct CachedWindow {
     bytes: FrameBytes,
     uses: UseCount,
     /// The bytes loaded from the disk that no reader has consumed yet. The statistics count these as disk reads rather than memory hits.
@@ -44,7 +44,7 @@ struct Window {
 
 /// A 2 MiB memory frame in the cache, with the body pieces that it holds and its position in the eviction queues.
 #[derive(Debug)]
-struct Resident {
+struct ResidentFrame {
     frame: Arc<Frame>,
     windows: Vec<WindowKey>,
     queue: Queue,
@@ -63,8 +63,8 @@ enum Queue {
 /// Maps cached body pieces to their memory frames, and holds the eviction queues. Frames are identified by their arena index.
 #[derive(Debug, Default)]
 pub(super) struct FrameTable {
-    windows: HashMap<WindowKey, Window>,
-    frames: HashMap<usize, Resident>,
+    windows: HashMap<WindowKey, CachedWindow>,
+    frames: HashMap<usize, ResidentFrame>,
     /// The two eviction queues: probation (new frames) and protected. Each maps a sequence number to a frame index, oldest first.
     queues: [BTreeMap<u64, usize>; 2],
     next_turn: u64,
@@ -93,7 +93,7 @@ impl FrameTable {
 
     /// Records a read of `bytes` bytes from the body piece `key`. Returns how many of those bytes count as read from the disk rather than
     /// from memory.
-    pub(super) fn note_read(&self, key: WindowKey, bytes: usize) -> usize {
+    pub(super) fn record_read(&self, key: WindowKey, bytes: usize) -> usize {
         let Some(window) = self.windows.get(&key) else { return bytes };
         self.history.add(&window.uses, bytes, window.bytes.len());
         let take = |unread: usize| (unread > 0).then(|| unread.saturating_sub(bytes));
@@ -124,7 +124,7 @@ impl FrameTable {
             AtomicUsize::new(if source == WindowSource::Disk { bytes.len() } else { 0 });
         self.windows.insert(
             key,
-            Window { bytes, uses: self.history.recall(key.to_hash()), unread: unread_bytes },
+            CachedWindow { bytes, uses: self.history.recall(key.to_hash()), unread: unread_bytes },
         );
         self.history.grow_for(self.frames.len(), self.windows.len());
     }
@@ -186,7 +186,7 @@ impl FrameTable {
     }
 
     /// Returns the table entry for `frame`. A new frame is first inserted at the back of the probation queue.
-    fn admit(&mut self, frame: &Arc<Frame>, limit: usize) -> &mut Resident {
+    fn admit(&mut self, frame: &Arc<Frame>, limit: usize) -> &mut ResidentFrame {
         let min_probation_len = probation_frames(limit);
         if self.len(Queue::Probation) > min_probation_len
             && self.len(Queue::Protected) < limit - min_probation_len
@@ -201,7 +201,7 @@ impl FrameTable {
             self.next_turn = queue_sequence + 1;
             self.admitted = insert_sequence + 1;
             self.queues[queue as usize].insert(queue_sequence, frame.index());
-            Resident {
+            ResidentFrame {
                 frame: frame.clone(),
                 windows: Vec::new(),
                 queue,

@@ -27,11 +27,11 @@ const MAX_QUEUED_FOR_HINTS: usize = 64;
 impl BlockingPool {
     /// Creates a pool of low-priority threads.
     pub(crate) fn new(threads: usize) -> io::Result<Self> {
-        Self::with_start(threads, lower_thread_priority)
+        Self::with_thread_init(threads, lower_thread_priority)
     }
 
     /// Creates a pool whose threads call `on_start` before their first job.
-    pub(crate) fn with_start(threads: usize, on_start: fn()) -> io::Result<Self> {
+    pub(crate) fn with_thread_init(threads: usize, on_start: fn()) -> io::Result<Self> {
         let (sender, receiver) = queue::bounded::<Job>(MAX_QUEUED);
         let receiver = Arc::new(receiver);
         let threads: io::Result<Vec<_>> = (0..threads.max(1))

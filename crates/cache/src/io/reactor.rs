@@ -65,7 +65,7 @@ impl Reactor {
         let token = self.new_token();
         let (sender, receiver) = oneshot::channel();
         self.shared.waiters.lock().as_mut().ok_or_else(stopped_error)?.insert(token, sender);
-        let _entry = Entry { shared: &self.shared, token };
+        let _entry = WaiterGuard { shared: &self.shared, token };
         // Registration fires an event if the socket is already writable, so no wakeup is lost between the failed send and this call.
         let _registration = Registration::new(&self.registry, socket, token)?;
         receiver.await.map_err(|_| stopped_error())
@@ -120,12 +120,12 @@ impl Shared {
 }
 
 /// Removes a cancelled wait from [`Shared::waiters`].
-struct Entry<'a> {
+struct WaiterGuard<'a> {
     shared: &'a Shared,
     token: Token,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.shared.remove(self.token);
     }

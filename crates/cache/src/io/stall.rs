@@ -5,16 +5,16 @@ use crate::sys::residency::{thread_reads, tick_ms};
 
 /// A sample of a thread's disk read counter, with the timer tick in which the sample was taken.
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct DiskReadSample {
     tick_ms: u64,
     reads: u64,
 }
 
 thread_local! {
-    static SEEN: Cell<Seen> = const { Cell::new(Seen { tick_ms: 0, reads: 0 }) };
+    static SEEN: Cell<DiskReadSample> = const { Cell::new(DiskReadSample { tick_ms: 0, reads: 0 }) };
 }
 
-impl Seen {
+impl DiskReadSample {
     fn now(tick_ms: u64) -> Self {
         let sample = Self { tick_ms, reads: thread_reads() };
         SEEN.set(sample);
@@ -31,17 +31,18 @@ pub(crate) fn detect_disk_wait<T>(call: impl FnOnce() -> T) -> (T, bool) {
     let started_ms = tick_ms();
     let mut baseline = SEEN.get();
     if baseline.tick_ms != started_ms {
-        baseline = Seen::now(started_ms);
+        baseline = DiskReadSample::now(started_ms);
     }
     let result = call();
     let ended_ms = tick_ms();
-    let waited_for_disk = ended_ms != started_ms && Seen::now(ended_ms).reads != baseline.reads;
+    let waited_for_disk =
+        ended_ms != started_ms && DiskReadSample::now(ended_ms).reads != baseline.reads;
     (result, waited_for_disk)
 }
 
 /// Resamples this thread's disk read counter, so that the intentional reads made so far are not reported as a stall.
 pub(crate) fn reset_baseline() {
-    Seen::now(tick_ms());
+    DiskReadSample::now(tick_ms());
 }
 
 #[cfg(all(test, target_os = "linux", not(straightway_fallback)))]

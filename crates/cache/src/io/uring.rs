@@ -25,12 +25,12 @@ pub(crate) struct UringEngine {
 
 struct Request {
     operation: Operation,
-    completion: Finish,
+    completion: ResultSender,
     /// A guard that counts the operation as in flight. `None` until the operation is submitted to the kernel.
     in_flight_guard: Option<WatchedOperation>,
 }
 
-enum Finish {
+enum ResultSender {
     /// A write. Holds the sender for the result, and a guard that must stay alive until the write completes.
     Write(CompletionSender<()>, IoGuard),
     Read(CompletionSender<PooledBuffer>),
@@ -58,7 +58,7 @@ impl UringEngine {
         Ok(Self { requests: Some(requests), eventfd, thread: Some(thread) })
     }
 
-    fn submit(&self, operation: Operation, completion: Finish) {
+    fn submit(&self, operation: Operation, completion: ResultSender) {
         // If the queue is full, the request is dropped. That closes its result channel, so the caller gets an error.
         let is_queued = self.requests.as_ref().is_some_and(|requests| {
             requests.try_send(Request { operation, completion, in_flight_guard: None }).is_ok()
@@ -76,14 +76,14 @@ impl IoEngine for UringEngine {
 
     fn write(&self, buffers: Vec<Bytes>, offset: u64, guard: IoGuard) -> Completion<()> {
         let (sender, completion) = Completion::pair();
-        self.submit(Operation::write(buffers, offset), Finish::Write(sender, guard));
+        self.submit(Operation::write(buffers, offset), ResultSender::Write(sender, guard));
         completion
     }
 
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer> {
         let (sender, completion) = Completion::pair();
         match Operation::read(buffer, offset, len) {
-            Ok(operation) => self.submit(operation, Finish::Read(sender)),
+            Ok(operation) => self.submit(operation, ResultSender::Read(sender)),
             Err(error) => drop(sender.send(Err(error))),
         }
         completion
@@ -182,11 +182,11 @@ fn finish(request: Request, result: io::Result<()>) {
     let Request { operation, completion, in_flight_guard } = request;
     drop(in_flight_guard);
     match completion {
-        Finish::Write(completion, guard) => {
+        ResultSender::Write(completion, guard) => {
             drop((guard, operation));
             drop(completion.send(result));
         }
-        Finish::Read(completion) => {
+        ResultSender::Read(completion) => {
             let buffer = operation.into_buffer();
             drop(completion.send(
                 result.and_then(|()| buffer.ok_or_else(|| io::ErrorKind::InvalidData.into())),

@@ -14,15 +14,15 @@ use crate::format::{BLOCK_BYTES, FieldReader, FieldWriter, FormatError, crc32c};
 
 /// Size of a block in bytes.
 pub(super) const BLOCK: usize = BLOCK_BYTES;
-const SUM_BYTES: usize = 4;
-const HEAD_BYTES: usize = SUM_BYTES + 8 + 2 + 1 + 1;
-const USED_LEN_OFFSET: usize = SUM_BYTES + 8;
+const CHECKSUM_BYTES: usize = 4;
+const HEADER_BYTES: usize = CHECKSUM_BYTES + 8 + 2 + 1 + 1;
+const USED_LEN_OFFSET: usize = CHECKSUM_BYTES + 8;
 const ERROR_SUBJECT: &str = "a block of keys";
 /// Values below this take one byte as a varint, all others two.
 const MIN_TWO_BYTE_VARINT: usize = 0x80;
 
 // Every name fits into a block of its own.
-const _: () = assert!(HEAD_BYTES + 2 + 2 + MAX_NAME_BYTES <= BLOCK);
+const _: () = assert!(HEADER_BYTES + 2 + 2 + MAX_NAME_BYTES <= BLOCK);
 
 /// Encodes a block's address as `(blob << 8) | block`. Each block stores its address, so that a misdirected read is detected.
 pub(super) fn block_address(blob: u64, block: usize) -> u64 {
@@ -31,13 +31,13 @@ pub(super) fn block_address(blob: u64, block: usize) -> u64 {
 
 /// A builder that packs sorted names (keys and tag entries) into blocks.
 #[derive(Debug, Default)]
-pub(super) struct NameBlocks {
+pub(super) struct NameBlockBuilder {
     /// The full blocks, followed by the current block, which is not zero-padded yet.
     bytes: Vec<u8>,
     last_name: Vec<u8>,
 }
 
-impl NameBlocks {
+impl NameBlockBuilder {
     /// The number of blocks, including the partly filled last block.
     pub(super) fn count(&self) -> usize {
         self.bytes.len().div_ceil(BLOCK)
@@ -64,7 +64,7 @@ impl NameBlocks {
             common_prefix_len(&self.last_name, name)
         } else {
             self.end_block();
-            self.bytes.resize(self.bytes.len() + HEAD_BYTES, 0);
+            self.bytes.resize(self.bytes.len() + HEADER_BYTES, 0);
             0
         };
         put_varint(&mut self.bytes, prefix_len);
@@ -94,12 +94,12 @@ impl NameBlocks {
         self.bytes.extend_from_slice(&tables.bytes);
         for (index, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
             let used_len = [block[USED_LEN_OFFSET], block[USED_LEN_OFFSET + 1]];
-            let mut header = FieldWriter::new(&mut block[SUM_BYTES..HEAD_BYTES]);
+            let mut header = FieldWriter::new(&mut block[CHECKSUM_BYTES..HEADER_BYTES]);
             header.u64(block_address(blob, index));
             header.put(&used_len);
             header.put(&counts);
-            let checksum = crc32c(&block[SUM_BYTES..]);
-            block[..SUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
+            let checksum = crc32c(&block[CHECKSUM_BYTES..]);
+            block[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
         }
         &self.bytes
     }
@@ -121,14 +121,14 @@ pub(super) struct BlockCounts {
 /// Verifies a block's checksum, and that its stored address equals `address`. Returns the block counts from its header and a reader for its
 /// entries.
 pub(super) fn open(block: &[u8], address: u64) -> io::Result<(BlockCounts, NameReader)> {
-    let (counts, used_bytes) = parse_head(block, address).map_err(damaged)?;
-    Ok((counts, NameReader { offset: HEAD_BYTES, end: used_bytes }))
+    let (counts, used_bytes) = parse_header(block, address).map_err(damaged)?;
+    Ok((counts, NameReader { offset: HEADER_BYTES, end: used_bytes }))
 }
 
-fn parse_head(block: &[u8], address: u64) -> Result<(BlockCounts, usize), FormatError> {
+fn parse_header(block: &[u8], address: u64) -> Result<(BlockCounts, usize), FormatError> {
     let mut header = FieldReader::new(block, ERROR_SUBJECT);
     let checksum = header.u32()?;
-    if crc32c(&block[SUM_BYTES..]) != checksum {
+    if crc32c(&block[CHECKSUM_BYTES..]) != checksum {
         return Err(FormatError::Checksum { what: ERROR_SUBJECT });
     }
     let stored_address = header.u64()?;
@@ -142,7 +142,7 @@ fn parse_head(block: &[u8], address: u64) -> Result<(BlockCounts, usize), Format
     }
     let used_bytes = usize::from(header.u16()?);
     let counts = BlockCounts { data: usize::from(header.u8()?), tables: usize::from(header.u8()?) };
-    if used_bytes > block.len() || used_bytes < HEAD_BYTES || counts.data == 0 {
+    if used_bytes > block.len() || used_bytes < HEADER_BYTES || counts.data == 0 {
         let reason = "contradicts the block's size";
         return Err(FormatError::Field {
             what: "the length of a block of keys",
@@ -241,12 +241,12 @@ mod tests {
     proptest! {
         #[test]
         fn names_come_back(names in proptest::collection::btree_set("[ab]{0,3}[a-z]{0,4}|a{0,99}", 1..300), blob in 0..1u64 << 56) {
-            let mut blocks = NameBlocks::default();
+            let mut blocks = NameBlockBuilder::default();
             for name in &names {
                 blocks.push(name.as_bytes());
             }
             let count = blocks.count();
-            let bytes = blocks.seal(&mut NameBlocks::default(), blob);
+            let bytes = blocks.seal(&mut NameBlockBuilder::default(), blob);
             prop_assert_eq!(bytes.len(), count * BLOCK);
             let back: BTreeSet<_> = read(bytes, blob).expect("sound").into_iter().map(|name| String::from_utf8(name).expect("text")).collect();
             prop_assert_eq!(back, names);
@@ -255,19 +255,19 @@ mod tests {
 
         #[test]
         fn nothing_panics_on_arbitrary_names_under_a_right_checksum(mut block in proptest::collection::vec(any::<u8>(), BLOCK)) {
-            block[SUM_BYTES..USED_LEN_OFFSET].copy_from_slice(&block_address(3, 0).to_le_bytes());
+            block[CHECKSUM_BYTES..USED_LEN_OFFSET].copy_from_slice(&block_address(3, 0).to_le_bytes());
             block[USED_LEN_OFFSET + 1] &= 0x0f;
-            let sum = crc32c(&block[SUM_BYTES..]);
-            block[..SUM_BYTES].copy_from_slice(&sum.to_le_bytes());
+            let sum = crc32c(&block[CHECKSUM_BYTES..]);
+            block[..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
             let _any = read(&block, 3);
         }
     }
 
     #[test]
     fn every_flipped_bit_is_noticed() {
-        let mut blocks = NameBlocks::default();
+        let mut blocks = NameBlockBuilder::default();
         (0..100).for_each(|n| blocks.push(format!("key/{n:04}").as_bytes()));
-        let sealed = blocks.seal(&mut NameBlocks::default(), 5);
+        let sealed = blocks.seal(&mut NameBlockBuilder::default(), 5);
         let block: &[u8; BLOCK] = sealed.first_chunk().expect("one block");
         crate::format::checks::every_flipped_bit_is_noticed(block, |block| read(block, 5).is_ok());
     }

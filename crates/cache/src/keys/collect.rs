@@ -7,14 +7,14 @@ use super::state::KeyIndexState;
 
 impl KeyIndex {
     /// Blocks the rebuild thread until the key index is missing entries, and then starts a rebuild. Returns `None` on shutdown.
-    pub(crate) fn wait_until_missing(&self) -> Option<NameCollection<'_>> {
+    pub(crate) fn next_rebuild_pass(&self) -> Option<RebuildPass<'_>> {
         let mut state = self.state.lock();
         loop {
             if state.is_stopped {
                 return None;
             }
             if let Some(since) = state.missing_since.filter(|_| state.is_loaded) {
-                return Some(NameCollection::new(self, since, state.losses));
+                return Some(RebuildPass::new(self, since, state.losses));
             }
             self.state_changed.wait(&mut state);
         }
@@ -24,13 +24,13 @@ impl KeyIndex {
 /// One rebuild pass, which adds missing keys and tags to the key index. To bound memory use, the pass pauses while a full memtable is
 /// waiting to be written to disk.
 #[derive(Debug)]
-pub(crate) struct NameCollection<'a> {
+pub(crate) struct RebuildPass<'a> {
     key_index: &'a KeyIndex,
     since: MissingSince,
     losses_at_start: u64,
 }
 
-impl<'a> NameCollection<'a> {
+impl<'a> RebuildPass<'a> {
     fn new(key_index: &'a KeyIndex, since: MissingSince, losses_at_start: u64) -> Self {
         Self { key_index, since, losses_at_start }
     }
@@ -49,7 +49,7 @@ impl<'a> NameCollection<'a> {
         tags: impl Iterator<Item = &'t str>,
         hash: u64,
     ) -> bool {
-        let mut state = self.wait_for_room();
+        let mut state = self.wait_for_flush();
         if !state.is_stopped {
             self.key_index.add_names(&mut state, key, tags, hash, self.since);
         }
@@ -59,7 +59,7 @@ impl<'a> NameCollection<'a> {
     /// Marks the key index as complete, which enables scans. Returns `false` on shutdown, or if more entries were lost during this pass, so
     /// that another pass is needed.
     pub(crate) fn finish(self) -> bool {
-        let mut state = self.wait_for_room();
+        let mut state = self.wait_for_flush();
         if state.losses != self.losses_at_start || state.is_stopped {
             return false;
         }
@@ -71,12 +71,12 @@ impl<'a> NameCollection<'a> {
             state.rotate_memtable();
         }
         drop(state);
-        self.key_index.count_change();
+        self.key_index.record_change();
         self.key_index.state_changed.notify_all();
         true
     }
 
-    fn wait_for_room(&self) -> MutexGuard<'_, KeyIndexState> {
+    fn wait_for_flush(&self) -> MutexGuard<'_, KeyIndexState> {
         let mut state = self.key_index.state.lock();
         while !state.full_memtables.is_empty() && !state.is_stopped {
             self.key_index.state_changed.wait(&mut state);

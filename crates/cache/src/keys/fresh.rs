@@ -13,32 +13,34 @@ const MAX_BATCH_NAMES: usize = 128;
 const NAME_OVERHEAD_BYTES: usize = 48;
 
 /// The first object that may be missing from the key index. Objects are numbered in store order
-/// ([`KeyIndex::stored`](super::KeyIndex::stored)).
+/// ([`KeyIndex::stored_count`](super::KeyIndex::stored_count)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingSince {
     /// Any object may be missing from the key index.
-    Ever,
+    Beginning,
     /// `Stored(n)`: the first `n` stored objects are in the key index, and later objects may be missing.
     Stored(u64),
 }
 
 /// The key index's memtable: a sorted set of names (keys and tag entries) that are not on disk yet.
 #[derive(Debug)]
-pub(super) struct FreshNames {
-    names: Mutex<Names>,
+pub(super) struct Memtable {
+    names: Mutex<MemtableInner>,
 }
 
 #[derive(Debug)]
-struct Names {
+struct MemtableInner {
     set: BTreeSet<Box<[u8]>>,
     bytes: usize,
     since: MissingSince,
 }
 
-impl FreshNames {
+impl Memtable {
     /// Creates an empty set for the objects with sequence number `since` or higher.
     pub(super) fn new(since: MissingSince) -> Arc<Self> {
-        Arc::new(Self { names: Mutex::new(Names { set: BTreeSet::new(), bytes: 0, since }) })
+        Arc::new(Self {
+            names: Mutex::new(MemtableInner { set: BTreeSet::new(), bytes: 0, since }),
+        })
     }
 
     /// The sequence number of the oldest object that may have entries in this set.
@@ -78,17 +80,17 @@ impl FreshNames {
 /// A cursor over the key index's memtable. It copies entries in batches, so it sees a concurrent insertion only if the new entry sorts
 /// after the current batch.
 #[derive(Debug)]
-pub(super) struct FreshCursor {
-    memtable: Arc<FreshNames>,
+pub(super) struct MemtableCursor {
+    memtable: Arc<Memtable>,
     /// The rest of the current batch of entries, starting with the entry under the cursor.
     batch: VecDeque<Box<[u8]>>,
     /// The number of entries requested for the last batch. Each batch is four times larger, up to a limit.
     batch_size: usize,
 }
 
-impl FreshCursor {
+impl MemtableCursor {
     /// Creates a cursor positioned at the first entry `>= from`.
-    pub(super) fn new(memtable: Arc<FreshNames>, from: &[u8]) -> Self {
+    pub(super) fn new(memtable: Arc<Memtable>, from: &[u8]) -> Self {
         let batch = memtable.copy(Bound::Included(from), FIRST_BATCH_NAMES);
         Self { memtable, batch, batch_size: FIRST_BATCH_NAMES }
     }

@@ -12,9 +12,9 @@ use super::state::KeyIndexState;
 use super::{name, plan};
 
 /// Maximum size in bytes of one in-memory set of names (keys and tag entries).
-const MAX_FRESH_BYTES: usize = 6 << 20;
+const MAX_MEMTABLE_BYTES: usize = 6 << 20;
 
-/// The lowest valid value of `KeyIndex::stored`, the counter of stored objects. The counter starts at a random value at or above this
+/// The lowest valid value of `KeyIndex::stored_count`, the counter of stored objects. The counter starts at a random value at or above this
 /// minimum, so a lower saved value comes from an older release. That release's key index may be incomplete, and must be rebuilt.
 const MIN_STORED_COUNT: u64 = 1 << 62;
 
@@ -30,7 +30,7 @@ pub(crate) struct KeyIndex {
 }
 
 impl KeyIndex {
-    /// Creates an empty key index. `stored_count` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a
+    /// Creates an empty key index. `stored_count` is the stored-object counter ([`Self::stored_count`]) at the last shutdown, or `None` after a
     /// crash.
     ///
     /// The on-disk key index counts as complete only if it was saved with the same counter value. After a crash the counter restarts at a
@@ -40,10 +40,10 @@ impl KeyIndex {
         let stored_count = stored_count
             .filter(|stored_count| *stored_count >= MIN_STORED_COUNT)
             .unwrap_or_else(random);
-        Self::with_max_fresh_names(plan::MAX_FRESH_NAMES, stored_count)
+        Self::with_max_memtable_names(plan::MAX_MEMTABLE_NAMES, stored_count)
     }
 
-    pub(super) fn with_max_fresh_names(max_fresh_names: usize, stored_count: u64) -> Self {
+    pub(super) fn with_max_memtable_names(max_fresh_names: usize, stored_count: u64) -> Self {
         let state = Mutex::new(KeyIndexState::new(stored_count));
         Self {
             state,
@@ -64,15 +64,15 @@ impl KeyIndex {
         let since = MissingSince::Stored(state.stored_count);
         state.stored_count += 1;
         self.add_names(&mut state, key, tags, hash, since);
-        self.count_change();
+        self.record_change();
     }
 
     /// A counter that rises whenever the result of a scan changes, or scans become possible or impossible.
-    pub(crate) fn changes(&self) -> u64 {
+    pub(crate) fn change_count(&self) -> u64 {
         self.change_count.load(Ordering::Acquire)
     }
 
-    pub(super) fn count_change(&self) {
+    pub(super) fn record_change(&self) {
         self.change_count.fetch_add(1, Ordering::Release);
     }
 
@@ -90,14 +90,14 @@ impl KeyIndex {
         let tags =
             tags.filter_map(|tag| name::encode_tag_entry(tag, hash)).map(Vec::into_boxed_slice);
         let (name_count, bytes) = state.memtable.add(tags.chain([key.as_bytes().into()]), since);
-        if name_count >= self.max_fresh_names || bytes >= MAX_FRESH_BYTES {
+        if name_count >= self.max_fresh_names || bytes >= MAX_MEMTABLE_BYTES {
             state.rotate_memtable();
             self.state_changed.notify_all();
         }
     }
 
     /// A counter that increases with each stored object. It continues across clean restarts, and starts at a random value otherwise.
-    pub(crate) fn stored(&self) -> u64 {
+    pub(crate) fn stored_count(&self) -> u64 {
         self.state.lock().stored_count
     }
 
@@ -117,7 +117,7 @@ impl KeyIndex {
             let mut state = self.state.lock();
             if state.full_memtables.is_empty() && state.merge_output.is_none() {
                 state.runs.clear();
-                state.memtable = super::fresh::FreshNames::new(MissingSince::Ever);
+                state.memtable = super::fresh::Memtable::new(MissingSince::Beginning);
                 return;
             }
         }
@@ -128,7 +128,7 @@ impl KeyIndex {
     pub(crate) fn lose_for_good(&self) {
         self.update_and_notify(|state| {
             state.is_stopped = true;
-            state.mark_incomplete(MissingSince::Ever);
+            state.mark_incomplete(MissingSince::Beginning);
         });
     }
 
@@ -158,7 +158,7 @@ impl KeyIndex {
     /// Changes the state and wakes all waiting threads.
     pub(super) fn update_and_notify<T>(&self, change: impl FnOnce(&mut KeyIndexState) -> T) -> T {
         let result = change(&mut self.state.lock());
-        self.count_change();
+        self.record_change();
         self.state_changed.notify_all();
         result
     }
@@ -169,7 +169,7 @@ impl KeyIndex {
         self.update_and_notify(|state| {
             if state.retire(run.id) {
                 tracing::warn!(%error, run = run.id, "a run of keys cannot be read; the keys are collected again");
-                state.mark_incomplete(MissingSince::Ever);
+                state.mark_incomplete(MissingSince::Beginning);
             }
         });
         error

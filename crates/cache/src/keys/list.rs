@@ -14,18 +14,18 @@ use super::run::{RunSize, blob_of};
 use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
 const MAGIC: [u8; 8] = *b"SwKeyRun";
-const HEAD_BYTES: usize = 8 + 8 + 4 + 4 + 4;
+const HEADER_BYTES: usize = 8 + 8 + 4 + 4 + 4;
 const RUN_BYTES: usize = 4 + 4 + 8 + 8;
 const RETIRED_BYTES: usize = 4 + 4;
 /// Maximum number of retired (obsolete but not yet deleted) runs in the stored list.
 pub(super) const MAX_RETIRED: usize = 2 * MAX_RUNS;
 
 const _: () =
-    assert!(HEAD_BYTES + MAX_RUNS * RUN_BYTES + MAX_RETIRED * RETIRED_BYTES + 4 <= BLOCK_BYTES);
+    assert!(HEADER_BYTES + MAX_RUNS * RUN_BYTES + MAX_RETIRED * RETIRED_BYTES + 4 <= BLOCK_BYTES);
 
 /// The manifest entry for one sorted run (an on-disk table of the key index).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ListedRun {
+pub(super) struct RunManifestEntry {
     pub(super) id: u32,
     pub(super) part_count: u32,
     pub(super) size: RunSize,
@@ -33,17 +33,17 @@ pub(super) struct ListedRun {
 
 /// The key index's manifest: the stored list of its sorted runs (on-disk tables), which is loaded at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RunList {
+pub(super) struct RunManifest {
     /// The sequence number of the first object whose key may be missing from the on-disk key index.
     pub(super) missing_since: MissingSince,
     /// The ID for the next sorted run. All runs in this list have lower IDs.
     pub(super) next_run_id: u32,
-    pub(super) runs: Vec<ListedRun>,
+    pub(super) runs: Vec<RunManifestEntry>,
     /// The obsolete sorted runs that have yet to be deleted, as `(run ID, number of blobs)`.
     pub(super) retired_runs: Vec<(u32, u32)>,
 }
 
-impl RunList {
+impl RunManifest {
     /// Writes the list twice, so that one damaged copy can be tolerated.
     pub(super) fn write(&self, blobs: &dyn BlobStore) -> io::Result<()> {
         let block = self.encode();
@@ -73,7 +73,7 @@ impl RunList {
         let mut w = FieldWriter::new(&mut block);
         w.put(&MAGIC);
         w.u64(match self.missing_since {
-            MissingSince::Ever => 0,
+            MissingSince::Beginning => 0,
             MissingSince::Stored(objects) => objects.saturating_add(1),
         });
         w.u32(self.next_run_id);
@@ -96,14 +96,18 @@ impl RunList {
     fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
         let mut r = unseal(block, MAGIC, "the list of key runs")?;
         let missing_since =
-            r.u64()?.checked_sub(1).map_or(MissingSince::Ever, MissingSince::Stored);
+            r.u64()?.checked_sub(1).map_or(MissingSince::Beginning, MissingSince::Stored);
         let next_run_id = r.u32()?;
         let runs = r.u32()?;
         let retired = r.u32()?;
         let runs = (0..runs).map(|_| {
             let id = r.u32()?;
             let part_count = r.u32()?;
-            Ok(ListedRun { id, part_count, size: RunSize { keys: r.u64()?, tags: r.u64()? } })
+            Ok(RunManifestEntry {
+                id,
+                part_count,
+                size: RunSize { keys: r.u64()?, tags: r.u64()? },
+            })
         });
         let runs = runs.collect::<Result<_, FormatError>>()?;
         let retired = (0..retired).map(|_| Ok((r.u32()?, r.u32()?)));
@@ -122,14 +126,14 @@ mod tests {
     use crate::format::checks;
     use crate::keys::blobs::memory::MemoryBlobs;
 
-    fn full() -> RunList {
+    fn full() -> RunManifest {
         let size = RunSize { keys: 5, tags: u64::MAX };
         let runs = (0..)
             .take(MAX_RUNS)
-            .map(|number| ListedRun { id: number, part_count: 3, size })
+            .map(|number| RunManifestEntry { id: number, part_count: 3, size })
             .collect();
         let retired = (0..).take(MAX_RETIRED).map(|number| (number, 7)).collect();
-        RunList {
+        RunManifest {
             missing_since: MissingSince::Stored(0),
             next_run_id: 9,
             runs,
@@ -139,22 +143,22 @@ mod tests {
 
     #[test]
     fn the_longest_list_comes_back_and_every_flipped_bit_is_noticed() {
-        assert_eq!(RunList::decode(&full().encode()), Ok(full()));
+        assert_eq!(RunManifest::decode(&full().encode()), Ok(full()));
         checks::every_flipped_bit_is_noticed(&full().encode(), |block| {
-            RunList::decode(block).is_ok()
+            RunManifest::decode(block).is_ok()
         });
-        let ever = RunList { missing_since: MissingSince::Ever, ..full() };
-        assert_eq!(RunList::decode(&ever.encode()), Ok(ever));
+        let ever = RunManifest { missing_since: MissingSince::Beginning, ..full() };
+        assert_eq!(RunManifest::decode(&ever.encode()), Ok(ever));
     }
 
     #[test]
     fn one_sound_copy_is_enough() {
         let blobs = MemoryBlobs::default();
-        assert_eq!(RunList::read(&blobs).expect("none is no error"), None);
+        assert_eq!(RunManifest::read(&blobs).expect("none is no error"), None);
         full().write(&blobs).expect("written");
         for damaged in [0, 1] {
             blobs.blobs.lock().get_mut(&damaged).expect("written")[99] ^= 1;
-            assert_eq!(RunList::read(&blobs).ok(), (damaged == 0).then(|| Some(full())));
+            assert_eq!(RunManifest::read(&blobs).ok(), (damaged == 0).then(|| Some(full())));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::blobs::BlobStore;
 use super::cursor::RunCursor;
-use super::fresh::{FreshCursor, FreshNames};
+use super::fresh::{Memtable, MemtableCursor};
 use super::run::SortedRun;
 
 /// A read error, with the sorted run (on-disk table of keys) in which it occurred.
@@ -16,14 +16,14 @@ pub(super) struct UnreadableRun {
 
 enum Source<'a> {
     Run(RunCursor<'a>),
-    Fresh(FreshCursor),
+    Memtable(MemtableCursor),
 }
 
 impl Source<'_> {
     fn name(&self) -> Option<&[u8]> {
         match self {
             Self::Run(cursor) => cursor.name(),
-            Self::Fresh(cursor) => cursor.name(),
+            Self::Memtable(cursor) => cursor.name(),
         }
     }
 
@@ -32,7 +32,7 @@ impl Source<'_> {
             Self::Run(cursor) => {
                 cursor.advance().map_err(|error| UnreadableRun { run: cursor.run().clone(), error })
             }
-            Self::Fresh(cursor) => {
+            Self::Memtable(cursor) => {
                 cursor.advance();
                 Ok(())
             }
@@ -50,7 +50,7 @@ impl<'a> MergeCursor<'a> {
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         runs: &[Arc<SortedRun>],
-        memtables: Vec<Arc<FreshNames>>,
+        memtables: Vec<Arc<Memtable>>,
         from: &[u8],
     ) -> Result<Self, UnreadableRun> {
         let mut sources = Vec::with_capacity(runs.len() + memtables.len());
@@ -59,8 +59,9 @@ impl<'a> MergeCursor<'a> {
                 .map_err(|error| UnreadableRun { run: run.clone(), error })?;
             sources.push(Source::Run(cursor));
         }
-        let memtables =
-            memtables.into_iter().map(|memtables| Source::Fresh(FreshCursor::new(memtables, from)));
+        let memtables = memtables
+            .into_iter()
+            .map(|memtables| Source::Memtable(MemtableCursor::new(memtables, from)));
         sources.extend(memtables);
         sources.retain(|source| source.name().is_some());
         Ok(Self { sources })

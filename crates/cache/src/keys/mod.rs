@@ -9,7 +9,7 @@
 //! scan: all of these, merged on the way                          cursor, recent, merge, scan
 //! ```
 //! The key index is *either complete or unavailable*. A crash, corruption or a burst of stores can leave entries missing. Scans are then
-//! refused, and callers walk the hash index instead, until a [`collect::NameCollection`] has restored the entries.
+//! refused, and callers walk the hash index instead, until a [`collect::RebuildPass`] has restored the entries.
 mod blobs;
 mod block;
 mod collect;

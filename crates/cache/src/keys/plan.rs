@@ -2,13 +2,13 @@
 use super::run::RunSize;
 
 /// Maximum number of names (keys and tag entries) held in memory before they are written to disk as a sorted run.
-pub(super) const MAX_FRESH_NAMES: usize = 1 << 16;
+pub(super) const MAX_MEMTABLE_NAMES: usize = 1 << 16;
 /// The merge fan-in: this many sorted runs of similar size are merged into one.
 const MERGE_FAN_IN: usize = 8;
 /// Maximum number of sorted runs. Merging keeps the count far lower: about seven runs per size class.
 pub(super) const MAX_RUNS: usize = 96;
 /// Number of deleted or duplicate keys that are always tolerated, so that a small index is not merged over and over.
-const TOLERATED_STALE_NAMES: u64 = 4 * MAX_FRESH_NAMES as u64;
+const TOLERATED_STALE_NAMES: u64 = 4 * MAX_MEMTABLE_NAMES as u64;
 /// Maximum number of key index entries per object: one for the key and one per tag.
 const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
@@ -41,7 +41,7 @@ pub(super) fn next_merge(
 
 /// Returns the size tier of a sorted run. Each tier holds runs eight times larger than the tier below.
 fn size_tier(size: RunSize) -> u32 {
-    let base_size = MAX_FRESH_NAMES as u64 / 2;
+    let base_size = MAX_MEMTABLE_NAMES as u64 / 2;
     (size.names() / base_size).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |tier| tier + 1)
 }
 
@@ -66,7 +66,7 @@ mod tests {
         let mut written = 0;
         let mut most_runs = 0usize;
         let mut most_keys = 0u64;
-        let set = MAX_FRESH_NAMES as u64;
+        let set = MAX_MEMTABLE_NAMES as u64;
         for stored in 1..=sets {
             sizes.push(keys(set));
             let objects = live.min(stored * set);
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn runs_stay_few_and_dead_keys_bounded() {
-        let set = MAX_FRESH_NAMES as u64;
+        let set = MAX_MEMTABLE_NAMES as u64;
         let (runs, stored, written) = simulate(2000, u64::MAX / 4);
         assert!(runs <= 7 * 4 && stored == 2000 * set && written <= 4 * stored, "{runs} {written}");
         let live = 1_000_000;

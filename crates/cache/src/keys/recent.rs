@@ -16,10 +16,10 @@ const MAX_READ_BYTES: usize = 4 * BLOCK;
 /// A small LRU cache of blocks read from one sorted run of the key index. Some commands look up thousands of neighbouring keys one by one,
 /// and each lookup would otherwise cost two reads per run.
 #[derive(Debug, Default)]
-pub(super) struct RecentReads(Mutex<VecDeque<Read>>);
+pub(super) struct RecentReads(Mutex<VecDeque<CachedRead>>);
 
 #[derive(Debug)]
-struct Read {
+struct CachedRead {
     blob: u64,
     offset: usize,
     bytes: Arc<[u8]>,
@@ -43,7 +43,7 @@ impl RecentReads {
         if buffer.len() <= MAX_READ_BYTES {
             let mut reads = self.0.lock();
             reads.truncate(MAX_READS - 1);
-            reads.push_front(Read { blob, offset, bytes: Arc::from(&*buffer) });
+            reads.push_front(CachedRead { blob, offset, bytes: Arc::from(&*buffer) });
         }
         Ok(())
     }
@@ -51,8 +51,9 @@ impl RecentReads {
     /// Returns the cached bytes for exactly this range of `blob`, and marks them as most recently used.
     fn find(&self, blob: u64, offset: usize, len: usize) -> Option<Arc<[u8]>> {
         let mut reads = self.0.lock();
-        let is_match =
-            |read: &Read| read.blob == blob && read.offset == offset && read.bytes.len() == len;
+        let is_match = |read: &CachedRead| {
+            read.blob == blob && read.offset == offset && read.bytes.len() == len
+        };
         let index = reads.iter().position(is_match)?;
         let read = reads.remove(index)?;
         let bytes = read.bytes.clone();

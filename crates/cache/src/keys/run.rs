@@ -9,7 +9,7 @@
 use std::io;
 
 use super::blobs::{BlobStore, MAX_BLOB_BYTES};
-use super::block::{self, BLOCK, BlockCounts, NameBlocks, block_address};
+use super::block::{self, BLOCK, BlockCounts, NameBlockBuilder, block_address};
 use super::name::ParsedName;
 use super::recent::RecentReads;
 
@@ -104,8 +104,8 @@ impl SortedRun {
 pub(super) struct RunWriter {
     run: SortedRun,
     first_name: Vec<u8>,
-    data: NameBlocks,
-    table: NameBlocks,
+    data: NameBlockBuilder,
+    table: NameBlockBuilder,
 }
 
 impl RunWriter {
@@ -119,8 +119,8 @@ impl RunWriter {
         Self {
             run,
             first_name: Vec::new(),
-            data: NameBlocks::default(),
-            table: NameBlocks::default(),
+            data: NameBlockBuilder::default(),
+            table: NameBlockBuilder::default(),
         }
     }
 

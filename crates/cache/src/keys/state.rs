@@ -5,13 +5,13 @@ use std::mem;
 use std::sync::{Arc, Weak};
 
 use super::blobs::BlobStore;
-use super::fresh::{FreshNames, MissingSince};
-use super::list::{ListedRun, MAX_RETIRED, RunList};
+use super::fresh::{Memtable, MissingSince};
+use super::list::{MAX_RETIRED, RunManifest, RunManifestEntry};
 use super::run::{SortedRun, blob_of};
 
 /// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
-const MAX_FULL_SETS: usize = 2;
+const MAX_FULL_MEMTABLES: usize = 2;
 /// The number of run IDs to probe at startup for sorted runs that the manifest does not list. A run is written before it is added to the
 /// manifest, so a crash can leave unlisted runs after the last listed ID. There can be one from a merge, and one per memtable flushed at
 /// shutdown.
@@ -22,9 +22,9 @@ const MAX_UNLISTED_RUNS: u32 = 8;
 pub(super) struct KeyIndexState {
     /// A counter that increases with each stored object. Its initial value is random.
     pub(super) stored_count: u64,
-    pub(super) memtable: Arc<FreshNames>,
+    pub(super) memtable: Arc<Memtable>,
     /// The full memtables that are waiting to be written to disk, oldest first.
-    pub(super) full_memtables: VecDeque<Arc<FreshNames>>,
+    pub(super) full_memtables: VecDeque<Arc<Memtable>>,
     pub(super) runs: Vec<Arc<SortedRun>>,
     pub(super) retired_runs: Vec<RetiredRun>,
     /// The output of the merge in progress, if any. The manifest lists it as obsolete, so that it is deleted after a crash.
@@ -56,7 +56,7 @@ impl KeyIndexState {
     pub(super) fn new(stored_count: u64) -> Self {
         Self {
             stored_count,
-            memtable: FreshNames::new(MissingSince::Stored(stored_count)),
+            memtable: Memtable::new(MissingSince::Stored(stored_count)),
             full_memtables: VecDeque::new(),
             runs: Vec::new(),
             retired_runs: Vec::new(),
@@ -76,7 +76,7 @@ impl KeyIndexState {
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored_count: u64) {
         if loaded.missing_since != MissingSince::Stored(stored_count) {
             // Assume that any object may be missing. The counter restarts at a random value after a crash, so the difference says nothing.
-            self.mark_incomplete(MissingSince::Ever);
+            self.mark_incomplete(MissingSince::Beginning);
         }
         self.runs = loaded.runs;
         self.retired_runs = loaded.retired_runs;
@@ -85,7 +85,7 @@ impl KeyIndexState {
         self.is_manifest_dirty = true;
     }
 
-    pub(super) fn take_run_number(&mut self) -> u32 {
+    pub(super) fn allocate_run_id(&mut self) -> u32 {
         let id = self.next_run_id;
         self.next_run_id += 1;
         id
@@ -94,9 +94,9 @@ impl KeyIndexState {
     /// Queues the current memtable for writing, and starts an empty memtable. If the queue is full, drops the entries and schedules a
     /// rebuild instead, except at shutdown.
     pub(super) fn rotate_memtable(&mut self) {
-        let new_memtable = FreshNames::new(MissingSince::Stored(self.stored_count));
+        let new_memtable = Memtable::new(MissingSince::Stored(self.stored_count));
         let full_memtable = mem::replace(&mut self.memtable, new_memtable);
-        if self.full_memtables.len() < MAX_FULL_SETS || self.is_stopped {
+        if self.full_memtables.len() < MAX_FULL_MEMTABLES || self.is_stopped {
             self.full_memtables.push_back(full_memtable);
         } else {
             self.mark_incomplete(full_memtable.since());
@@ -122,17 +122,17 @@ impl KeyIndexState {
     }
 
     /// Builds the manifest of the current sorted runs, from which the key index is loaded after a restart.
-    pub(super) fn to_run_list(&self) -> RunList {
+    pub(super) fn to_manifest(&self) -> RunManifest {
         let memtable_starts =
             self.full_memtables.iter().chain([&self.memtable]).map(|memtable| memtable.since());
         let missing_since =
-            memtable_starts.chain(self.missing_since).min().unwrap_or(MissingSince::Ever);
-        let to_entry = |run: &Arc<SortedRun>| ListedRun {
+            memtable_starts.chain(self.missing_since).min().unwrap_or(MissingSince::Beginning);
+        let to_entry = |run: &Arc<SortedRun>| RunManifestEntry {
             id: run.id,
             part_count: saturate_u32(run.parts.len()),
             size: run.size,
         };
-        RunList {
+        RunManifest {
             missing_since,
             next_run_id: self.next_run_id,
             runs: self.runs.iter().map(to_entry).collect(),
@@ -184,12 +184,12 @@ impl LoadedRuns {
     /// Loads the manifest and opens each sorted run that it lists. A run is stored in parts, and only the first block of each part is read.
     /// If a run is damaged, it is marked for deletion, and the whole key index must be rebuilt.
     pub(super) fn read(blobs: &dyn BlobStore) -> Self {
-        let manifest = RunList::read(blobs).unwrap_or_else(|error| {
+        let manifest = RunManifest::read(blobs).unwrap_or_else(|error| {
             tracing::warn!(%error, "the list of key runs is damaged; the keys are collected again");
             None
         });
-        let manifest = manifest.unwrap_or(RunList {
-            missing_since: MissingSince::Ever,
+        let manifest = manifest.unwrap_or(RunManifest {
+            missing_since: MissingSince::Beginning,
             next_run_id: 1,
             runs: Vec::new(),
             retired_runs: Vec::new(),
@@ -209,7 +209,7 @@ impl LoadedRuns {
                 Ok(sorted_run) => loaded.runs.push(Arc::new(sorted_run)),
                 Err(error) => {
                     tracing::warn!(%error, run = run.id, "a run of keys is damaged; the keys are collected again");
-                    loaded.missing_since = MissingSince::Ever;
+                    loaded.missing_since = MissingSince::Beginning;
                     loaded.retired_runs.push(RetiredRun::without_readers(run.id, run.part_count));
                 }
             }

@@ -62,7 +62,7 @@ pub(super) struct KeyIndexWorker<'a> {
     key_index: &'a KeyIndex,
     blobs: &'a dyn BlobStore,
     objects: &'a dyn ObjectLookup,
-    active_merge: Option<Merging<'a>>,
+    active_merge: Option<ActiveMerge<'a>>,
     /// Whether a merge has dropped the keys of removed objects. If so, those removals must be made durable before the key index's manifest
     /// is written. Otherwise a crash could undo a removal, and the restored object would be missing from the key index.
     has_unsynced_removals: bool,
@@ -72,7 +72,7 @@ pub(super) struct KeyIndexWorker<'a> {
 }
 
 /// The state of an unfinished merge of sorted runs.
-struct Merging<'a> {
+struct ActiveMerge<'a> {
     inputs: Vec<Arc<SortedRun>>,
     cursor: MergeCursor<'a>,
     writer: RunWriter,
@@ -103,7 +103,7 @@ impl<'a> KeyIndexWorker<'a> {
     /// Failed work is retried by the next call.
     pub(super) fn step(&mut self) -> io::Result<StepOutcome> {
         // Write the manifest before starting another run, because crash recovery checks for only a few unlisted runs.
-        if self.write_list()? || self.write_full_set()? {
+        if self.write_manifest()? || self.flush_full_memtable()? {
             return Ok(StepOutcome::Worked);
         }
         let has_retired = self.remove_retired()?;
@@ -126,17 +126,17 @@ impl<'a> KeyIndexWorker<'a> {
                 state.rotate_memtable();
             }
         });
-        while self.write_full_set()? {}
-        self.write_list()?;
+        while self.flush_full_memtable()? {}
+        self.write_manifest()?;
         self.remove_retired()?;
         Ok(())
     }
 
-    fn write_full_set(&mut self) -> io::Result<bool> {
+    fn flush_full_memtable(&mut self) -> io::Result<bool> {
         let next = self.key_index.update_and_notify(|state| {
             let memtable =
                 state.full_memtables.front().filter(|_| state.runs.len() < MAX_RUNS)?.clone();
-            Some((memtable, state.take_run_number()))
+            Some((memtable, state.allocate_run_id()))
         });
         let Some((memtable, run_id)) = next else { return Ok(false) };
         let mut writer = RunWriter::new(run_id);
@@ -155,7 +155,7 @@ impl<'a> KeyIndexWorker<'a> {
     fn write_run(
         &self,
         writer: &mut RunWriter,
-        memtable: Arc<super::fresh::FreshNames>,
+        memtable: Arc<super::fresh::Memtable>,
     ) -> io::Result<Option<SortedRun>> {
         let mut cursor = MergeCursor::new(self.blobs, &[], vec![memtable], &[])
             .map_err(|unreadable| unreadable.error)?;
@@ -166,7 +166,7 @@ impl<'a> KeyIndexWorker<'a> {
         writer.finish(self.blobs)
     }
 
-    fn write_list(&mut self) -> io::Result<bool> {
+    fn write_manifest(&mut self) -> io::Result<bool> {
         if !self.key_index.state.lock().is_manifest_dirty {
             return Ok(false);
         }
@@ -176,7 +176,7 @@ impl<'a> KeyIndexWorker<'a> {
         }
         let manifest = self.key_index.update_and_notify(|state| {
             state.is_manifest_dirty = false;
-            state.to_run_list()
+            state.to_manifest()
         });
         manifest.write(self.blobs).inspect_err(|_| {
             self.key_index.update_and_notify(|state| state.is_manifest_dirty = true);
@@ -213,7 +213,7 @@ impl<'a> KeyIndexWorker<'a> {
             let sizes: Vec<_> = state.runs.iter().map(|run| run.size).collect();
             let run_indices = next_merge(&sizes, object_count, self.futile_merge_names)?;
             let inputs: Vec<_> = run_indices.iter().map(|run| state.runs[*run].clone()).collect();
-            let run_id = state.take_run_number();
+            let run_id = state.allocate_run_id();
             state.merge_output = Some(RetiredRun::for_merge_output(run_id, &inputs));
             Some((inputs, run_indices.len() == sizes.len(), run_id))
         });
@@ -222,7 +222,7 @@ impl<'a> KeyIndexWorker<'a> {
             Ok(cursor) => {
                 let writer = RunWriter::new(run_id);
                 self.active_merge =
-                    Some(Merging { inputs, cursor, writer, dropped_names: 0, is_full_merge });
+                    Some(ActiveMerge { inputs, cursor, writer, dropped_names: 0, is_full_merge });
             }
             Err(unreadable) => {
                 self.key_index.update_and_notify(|state| state.merge_output = None);
@@ -232,7 +232,7 @@ impl<'a> KeyIndexWorker<'a> {
         true
     }
 
-    fn continue_merge(&mut self, mut active_merge: Merging<'a>) -> io::Result<()> {
+    fn continue_merge(&mut self, mut active_merge: ActiveMerge<'a>) -> io::Result<()> {
         let mut name = Vec::new();
         for _ in 0..NAMES_PER_STEP {
             match active_merge.cursor.next(&mut name) {
@@ -261,8 +261,8 @@ impl<'a> KeyIndexWorker<'a> {
         }
     }
 
-    fn end_merge(&mut self, active_merge: Merging<'a>) -> io::Result<()> {
-        let Merging { inputs, cursor, mut writer, dropped_names, is_full_merge } = active_merge;
+    fn end_merge(&mut self, active_merge: ActiveMerge<'a>) -> io::Result<()> {
+        let ActiveMerge { inputs, cursor, mut writer, dropped_names, is_full_merge } = active_merge;
         let run = writer.finish(self.blobs).inspect_err(|_| self.abandon(&mut writer))?;
         drop(cursor);
         let size = run.as_ref().map(|run| run.size).unwrap_or_default();
@@ -284,7 +284,7 @@ impl<'a> KeyIndexWorker<'a> {
                 while let Some(run_id) = state.runs.first().map(|run| run.id) {
                     state.retire(run_id);
                 }
-                state.mark_incomplete(MissingSince::Ever);
+                state.mark_incomplete(MissingSince::Beginning);
             }
         });
         Ok(())

@@ -8,7 +8,7 @@ use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::list::{ListContext, names};
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::read::pin::PinGuard;
 
 /// An iterator over the stored objects. Objects stored or removed during the iteration may or may not be returned.
@@ -16,7 +16,7 @@ use crate::read::pin::PinGuard;
 /// Objects are ordered by key hash. This order is stable, so an iteration can be resumed after the cache has changed or restarted.
 #[derive(Debug)]
 pub struct ObjectIter {
-    reads: Arc<ReadSide>,
+    reads: Arc<ReadContext>,
     /// The key hash at which the iteration continues, or `None` at the end.
     resume_hash: Option<u64>,
     /// The unvisited entries of the current index shard, in descending hash order, so that the next entry is last.
@@ -38,7 +38,7 @@ const READ_AHEAD_HEADERS: usize = 128;
 const END_CURSOR: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
-    pub(crate) fn new(reads: Arc<ReadSide>, cursor: u64) -> Self {
+    pub(crate) fn new(reads: Arc<ReadContext>, cursor: u64) -> Self {
         let resume_hash = (cursor < END_CURSOR).then_some(cursor << CURSOR_SHIFT);
         Self {
             reads,
@@ -60,7 +60,7 @@ impl ObjectIter {
         let mut iter = Self::new(listing.reads.clone(), cursor);
         // Use the key index only if few objects match. With many matches, scanning all objects finds them quickly enough.
         let max_matches =
-            (iter.reads.catalog.index.client_objects() / 8).clamp(1000, MAX_INDEX_MATCHES);
+            (iter.reads.catalog.index.client_object_count() / 8).clamp(1000, MAX_INDEX_MATCHES);
         if let Some(resume_hash) = iter.resume_hash
             && let Some(mut hashes) = names::hashes_in_scope(listing, scope, max_matches)
         {
@@ -145,11 +145,13 @@ impl ObjectIter {
             let resume_hash = self.resume_hash?;
             let shard = index.shard_of(resume_hash);
             index.copy_shard(shard, &mut self.entries);
-            self.entries.retain(|(hash, location)| *hash >= resume_hash && !location.is_internal());
+            self.entries
+                .retain(|(hash, location)| *hash >= resume_hash && !location.is_part_or_internal());
             self.entries.sort_unstable_by_key(|(hash, _)| std::cmp::Reverse(*hash));
             if self.entries.is_empty() {
                 // Continue at the first hash of the next shard. Shards divide the hash space into equal, ascending ranges.
-                let next_shard_start = ((u128::from(shard) + 1) << 64) / u128::from(index.shards());
+                let next_shard_start =
+                    ((u128::from(shard) + 1) << 64) / u128::from(index.shard_count());
                 self.resume_hash = u64::try_from(next_shard_start).ok();
             }
         }
@@ -201,26 +203,32 @@ impl ObjectIter {
     }
 }
 
-fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
+fn pin(reads: &Arc<ReadContext>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     let (first_region, seq) = reads.catalog.try_pin(location)?;
-    Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, first_region)))
+    Some((Version { unit: location.offset_units(), seq }, PinGuard::new(reads, first_region)))
 }
 
 /// Pins the object with key hash `hash`, at `location` or wherever eviction has moved it since the lookup.
 fn pin_latest(
-    reads: &Arc<ReadSide>,
+    reads: &Arc<ReadContext>,
     hash: u64,
     location: Location,
 ) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).or_else(|| {
         let (new_location, (first_region, seq)) = reads.catalog.find_and_pin(hash)?;
-        Some((Version { unit: new_location.unit(), seq }, PinGuard::new(reads, first_region)))
+        Some((
+            Version { unit: new_location.offset_units(), seq },
+            PinGuard::new(reads, first_region),
+        ))
     })
 }
 
 /// Pins the object data at `location`, so that its header can be read from disk. Returns `None` if the header is already cached in memory,
 /// or if the data is gone.
-fn pin_if_uncached(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
+fn pin_if_uncached(
+    reads: &Arc<ReadContext>,
+    location: Location,
+) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use crate::durable::DurableState;
 use crate::keys::KeyIndex;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::state::catalog::Catalog;
 
-use crate::write::WriteSide;
+use crate::write::WriteContext;
 
 /// The state needed to list objects: the sorted key index, and the cache components that store and rebuild that index.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct ListContext {
     pub(crate) key_index: Arc<KeyIndex>,
 
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) reads: Arc<ReadSide>,
-    pub(crate) writes: Arc<WriteSide>,
+    pub(crate) reads: Arc<ReadContext>,
+    pub(crate) writes: Arc<WriteContext>,
     pub(crate) durable: Arc<DurableState>,
 }

@@ -37,7 +37,7 @@ impl ObjectLookup for KeyIndexBackend<'_> {
     }
 
     fn count(&self) -> u64 {
-        self.0.catalog.index.client_objects()
+        self.0.catalog.index.client_object_count()
     }
 
     fn settle(&self) -> io::Result<()> {
@@ -53,7 +53,7 @@ pub(crate) fn run(listing: &Arc<ListContext>) {
 
 /// Runs the thread that rebuilds missing key index entries from the object headers. Returns when the key index is stopped.
 pub(crate) fn run_rebuilder(listing: &Arc<ListContext>) {
-    while let Some(collection) = listing.key_index.wait_until_missing() {
+    while let Some(collection) = listing.key_index.next_rebuild_pass() {
         let add = |header: &VisitedHeader<'_>| {
             collection.add(header.key, header.tags.iter().copied(), header.hash)
         };

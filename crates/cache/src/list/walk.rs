@@ -12,7 +12,7 @@ use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
 use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
-use crate::read::{Object, ReadSide};
+use crate::read::{Object, ReadContext};
 use crate::state::disk::Disk;
 
 /// Number of index entries that are sorted by file offset in one batch. A batch takes 32 MiB.
@@ -69,16 +69,18 @@ pub(crate) struct VisitedHeader<'a> {
 /// Calls `visit` with the header of every object that exists throughout the scan, even if the object moves on disk. Fails if `visit`
 /// returns `false` or reads fail. Blocks.
 pub(crate) fn walk(
-    reads: &Arc<ReadSide>,
+    reads: &Arc<ReadContext>,
     mut visit: impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
     let index = &reads.catalog.index;
     let mut entries = Vec::new();
     let mut shard_entries = Vec::new();
-    for shard in 0..index.shards() {
+    for shard in 0..index.shard_count() {
         index.copy_shard(shard, &mut shard_entries);
-        entries.extend(shard_entries.drain(..).filter(|(_, location)| !location.is_internal()));
-        if entries.len() < SORT_BATCH_ENTRIES && shard + 1 < index.shards() {
+        entries.extend(
+            shard_entries.drain(..).filter(|(_, location)| !location.is_part_or_internal()),
+        );
+        if entries.len() < SORT_BATCH_ENTRIES && shard + 1 < index.shard_count() {
             continue;
         }
         walk_entries(reads, &mut entries, &mut visit)?;
@@ -90,14 +92,15 @@ pub(crate) fn walk(
 /// Sorts `entries` by file offset, and calls `visit` with each object's header. Fails if `visit` returns `false` or reads
 /// fail. Blocks.
 pub(crate) fn walk_entries(
-    reads: &Arc<ReadSide>,
+    reads: &Arc<ReadContext>,
     entries: &mut [(u64, Location)],
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
     let buffer = reads.disk.aligned_buffer(DENSE_READ_BYTES).map_err(WalkError::NoBuffer)?;
-    let mut window = Window { disk: &reads.disk, buffer, buffered_range: 0..0, has_failed: false };
+    let mut window =
+        HeaderScanBuffer { disk: &reads.disk, buffer, buffered_range: 0..0, has_failed: false };
     let mut consecutive_losses = 0;
-    entries.sort_unstable_by_key(|(_, location)| location.unit());
+    entries.sort_unstable_by_key(|(_, location)| location.offset_units());
     for batch in entries.chunks(PREFETCH_HEADERS) {
         let is_dense = window.check_dense_or_prefetch(batch);
         for (hash, location) in batch {
@@ -119,7 +122,7 @@ pub(crate) fn walk_entries(
 
 /// Pins an object and passes its header to `visit`. This is the slow path, for objects that have moved or whose header exceeds one block.
 fn visit_pinned(
-    reads: &Arc<ReadSide>,
+    reads: &Arc<ReadContext>,
     hash: u64,
     location: Location,
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
@@ -143,13 +146,13 @@ fn visit_pinned(
         tags,
         attributes: object.attributes(),
         body_len: meta.len,
-        divided: object.divided(),
+        divided: object.part_layout(),
     });
     if should_continue { Ok(()) } else { Err(WalkError::Stopped) }
 }
 
 /// A read buffer for scanning object headers. Holds the most recently read range of the cache file.
-struct Window<'a> {
+struct HeaderScanBuffer<'a> {
     disk: &'a Disk,
     buffer: PooledBuffer,
     buffered_range: Range<u64>,
@@ -157,10 +160,10 @@ struct Window<'a> {
     has_failed: bool,
 }
 
-impl Window<'_> {
+impl HeaderScanBuffer<'_> {
     /// Returns `true` if the headers of `entries` are close enough together for sequential reads. Otherwise starts to prefetch each header.
     fn check_dense_or_prefetch(&self, entries: &[(u64, Location)]) -> bool {
-        let offsets = || entries.iter().map(|(_, location)| location.unit() * UNIT_BYTES);
+        let offsets = || entries.iter().map(|(_, location)| location.offset_units() * UNIT_BYTES);
         let span = offsets().next_back().unwrap_or(0) - offsets().next().unwrap_or(0);
         let is_dense = span < entries.len() as u64 * DENSE_GAP_BYTES && entries.len() > 1;
         if let Some(file) = self.disk.device.file().filter(|_| !is_dense) {
@@ -178,7 +181,7 @@ impl Window<'_> {
         is_dense: bool,
         visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
     ) -> Option<bool> {
-        let offset = location.unit() * UNIT_BYTES;
+        let offset = location.offset_units() * UNIT_BYTES;
         if offset < self.buffered_range.start || self.buffered_range.end < offset + BLOCK_BYTES {
             let len = if is_dense { DENSE_READ_BYTES as u64 } else { BLOCK_BYTES };
             let len = len.min(self.disk.layout.size.checked_sub(offset)?);
@@ -198,7 +201,7 @@ impl Window<'_> {
         let tags = header.tags().collect();
         let attributes = header.attributes();
         let body_len = header.body_len();
-        let divided = header.divided();
+        let divided = header.part_layout();
         let header =
             VisitedHeader { hash, location, generation, key, tags, attributes, body_len, divided };
         matches_entry.then(|| visit(&header))

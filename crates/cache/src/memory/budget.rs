@@ -43,7 +43,7 @@ struct State {
     /// The configured memory limit for frames (the RAM cache), in bytes.
     configured_limit: u64,
     /// The estimate from the last measurement of available memory. `None` before the first measurement.
-    estimate: Option<Estimate>,
+    estimate: Option<GrowthEstimate>,
     /// Bytes allocated for frames (the RAM cache) since available memory was last measured.
     unmeasured_bytes: u64,
     /// The detector for a cgroup memory limit that the process cannot read, or `None` if all limits are readable.
@@ -60,7 +60,7 @@ struct State {
 /// How far the RAM cache may grow, according to the last measurement of the machine's memory and of the cgroup limits that the process can
 /// read.
 #[derive(Debug, Clone, Copy)]
-struct Estimate {
+struct GrowthEstimate {
     /// The largest total size of the RAM cache in bytes, including the memory that it already uses.
     ceiling: u64,
     /// Bytes that may be allocated before available memory must be measured again.
@@ -78,7 +78,7 @@ pub(crate) struct FrameAllowance {
 
 impl MemoryBudget {
     /// Sets the configured memory limit of the RAM cache, and wakes the monitoring thread to apply it.
-    pub(crate) fn set(&self, bytes: u64) {
+    pub(crate) fn set_configured_limit(&self, bytes: u64) {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.configured_limit, bytes) != bytes {
             // Forget the estimate of any unreadable cgroup limit, so that an operator can force a new probe by changing the setting.
@@ -88,7 +88,7 @@ impl MemoryBudget {
     }
 
     /// The configured memory limit for frames (the RAM cache), in bytes.
-    pub(crate) fn setting(&self) -> u64 {
+    pub(crate) fn configured_limit(&self) -> u64 {
         self.state.lock().configured_limit
     }
 
@@ -102,7 +102,7 @@ impl MemoryBudget {
         let resident_after = resident_bytes();
         let mut state = self.state.lock();
         let next_check_delay =
-            self.note_reading(&mut state, reading, resident_before.min(resident_after));
+            self.apply_reading(&mut state, reading, resident_before.min(resident_after));
         // Stop polling only after two consecutive measurements find the cache empty, because a newly approved frame may not be resident
         // yet.
         let is_still_idle =
@@ -141,7 +141,7 @@ impl MemoryBudget {
                     .as_mut()
                     .is_some_and(|hidden_limit| !hidden_limit.has_ballast())
         {
-            self.note_reading(&mut state, self.system().read(), resident_bytes);
+            self.apply_reading(&mut state, self.system().read(), resident_bytes);
             self.probe_hidden_limit(&mut state, resident_bytes);
             self.wake(&mut state);
         }
@@ -167,7 +167,7 @@ impl MemoryBudget {
     }
 
     /// Records a page cache miss of `bytes` bytes for a small object. Such misses shift memory from the RAM cache to the page cache.
-    pub(crate) fn note_small_miss(&self, bytes: u64) {
+    pub(crate) fn record_small_miss(&self, bytes: u64) {
         self.page_cache_reserve.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -180,12 +180,12 @@ impl MemoryBudget {
         };
         let missing_bytes = hidden_limit.restore_ballast();
         if missing_bytes > 0 && !self.system().read().is_ok_and(|reading| reading.is_at_limit) {
-            hidden_limit.cut_back(resident_bytes, missing_bytes);
+            hidden_limit.reduce_limit(resident_bytes, missing_bytes);
         }
     }
 
     /// Recomputes the memory available to the RAM cache from the measurement `reading`. Returns the delay until the next measurement.
-    fn note_reading(
+    fn apply_reading(
         &self,
         state: &mut State,
         reading: io::Result<MemoryReading>,
@@ -195,7 +195,7 @@ impl MemoryBudget {
         let Ok(MemoryReading { capacities, has_hidden_cgroup, is_at_limit }) = reading else {
             // The measurement failed, so forbid new allocations until a retry succeeds.
             state.estimate =
-                Some(Estimate { ceiling: state.ceiling().min(resident_bytes), slack: 0 });
+                Some(GrowthEstimate { ceiling: state.ceiling().min(resident_bytes), slack: 0 });
             return RETRY_DELAY;
         };
         let total_ceiling = decide::ceiling(resident_bytes, &capacities);
@@ -203,7 +203,8 @@ impl MemoryBudget {
         let max_reserve = total_ceiling / 3;
         let page_cache_reserve =
             self.page_cache_reserve.fetch_min(max_reserve, Ordering::Relaxed).min(max_reserve);
-        state.estimate = Some(Estimate { ceiling: total_ceiling - page_cache_reserve, slack });
+        state.estimate =
+            Some(GrowthEstimate { ceiling: total_ceiling - page_cache_reserve, slack });
         state.is_at_limit = is_at_limit;
         state.hidden_limit =
             has_hidden_cgroup.then(|| state.hidden_limit.take().unwrap_or_default());
@@ -261,7 +262,7 @@ mod tests {
         std::fs::create_dir(root.path().join("proc")).expect("made");
         let system = SystemMemory::with_root(root.path()).into();
         let budget = MemoryBudget { system, ..MemoryBudget::default() };
-        budget.set(500 * MIB);
+        budget.set_configured_limit(500 * MIB);
         assert!(budget.wait(None));
         (budget, move |mib| {
             let text = format!("MemTotal: 1048576 kB\nMemAvailable: {} kB\n", mib << 10);
@@ -311,9 +312,9 @@ mod tests {
         let (budget, leave) = budget();
         leave(128);
         let limit_mib = || budget.update_allowance(|| 300 * MIB).limit / MIB;
-        budget.note_small_miss(40 * MIB);
+        budget.record_small_miss(40 * MIB);
         assert_eq!(limit_mib(), 260);
-        budget.note_small_miss(4000 * MIB);
+        budget.record_small_miss(4000 * MIB);
         assert_eq!(limit_mib(), 200);
         (0..1600).for_each(|_| _ = budget.try_grow(300 * MIB, 2 * MIB));
         assert_eq!(limit_mib(), 300);
@@ -328,7 +329,7 @@ mod tests {
             budget.update_allowance(|| 0),
             FrameAllowance { limit: 0, next_check_delay: Some(MAX_CHECK_INTERVAL) }
         );
-        budget.set(0);
+        budget.set_configured_limit(0);
         assert_eq!(budget.update_allowance(|| 0).next_check_delay, None);
         assert!(
             budget.update_allowance(|| 2 * MIB).next_check_delay.is_some(),

@@ -1,7 +1,7 @@
 //! Pure functions that compute the RAM cache's memory limit.
 use std::time::Duration;
 
-use super::system::MemoryRoom;
+use super::system::MemoryCapacity;
 
 /// The RAM cache is disabled by default if the disk cache has at most this many bytes, so that an unconfigured node uses little memory.
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
@@ -29,7 +29,7 @@ pub(crate) fn default_memory_limit(
 
 /// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident_bytes` is
 /// the cache's current size in bytes.
-pub(super) fn ceiling(resident_bytes: u64, capacities: &[MemoryRoom]) -> u64 {
+pub(super) fn ceiling(resident_bytes: u64, capacities: &[MemoryCapacity]) -> u64 {
     let ceiling_of = |capacity| {
         resident_bytes
             .saturating_add(available_bytes(capacity))
@@ -40,7 +40,7 @@ pub(super) fn ceiling(resident_bytes: u64, capacities: &[MemoryRoom]) -> u64 {
 
 /// Returns how many bytes can be allocated before the available memory of the machine or any cgroup falls to half of its reserve
 /// (`headroom`).
-pub(super) fn slack(capacities: &[MemoryRoom]) -> u64 {
+pub(super) fn slack(capacities: &[MemoryCapacity]) -> u64 {
     let slack_of =
         |capacity| available_bytes(capacity).saturating_sub(headroom(capacity.limit) / 2);
     capacities.iter().map(slack_of).min().unwrap_or(u64::MAX)
@@ -52,7 +52,7 @@ pub(super) fn next_check_delay(slack: u64) -> Duration {
     Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
 }
 
-fn available_bytes(capacity: &MemoryRoom) -> u64 {
+fn available_bytes(capacity: &MemoryCapacity) -> u64 {
     capacity.available.min(capacity.limit)
 }
 
@@ -95,7 +95,7 @@ mod tests {
             (&[(256, 100)], 100, 136, 17),
             (&[(256, 10)], 20, 0, 10),
         ] {
-            let room = |&(limit, free): &(u64, u64)| MemoryRoom {
+            let room = |&(limit, free): &(u64, u64)| MemoryCapacity {
                 limit: limit * MIB,
                 available: free * MIB,
             };

@@ -26,12 +26,12 @@ const MIN_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 #[derive(Debug, Default)]
 pub(super) struct HiddenLimit {
     ballast: Option<Ballast>,
-    cutback: Option<Cutback>,
+    cutback: Option<LimitReduction>,
 }
 
 /// The reduction of the RAM cache's limit that was made when the cgroup was last found full.
 #[derive(Debug, Clone, Copy)]
-struct Cutback {
+struct LimitReduction {
     reduced_at: Instant,
     /// The RAM cache's limit right after the reduction, in bytes.
     reduced_limit: u64,
@@ -39,7 +39,7 @@ struct Cutback {
     peak_bytes: u64,
 }
 
-impl Cutback {
+impl LimitReduction {
     /// Computes the reduced limit as `resident_bytes - missing_bytes - resident_bytes / 4`. `resident_bytes` is the RAM cache's size, and
     /// `missing_bytes` is the part of the ballast (reclaimable probe memory) that did not fit.
     fn new(
@@ -107,8 +107,9 @@ impl HiddenLimit {
 
     /// Lowers the RAM cache's limit after the cgroup was found full. `resident_bytes` is the RAM cache's size in bytes. `missing_bytes` is
     /// the number of bytes of ballast (reclaimable probe memory) that did not fit into the cgroup.
-    pub(super) fn cut_back(&mut self, resident_bytes: u64, missing_bytes: u64) {
-        let cutback = Cutback::new(self.cutback, resident_bytes, missing_bytes, Instant::now());
+    pub(super) fn reduce_limit(&mut self, resident_bytes: u64, missing_bytes: u64) {
+        let cutback =
+            LimitReduction::new(self.cutback, resident_bytes, missing_bytes, Instant::now());
         if self.cutback.replace(cutback).is_none() {
             tracing::warn!(
                 "the cgroup is full, and its limit cannot be read in /sys/fs/cgroup; frames take at most {} MiB for now",
@@ -140,12 +141,15 @@ mod tests {
     #[test]
     fn frames_lose_a_quarter_and_what_is_missing_and_grow_back() {
         let now = Instant::now();
-        let mib_after = |cutback: Cutback| {
+        let mib_after = |cutback: LimitReduction| {
             [0, 1, 10].map(|seconds| cutback.ceiling(now + Duration::from_secs(seconds)) >> 20)
         };
-        let first = Cutback::new(None, 2048 << 20, 36 << 20, now);
+        let first = LimitReduction::new(None, 2048 << 20, 36 << 20, now);
         assert_eq!(mib_after(first), [1500, 1508, 1580]);
-        assert_eq!(mib_after(Cutback::new(Some(first), 40 << 20, 64 << 20, now)), [0, 0, 80]);
-        assert_eq!(mib_after(Cutback::new(None, 0, 2 << 20, now)), [0, 0, 20]);
+        assert_eq!(
+            mib_after(LimitReduction::new(Some(first), 40 << 20, 64 << 20, now)),
+            [0, 0, 80]
+        );
+        assert_eq!(mib_after(LimitReduction::new(None, 0, 2 << 20, now)), [0, 0, 20]);
     }
 }

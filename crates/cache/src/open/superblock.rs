@@ -15,7 +15,7 @@ use crate::format::{BLOCK_BYTES as BLOCK, FormatError};
 
 /// Reads an existing cache's superblock, and repairs a damaged or stale copy. Returns `None` if the device must be formatted, as a newly
 /// created (`is_new_file`) file must.
-pub(super) fn existing_superblock(
+pub(super) fn load_and_repair_superblock(
     device: &dyn Device,
     builder: &CacheBuilder,
     planned_layout: &FileLayout,

@@ -20,7 +20,7 @@ use std::time::Duration;
 use crate::durable::change::IndexChange;
 use crate::durable::queue::Committer;
 use crate::list::ListContext;
-use crate::read::ReadSide;
+use crate::read::ReadContext;
 use crate::state::catalog::Catalog;
 
 use crate::error::CacheError;
@@ -34,7 +34,7 @@ use crate::state::rules::{MAX_RULES, PurgeTally};
 #[derive(Debug)]
 pub(crate) struct PurgeContext {
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) reads: Arc<ReadContext>,
     pub(crate) listing: Arc<ListContext>,
     pub(crate) committer: Arc<Committer>,
 }
@@ -103,7 +103,7 @@ async fn commit(
     tally: &Arc<PurgeTally>,
 ) -> Result<(), CacheError> {
     let deadline = tokio::time::Instant::now() + RULE_SLOT_TIMEOUT;
-    let attempt = overdue::PurgeAttempt::purge(context, PurgeTarget::Scope(scope.clone()));
+    let attempt = overdue::PurgeAttempt::for_purge(context, PurgeTarget::Scope(scope.clone()));
     loop {
         let slot_freed = context.catalog.rules.slot_freed();
         let rule = PurgeRule { generation: 0, scope: scope.clone() };

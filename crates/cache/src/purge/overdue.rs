@@ -14,11 +14,11 @@ pub(super) struct PurgeAttempt<'a> {
 }
 
 impl<'a> PurgeAttempt<'a> {
-    pub(super) fn removal(context: &'a PurgeContext, target: PurgeTarget) -> Self {
+    pub(super) fn for_removal(context: &'a PurgeContext, target: PurgeTarget) -> Self {
         Self { context, target: Some(target), covers_uploads: false }
     }
 
-    pub(super) fn purge(context: &'a PurgeContext, target: PurgeTarget) -> Self {
+    pub(super) fn for_purge(context: &'a PurgeContext, target: PurgeTarget) -> Self {
         Self { context, target: Some(target), covers_uploads: true }
     }
 
@@ -46,11 +46,11 @@ impl Drop for PurgeAttempt<'_> {
 /// Retries the overdue (failed or cancelled) purges by forcing commits until none is left. Fails if a commit makes no progress.
 pub(crate) async fn retry_all(context: &PurgeContext) -> Result<(), CacheError> {
     let rules = &context.catalog.rules;
-    let mut remaining = rules.count_overdue();
+    let mut remaining = rules.overdue_count();
     while remaining > 0 {
         // Commit a no-op change, because every commit also retries the overdue purges.
-        context.committer.commit(IndexChange::DropParts(Vec::new()), None).await?;
-        let previous_count = std::mem::replace(&mut remaining, rules.count_overdue());
+        context.committer.commit(IndexChange::RemoveParts(Vec::new()), None).await?;
+        let previous_count = std::mem::replace(&mut remaining, rules.overdue_count());
         if remaining >= previous_count {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
         }
@@ -130,7 +130,7 @@ mod tests {
     async fn refused_purges_hide_their_objects_and_become_durable_with_the_disk() {
         let dir = tempfile::tempdir().expect("a folder");
         let (cache, device) = with_refused_purges(dir.path()).await;
-        assert!(cache.settle_purges().await.is_err());
+        assert!(cache.retry_failed_purges().await.is_err());
         device.fail_writes(0..0);
         cache.close().await.expect("closed");
         drop((cache, device));
@@ -151,7 +151,7 @@ mod tests {
         device.fail_writes(0..0);
         let change = super::IndexChange::Move { hash, from, to, units: to.size_units() };
         assert!(!engine.committer.commit(change, None).await.expect("answered").applied);
-        cache.settle_purges().await.expect("durable");
+        cache.retry_failed_purges().await.expect("durable");
         assert_eq!(engine.catalog.index.find(hash), None);
     }
 
@@ -162,7 +162,7 @@ mod tests {
             let (cache, device) = with_refused_purges(dir.path()).await;
             device.fail_writes(0..0);
             store(&cache, key, "new").await;
-            cache.settle_purges().await.expect("durable");
+            cache.retry_failed_purges().await.expect("durable");
             assert_eq!(cache.lookup(key).await.expect("read"), Some("new".into()), "{key}");
         }
     }

@@ -17,7 +17,7 @@ pub(crate) async fn remove_if(
     check_key(key)?;
     let hash = context.catalog.hash(key);
     let begin_attempt =
-        |only_at| PurgeAttempt::removal(context, PurgeTarget::Key { hash, only_at });
+        |only_at| PurgeAttempt::for_removal(context, PurgeTarget::Key { hash, only_at });
     let precondition_error = || CacheError::PreconditionFailed { key: key.to_owned() };
     let unconditional = (expect == Expect::Any).then(|| begin_attempt(None));
     let lookup = context.reads.peek(key).await;
@@ -54,7 +54,7 @@ pub(crate) async fn remove_if(
 pub(super) async fn purge_key(context: &PurgeContext, key: String) -> Result<bool, CacheError> {
     check_key(&key)?;
     let hash = context.catalog.hash(&key);
-    let attempt = PurgeAttempt::purge(context, PurgeTarget::Key { hash, only_at: None });
+    let attempt = PurgeAttempt::for_purge(context, PurgeTarget::Key { hash, only_at: None });
     let is_live = match context.reads.is_listed(&key).await {
         // An I/O error means that the object is kept (exempt from eviction) but currently unreadable, so count it as existing.
         Err(CacheError::Io { .. }) => true,

@@ -13,7 +13,7 @@ use crate::list::walk::{WalkError, walk};
 use crate::purge::PurgeContext;
 use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
-use crate::state::rules::{LiveRule, PurgeRules};
+use crate::state::rules::{ActivePurgeRule, PurgeRules};
 
 /// The number of purged objects whose removals are committed in one batch.
 const SWEEP_BATCH: usize = 256;
@@ -50,7 +50,7 @@ fn remove_by_key_index(context: &Arc<PurgeContext>) -> bool {
         .iter()
         .filter(|live_rule| !*live_rule.tally.is_counted.borrow())
     {
-        let max_matches = index.client_objects() / 4;
+        let max_matches = index.client_object_count() / 4;
         let Some(hashes) =
             names::hashes_in_scope(&context.listing, &live_rule.rule.scope, max_matches)
         else {
@@ -60,7 +60,7 @@ fn remove_by_key_index(context: &Arc<PurgeContext>) -> bool {
         let mut entries: Vec<_> =
             hashes.into_iter().filter_map(|hash| Some((hash, index.find(hash)?))).collect();
         // Sort by position in the file, so that neighbouring headers are read together.
-        entries.sort_unstable_by_key(|(_, location)| location.unit());
+        entries.sort_unstable_by_key(|(_, location)| location.offset_units());
         entries.dedup();
         let mut batch = RemovalBatch::new(context);
         if entries.into_iter().all(|(hash, location)| batch.add(hash, location)) && batch.finish() {
@@ -103,7 +103,7 @@ fn remove_by_walk(context: &Arc<PurgeContext>) {
 /// Removes purged objects in batches.
 struct RemovalBatch<'a> {
     context: &'a Arc<PurgeContext>,
-    queued_objects: Vec<Covered>,
+    queued_objects: Vec<PurgedObject>,
     /// Whether a read or commit failed, so that a purged object may remain in the index.
     has_failed: bool,
 }
@@ -130,7 +130,7 @@ impl<'a> RemovalBatch<'a> {
         };
         if let Some(live_rule) = catalog.rules.covering_rule(object.description()) {
             let is_listed = object.description().is_listed(catalog.clock.now_ms());
-            self.queued_objects.push(Covered {
+            self.queued_objects.push(PurgedObject {
                 live_rule,
                 hash,
                 location: object.location(),
@@ -151,7 +151,7 @@ impl<'a> RemovalBatch<'a> {
         // Wait for the cleanup of orphaned body parts to catch up, because each large object removed here adds to its backlog.
         catalog.orphans.wait_while_backlogged();
         while !self.queued_objects.is_empty() {
-            let submit = |object: Covered| {
+            let submit = |object: PurgedObject| {
                 let expected_extent = ExpectedExtent::Is(Some(object.location));
                 let change = IndexChange::Remove {
                     hash: object.hash,
@@ -187,8 +187,8 @@ impl<'a> RemovalBatch<'a> {
     }
 }
 
-struct Covered {
-    live_rule: Arc<LiveRule>,
+struct PurgedObject {
+    live_rule: Arc<ActivePurgeRule>,
     hash: u64,
     location: Location,
     is_listed: bool,
@@ -239,7 +239,8 @@ mod tests {
         let hash = engine.catalog.hash("k");
         let now = engine.catalog.index.find(hash).expect("stored");
         let description = engine.reads.peek("k").await.expect("looked up").expect("stored");
-        let before = Location::new(now.unit(), description.version.seq + 1, description.units());
+        let before =
+            Location::new(now.offset_units(), description.version.seq + 1, description.units());
         let pinned = Object::pin_latest(&engine.reads, hash, before).expect("found");
         assert!(pinned.location().is_same_extent(now));
         engine.catalog.index.remove(hash);

@@ -22,8 +22,8 @@ impl Object {
     /// one system call per part, so [`Self::slice`] is cheaper for a range. Such a body gives `None` on Windows, or if its parts are not
     /// page-aligned.
     pub fn bytes(&self) -> Option<Bytes> {
-        self.lend();
-        if let Some(layout) = self.divided() {
+        self.register_as_owner();
+        if let Some(layout) = self.part_layout() {
             if layout.part_count(self.len()) > 1 {
                 return self.joined_bytes(layout);
             }
@@ -42,7 +42,7 @@ impl Object {
     /// and is verified as a unit. The range is empty at the end of the body.
     pub fn window_at(&self, offset: u64) -> Range<u64> {
         let len = self.len();
-        let end = match self.divided() {
+        let end = match self.part_layout() {
             _ if offset >= len => offset,
             Some(layout) => layout.part_range(layout.part_at(offset, len), len).end,
             None => ((offset / WINDOW_BYTES + 1) * WINDOW_BYTES).min(len),
@@ -53,7 +53,7 @@ impl Object {
     /// Returns `range` as a slice of the memory-mapped file. The slice pins the object. Returns `None` if the file is not mapped, or if
     /// `range` is not contiguous in the file; a range within one [`Self::window_at`] always is. The caveats of [`Self::bytes`] apply.
     pub fn slice(&self, range: Range<u64>) -> Option<Bytes> {
-        self.lend();
+        self.register_as_owner();
         self.slices()?.slice(range)
     }
 
@@ -68,10 +68,10 @@ impl Object {
     /// page evictions, memory-mapped ranges are never ready, so use [`Self::read`] instead.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
         self.check_range(&range).is_ok()
-            && match self.divided() {
+            && match self.part_layout() {
                 Some(layout) => self.are_parts_ready(layout, &range),
                 None if self.0.is_ready(&range) => {
-                    self.0.reads.note_sendable(self.0.to_file_range(&range));
+                    self.0.reads.record_sendable(self.0.to_file_range(&range));
                     true
                 }
                 None => false,
@@ -81,7 +81,7 @@ impl Object {
     /// Whether the checksums of `range` have been verified since the cache was opened. The bytes may since have left memory and been
     /// corrupted on disk, so check [`Self::is_ready`] before sending them.
     pub fn is_verified(&self, range: Range<u64>) -> bool {
-        if let Some(layout) = self.divided() {
+        if let Some(layout) = self.part_layout() {
             return self.are_parts_verified(layout, &range);
         }
         self.0.was_verified(&range)
@@ -133,7 +133,7 @@ impl Object {
     /// object is dropped from the cache in both cases, unless it is kept and the disk fails as a whole or in many places.
     pub async fn prepare(&self, range: Range<u64>) -> Result<(), CacheError> {
         self.check_range(&range)?;
-        match self.divided() {
+        match self.part_layout() {
             Some(layout) => self.prepare_parts(layout, range).await,
             None => self.prepare_inline(range).await,
         }
@@ -152,8 +152,8 @@ impl Object {
     /// Verifies the checksums of all body ranges not yet verified since the cache was opened. A second call returns immediately even if the
     /// OS has evicted the pages, so senders must check [`Self::is_in_memory`].
     pub(crate) async fn verify(&self) -> Result<(), CacheError> {
-        match self.divided() {
-            Some(layout) if self.is_framed() => self.verify_framed(layout).await,
+        match self.part_layout() {
+            Some(layout) if self.uses_frame_cache() => self.verify_framed(layout).await,
             Some(layout) => self.verify_parts(layout).await,
             None => self.verify_inline().await,
         }
@@ -165,8 +165,10 @@ impl Object {
     /// If the [RAM cache](crate::RawDiskCache::set_memory) is enabled, a read for [`Reason::Encrypt`] may return a slice of that cache
     /// instead of a copy.
     pub async fn read(&self, range: Range<u64>, reason: Reason) -> Result<Bytes, CacheError> {
-        match self.divided() {
-            Some(layout) if self.is_framed() => self.read_framed(layout, range, reason).await,
+        match self.part_layout() {
+            Some(layout) if self.uses_frame_cache() => {
+                self.read_framed(layout, range, reason).await
+            }
             Some(layout) => self.read_parts(layout, range, reason).await,
             None => self.read_inline(range, reason).await,
         }
@@ -185,7 +187,7 @@ impl Object {
         buffer: &mut [u8],
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
-        match self.divided() {
+        match self.part_layout() {
             Some(layout) => self.fill_from_parts(layout, range, buffer),
             None => self.fill_inline_blocking(buffer, range),
         }
@@ -206,7 +208,7 @@ impl Object {
 
     /// Reads `range` of the body into memory, and verifies its checksums. Blocks.
     pub(crate) fn prepare_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
-        match self.divided() {
+        match self.part_layout() {
             Some(layout) => self.prepare_parts_blocking(layout, range),
             None => self.0.load_and_verify(range),
         }
@@ -240,7 +242,7 @@ impl Object {
         &self,
         should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        if let Some(layout) = self.divided() {
+        if let Some(layout) = self.part_layout() {
             return self.verify_parts_blocking(layout, should_continue);
         }
         self.verify_inline_blocking(should_continue)

@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use crate::error::CacheError;
 use crate::format::units::BLOCK;
-use crate::read::side::ReadSide;
+use crate::read::side::ReadContext;
 
 /// The `what` text that marks a [`CacheError::Io`] as a bad sector, meaning that the data is permanently lost.
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
-impl ReadSide {
+impl ReadContext {
     /// Calls `read`. If it fails, tests the disk by reading the superblock, and retries once if the disk works. `operation` names the
     /// operation in the error. Blocks.
     ///

@@ -11,12 +11,12 @@ use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::meta::{Version, check_key};
 use crate::observe::Removal;
-use crate::read::side::ReadSide;
-use crate::state::description::Description;
+use crate::read::side::ReadContext;
+use crate::state::description::ExtentDescription;
 
 impl Object {
     /// Records a hit for the eviction policy: increments the object's use counter, and updates the last-hit time of its segments.
-    pub(super) fn note_use(&self) {
+    pub(super) fn record_use(&self) {
         let PinnedExtent {
             reads, description, location, first_region, pinned_at, part_pins, ..
         } = &*self.0;
@@ -54,7 +54,7 @@ impl Object {
     }
 }
 
-impl ReadSide {
+impl ReadContext {
     /// Finds and pins the object for `key`. If `include_expired` is true, also finds an expired object stored with `keep_when_expired`.
     /// Does not update statistics, verify the body or mark the object as used.
     async fn find(
@@ -70,7 +70,7 @@ impl ReadSide {
         let (object, location) = loop {
             let Some(location) = self.catalog.index.find(hash) else { return Ok(None) };
             let Some(object) = self.find_at(key, hash, location).await? else { return Ok(None) };
-            if object.part_pins().is_some() || object.divided().is_none() {
+            if object.part_pins().is_some() || object.part_layout().is_none() {
                 break (object, location);
             }
             // The body's parts could not be pinned. Retry only if the index has changed, because the object may have been replaced while
@@ -114,7 +114,7 @@ impl ReadSide {
     pub(crate) async fn find_listed(
         self: &Arc<Self>,
         key: &str,
-    ) -> Result<Option<Arc<Description>>, CacheError> {
+    ) -> Result<Option<Arc<ExtentDescription>>, CacheError> {
         let found = self.find(key, true).await?.map(|object| object.description().clone());
         Ok(found.filter(|description| description.is_listed(self.catalog.clock.now_ms())))
     }
@@ -127,7 +127,7 @@ impl ReadSide {
         location: Location,
     ) -> Result<Option<Object>, CacheError> {
         let Some((first_region, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
-        let version = Version { unit: location.unit(), seq };
+        let version = Version { unit: location.offset_units(), seq };
         let guard = PinGuard::new(self, first_region);
         let cached_description = self.catalog.descriptions.find(version);
         let description = if cached_description.is_some() {
@@ -153,14 +153,14 @@ impl ReadSide {
     pub(crate) async fn peek(
         self: &Arc<Self>,
         key: &str,
-    ) -> Result<Option<Arc<Description>>, CacheError> {
+    ) -> Result<Option<Arc<ExtentDescription>>, CacheError> {
         Ok(self.find(key, false).await?.map(|object| object.description().clone()))
     }
 
     /// Marks the unexpired object for `key` as used. Returns `false` if there is no such object.
     pub(crate) async fn touch(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         let Some(object) = self.find(key, false).await? else { return Ok(false) };
-        object.note_use();
+        object.record_use();
         Ok(true)
     }
 
@@ -200,7 +200,7 @@ impl ReadSide {
     fn count_lookup(&self, lookup: Option<Object>) -> Option<Object> {
         match &lookup {
             Some(object) => {
-                object.note_use();
+                object.record_use();
                 self.catalog.counters.hits.add(1);
             }
             None => self.catalog.counters.misses.add(1),

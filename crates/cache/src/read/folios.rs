@@ -5,7 +5,7 @@
 //! that is still being written, and while memory is short.
 use std::sync::atomic::Ordering;
 
-use super::side::ReadSide;
+use super::side::ReadContext;
 use crate::format::units::FOLIO_BYTES;
 use crate::zero_copy::FileRange;
 
@@ -15,7 +15,7 @@ pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
 /// suggest a roughly sequential scan, which will need the neighbouring objects too.
 const NEARBY_READ_BYTES: u64 = 4 * FOLIO_BYTES;
 
-impl ReadSide {
+impl ReadContext {
     /// Prefetches one extent of a body as folios (2 MiB page cache units). Does so only if the body is long, or the extent is near the
     /// previous disk read. Call this before reading the extent's header. That read would cache a 4 KiB page, over which the kernel cannot
     /// create a folio. Blocks.
@@ -34,7 +34,7 @@ impl ReadSide {
         let frames = self.disk.frames();
         // Check the RAM cache's memory budget too. Once slow clients have pinned all its frames, their reads fall back to this path before
         // the OS has signalled pressure by evicting a page.
-        if self.is_memory_short()
+        if self.has_memory_pressure()
             || frames.budget.exceeds_ceiling(frames.resident_bytes() + FOLIO_BYTES)
         {
             return false;
@@ -154,7 +154,7 @@ mod tests {
         let Some((_dir, cache)) = cache_with(&[3 * MIB]).await else { return };
         wait_until_settled(&cache);
         let reads = &cache.engine().reads;
-        reads.pressure.note_dropped(reads.uptime_ms(Instant::now()));
+        reads.pressure.record_page_eviction(reads.uptime_ms(Instant::now()));
         let (_, folio) = begin(&cache, 0).await;
         assert!(!is_resident(&cache, folio));
     }

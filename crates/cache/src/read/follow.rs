@@ -12,7 +12,7 @@ use crate::meta::Version;
 use crate::read::Object;
 use crate::read::object::PIN_GRACE_PERIOD;
 use crate::read::pin::PinGuard;
-use crate::read::side::ReadSide;
+use crate::read::side::ReadContext;
 use crate::read::window::saturate_usize;
 use crate::state::progress::{WriteProgress, WrittenPart};
 
@@ -23,7 +23,7 @@ use crate::state::progress::{WriteProgress, WrittenPart};
 /// [`CacheError::Closed`] when the writer is done.
 #[derive(Debug, Clone)]
 pub struct Following {
-    reads: Arc<ReadSide>,
+    reads: Arc<ReadContext>,
     progress: Arc<WriteProgress>,
 }
 
@@ -31,7 +31,7 @@ pub struct Following {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct PinnedParts {
-    reads: Arc<ReadSide>,
+    reads: Arc<ReadContext>,
     first_regions: Vec<u32>,
     pinned_at: Instant,
 }
@@ -52,7 +52,7 @@ impl Drop for PinnedParts {
 }
 
 impl Following {
-    pub(crate) fn new(reads: Arc<ReadSide>, progress: Arc<WriteProgress>) -> Self {
+    pub(crate) fn new(reads: Arc<ReadContext>, progress: Arc<WriteProgress>) -> Self {
         Self { reads, progress }
     }
 
@@ -137,7 +137,7 @@ impl Following {
     /// Opens a written body part as an [`Object`], so that the usual read and verification code applies.
     async fn open(&self, part: WrittenPart) -> Result<Object, CacheError> {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
-        let version = Version { unit: location.unit(), seq };
+        let version = Version { unit: location.offset_units(), seq };
         let cached_description = self.reads.catalog.descriptions.find(version);
         let description = if cached_description.is_some() {
             cached_description

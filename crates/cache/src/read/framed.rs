@@ -10,7 +10,7 @@ use super::window::saturate_usize;
 use crate::error::CacheError;
 use crate::format::part::DividedBody;
 use crate::format::units::CHUNK_BYTES;
-use crate::frames::{FRAME_WINDOW_BYTES, FrameCache, LoadTicket, WindowKey, WindowSource};
+use crate::frames::{FRAME_WINDOW_BYTES, FrameCache, LoadGuard, WindowKey, WindowSource};
 use crate::sys::arena::FrameBytes;
 use crate::zero_copy::ReadPath;
 
@@ -41,13 +41,13 @@ impl BodyWindow {
 impl Object {
     /// Whether the body is read through the RAM cache. If so, [`Self::next_bytes`] is cheaper than a memory-mapped [slice](Self::slice).
     #[doc(hidden)]
-    pub fn is_framed(&self) -> bool {
+    pub fn uses_frame_cache(&self) -> bool {
         self.framed_layout().is_some()
     }
 
     /// Returns a prefix of `range` from the RAM cache, or `None` if that is not possible without waiting.
     #[doc(hidden)]
-    pub fn next_bytes_now(&self, range: &Range<u64>) -> Option<Bytes> {
+    pub fn try_next_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check_range(range).ok().filter(|()| !range.is_empty())?;
         let window = self.window_containing(self.framed_layout()?, range.start);
         self.lend_frame(&window, &window.slice_to_range(&self.frames().peek(window.key)?, range)?)
@@ -90,7 +90,7 @@ impl Object {
 
     /// Returns the body's part layout if the body is read through the RAM cache, and `None` otherwise.
     pub(super) fn framed_layout(&self) -> Option<DividedBody> {
-        self.divided().filter(|_| self.frames().is_enabled() && self.part_pins().is_some())
+        self.part_layout().filter(|_| self.frames().is_enabled() && self.part_pins().is_some())
     }
 
     /// Implements [`Self::read`] through the RAM cache. The bytes are normally copied. If `reason` is `Encrypt` and `range` is within one 2
@@ -227,7 +227,7 @@ impl Object {
     fn load_window_blocking(
         &self,
         window: &BodyWindow,
-        _load_guard: Option<LoadTicket>,
+        _load_guard: Option<LoadGuard>,
     ) -> Result<Option<FrameBytes>, CacheError> {
         if let Some(bytes) = self.cached_window(window) {
             return Ok(Some(bytes));

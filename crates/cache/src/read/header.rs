@@ -10,13 +10,17 @@ use crate::format::extent::ExtentHeader;
 use crate::format::units::UNIT_BYTES;
 use crate::io::stall;
 use crate::meta::Version;
-use crate::read::side::ReadSide;
-use crate::state::description::Description;
+use crate::read::side::ReadContext;
+use crate::state::description::ExtentDescription;
 
-impl ReadSide {
+impl ReadContext {
     /// Parses the object header in `buffer`. Returns `None` if the header is invalid, or was not written for the segment that `version`
     /// identifies.
-    pub(crate) fn parse_header(&self, buffer: &[u8], version: Version) -> Option<Arc<Description>> {
+    pub(crate) fn parse_header(
+        &self,
+        buffer: &[u8],
+        version: Version,
+    ) -> Option<Arc<ExtentDescription>> {
         let header = ExtentHeader::parse(buffer).ok()?;
         let offset = version.unit * UNIT_BYTES;
         let is_in_bounds =
@@ -25,7 +29,7 @@ impl ReadSide {
         let is_valid =
             header.seq() == version.seq && header.key_hash() == self.catalog.hash(header.key());
         (is_in_bounds && is_valid)
-            .then(|| Arc::new(Description::from_view(&header, offset, version.unit)))
+            .then(|| Arc::new(ExtentDescription::from_view(&header, offset, version.unit)))
     }
 
     /// Reads `len` bytes at `offset` if they are in the page cache, which is much cheaper than waking an I/O thread. Returns `None` if they
@@ -56,7 +60,7 @@ impl ReadSide {
     pub(crate) async fn load_header(
         self: &Arc<Self>,
         version: Version,
-    ) -> Result<Option<Arc<Description>>, CacheError> {
+    ) -> Result<Option<Arc<ExtentDescription>>, CacheError> {
         let offset = version.unit * UNIT_BYTES;
         let mut len = self.disk.header_read_len(offset);
         let buffer = loop {
@@ -87,7 +91,7 @@ impl ReadSide {
     async fn retry_load_header(
         self: &Arc<Self>,
         version: Version,
-    ) -> Result<Option<Arc<Description>>, CacheError> {
+    ) -> Result<Option<Arc<ExtentDescription>>, CacheError> {
         let reads = self.clone();
         let job = self.disk.blocking_pool.run(move || reads.load_header_blocking(version));
         match job.await.ok_or(CacheError::Closed)? {
@@ -101,7 +105,7 @@ impl ReadSide {
     pub(crate) fn load_header_blocking(
         &self,
         version: Version,
-    ) -> Result<Arc<Description>, CacheError> {
+    ) -> Result<Arc<ExtentDescription>, CacheError> {
         let offset = version.unit * UNIT_BYTES;
         let buffer = self.read_with_retry("reading a header", || self.disk.read_header(offset))?;
         self.parse_header(&buffer, version)

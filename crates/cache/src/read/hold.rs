@@ -6,15 +6,15 @@ use parking_lot::Mutex;
 
 use crate::format::location::Location;
 use crate::format::part::DividedBody;
-use crate::read::side::ReadSide;
-use crate::state::description::Description;
+use crate::read::side::ReadContext;
+use crate::state::description::ExtentDescription;
 use crate::state::places::PartLocations;
 
 /// Pins on all segments that have parts of a body. A reader can read the body to its end, even if the object is removed
 /// or replaced meanwhile.
 #[derive(Debug)]
 pub(crate) struct PartPins {
-    reads: Arc<ReadSide>,
+    reads: Arc<ReadContext>,
     pub(super) locations: Arc<PartLocations>,
 }
 
@@ -26,9 +26,9 @@ impl Drop for PartPins {
     }
 }
 
-impl ReadSide {
+impl ReadContext {
     /// Pins all parts of a large body. Returns `None` if a part is missing, or if the body is not stored in parts.
-    pub(crate) fn pin_parts(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
+    pub(crate) fn pin_parts(self: &Arc<Self>, description: &ExtentDescription) -> Option<PartPins> {
         let layout = description.annex.divided?;
         let cached_locations = description.part_locations.lock().clone();
         let locations = if let Some(cached_locations) =

@@ -9,7 +9,7 @@ use super::kept::MAX_CACHED_BODY_BYTES;
 use super::object::{HOT_READS_PER_TICK, Object};
 use super::verify::WaitPolicy;
 use crate::error::CacheError;
-use crate::state::description::{Description, WINDOW_BYTES};
+use crate::state::description::{ExtentDescription, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
 
 impl Object {
@@ -18,7 +18,7 @@ impl Object {
     pub fn is_better_copied(&self) -> bool {
         let reads = &self.0.reads;
         let len = self.len();
-        self.is_memory_short()
+        self.has_memory_pressure()
             && len <= MAX_CACHED_BODY_BYTES
             && len < reads.zero_copy.config().mmap_threshold as u64
     }
@@ -31,14 +31,14 @@ impl Object {
     pub fn way_to_send(&self, len: u64, _local: bool) -> ReadPath {
         let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
-        config.adaptive &= !self.is_memory_short();
+        config.adaptive &= !self.has_memory_pressure();
         let frames = self.0.reads.disk.frames();
         config.enable_sendfile &=
-            self.divided().is_none() || !frames.is_enabled() || frames.can_splice();
+            self.part_layout().is_none() || !frames.is_enabled() || frames.can_splice();
         zero_copy.choose_with_config(config, len)
     }
 
-    pub(super) fn is_memory_short(&self) -> bool {
+    pub(super) fn has_memory_pressure(&self) -> bool {
         let reads = &self.0.reads;
         reads.pressure.is_active(|| reads.uptime_ms(self.0.pinned_at))
     }
@@ -84,7 +84,7 @@ impl Object {
         // Under memory pressure, check that the pages are resident first. Even a non-blocking read allocates memory for missing pages, and
         // that allocation would be slow.
         let is_paged_out = self.len() <= WINDOW_BYTES
-            && self.is_memory_short()
+            && self.has_memory_pressure()
             && (self.0.reads.disk.mapped_file())
                 .is_some_and(|file| !file.is_resident(self.0.to_file_range(&range)));
         if is_paged_out || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
@@ -170,9 +170,9 @@ impl Object {
         &self,
         should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
-        for window in Description::windows(&(0..self.len())) {
+        for window in ExtentDescription::window_indices(&(0..self.len())) {
             self.0.check_window(window)?;
-            let range = self.description().window(window);
+            let range = self.description().window_range(window);
             if !should_continue(range.end - range.start) {
                 break;
             }
@@ -231,7 +231,11 @@ mod tests {
             way
         };
         assert!((0..5000).map(send).any(|way| way == ReadPath::Mapped));
-        cache.engine().reads.pressure.note_dropped(cache.engine().reads.uptime_ms(Instant::now()));
+        cache
+            .engine()
+            .reads
+            .pressure
+            .record_page_eviction(cache.engine().reads.uptime_ms(Instant::now()));
         assert!((0..5000).map(send).all(|way| way == ReadPath::Sendfile));
     }
 }

@@ -23,15 +23,15 @@ const MAX_PARTS: usize = 32 * 1024;
 
 /// The joined mappings (contiguous views of multi-part bodies), indexed by address, so that a slice can be traced back to its file range.
 #[derive(Debug, Default)]
-pub(crate) struct JoinedMaps {
+pub(crate) struct JoinedMappings {
     count: AtomicUsize,
     by_address: RwLock<BTreeMap<usize, Weak<JoinedMapping>>>,
     cached_mappings: Mutex<VecDeque<Arc<JoinedMapping>>>,
 }
 
-impl JoinedMaps {
+impl JoinedMappings {
     /// Whether `part_count` more body parts can be memory-mapped without exceeding [`MAX_PARTS`].
-    pub(crate) fn has_room(&self, part_count: usize) -> bool {
+    pub(crate) fn has_capacity_for(&self, part_count: usize) -> bool {
         let maps = self.by_address.read();
         let part_counts = maps.values().filter_map(Weak::upgrade).map(|mapping| mapping.parts());
         part_counts.sum::<usize>() + part_count <= MAX_PARTS

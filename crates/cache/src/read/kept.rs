@@ -23,12 +23,12 @@ const OVERHEAD_BYTES: u64 = 96;
 
 /// A heap cache of small bodies, which evicts the least used. Allocates nothing until the first insertion.
 #[derive(Debug, Default)]
-pub(crate) struct SmallBodyCache(OnceLock<Cache<Version, Bytes, ByLength>>);
+pub(crate) struct SmallBodyCache(OnceLock<Cache<Version, Bytes, LengthWeighter>>);
 
 #[derive(Debug, Clone)]
-struct ByLength;
+struct LengthWeighter;
 
-impl Weighter<Version, Bytes> for ByLength {
+impl Weighter<Version, Bytes> for LengthWeighter {
     fn weight(&self, _version: &Version, body: &Bytes) -> u64 {
         body.len() as u64 + OVERHEAD_BYTES
     }
@@ -41,7 +41,7 @@ impl SmallBodyCache {
 
     pub(crate) fn insert(&self, version: Version, body: Bytes) {
         let estimated_items = usize::try_from(CAPACITY_BYTES / 1024).unwrap_or(usize::MAX);
-        let new_cache = || Cache::with_weighter(estimated_items, CAPACITY_BYTES, ByLength);
+        let new_cache = || Cache::with_weighter(estimated_items, CAPACITY_BYTES, LengthWeighter);
         self.0.get_or_init(new_cache).insert(version, body);
     }
 }

@@ -6,38 +6,39 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use super::side::ReadSide;
+use super::side::ReadContext;
 use crate::zero_copy::FileRange;
 
 const MAX_AGE: Duration = Duration::from_micros(10);
 
 #[derive(Clone, Copy)]
-struct PassedCheck {
-    /// Identifies the cache for which the check was made, by the address of its [`ReadSide`].
+struct LastResidencyCheck {
+    /// Identifies the cache for which the check was made, by the address of its [`ReadContext`].
     cache: usize,
     range: FileRange,
     ended: Instant,
 }
 
 thread_local! {
-    static LAST: Cell<Option<PassedCheck>> = const { Cell::new(None) };
+    static LAST: Cell<Option<LastResidencyCheck>> = const { Cell::new(None) };
 }
 
-impl ReadSide {
+impl ReadContext {
     /// Records that this thread has just found `range` in memory and verified, so that [`Self::may_send`] can skip a second check.
-    pub(super) fn note_sendable(&self, range: FileRange) {
+    pub(super) fn record_sendable(&self, range: FileRange) {
         let cache_address = std::ptr::from_ref(self).addr();
-        LAST.set(Some(PassedCheck { cache: cache_address, range, ended: Instant::now() }));
+        LAST.set(Some(LastResidencyCheck { cache: cache_address, range, ended: Instant::now() }));
     }
 
     /// Whether `range` is verified and still in memory. Call it right before sending. Saves a system call if this thread has just checked
     /// the same range, unless memory is short.
     pub(crate) fn may_send(&self, range: FileRange) -> bool {
-        let is_reusable = |check: PassedCheck| {
+        let is_reusable = |check: LastResidencyCheck| {
             (check.cache, check.range) == (std::ptr::from_ref(self).addr(), range)
                 && check.ended.elapsed() < MAX_AGE
         };
-        LAST.take().is_some_and(is_reusable) && !self.is_memory_short() || self.is_sendable(range)
+        LAST.take().is_some_and(is_reusable) && !self.has_memory_pressure()
+            || self.is_sendable(range)
     }
 }
 
@@ -91,22 +92,25 @@ mod tests {
         let reads = &cache.engine().reads;
         // No object is stored in this range, so `may_send` succeeds only if it reuses the cached check.
         let range = FileRange { offset: 24 << 20, len: 4096 };
-        let may_send_after = |check: PassedCheck| {
+        let may_send_after = |check: LastResidencyCheck| {
             LAST.set(Some(check));
             reads.may_send(range)
         };
-        reads.note_sendable(range);
+        reads.record_sendable(range);
         let noted = LAST.get().unwrap();
         // Date the check in the future, so that it cannot expire during the test on a busy machine.
-        let recent = PassedCheck { ended: noted.ended + Duration::from_hours(1), ..noted };
+        let recent = LastResidencyCheck { ended: noted.ended + Duration::from_hours(1), ..noted };
         assert!(may_send_after(recent));
         assert!(!reads.may_send(range), "the check has served twice");
 
         let ended = noted.ended.checked_sub(MAX_AGE).unwrap();
-        assert!(!may_send_after(PassedCheck { ended, ..recent }));
-        assert!(!may_send_after(PassedCheck { cache: 0, ..recent }));
-        assert!(!may_send_after(PassedCheck { range: FileRange { len: 1, ..range }, ..recent }));
-        reads.pressure.note_dropped(reads.uptime_ms(Instant::now()));
+        assert!(!may_send_after(LastResidencyCheck { ended, ..recent }));
+        assert!(!may_send_after(LastResidencyCheck { cache: 0, ..recent }));
+        assert!(!may_send_after(LastResidencyCheck {
+            range: FileRange { len: 1, ..range },
+            ..recent
+        }));
+        reads.pressure.record_page_eviction(reads.uptime_ms(Instant::now()));
         assert!(!may_send_after(recent));
     }
 }

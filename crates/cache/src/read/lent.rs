@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use super::object::{Object, PinnedExtent};
-use super::side::ReadSide;
+use super::side::ReadContext;
 use crate::zero_copy::FileRange;
 
-impl ReadSide {
+impl ReadContext {
     /// Finds the open object whose body contains this `range` of the file. Tries `likely_owner` first, then the objects registered by
-    /// [`Object::lend`].
+    /// [`Object::register_as_owner`].
     pub(crate) fn owner_of(
         &self,
         likely_owner: Option<&Object>,
@@ -32,7 +32,7 @@ impl Object {
     /// Registers this object, so that the cache can trace a memory-mapped slice of its body back to the object. If the OS evicts the
     /// slice's pages, the cache needs the object to verify them again.
     #[doc(hidden)]
-    pub fn lend(&self) {
+    pub fn register_as_owner(&self) {
         if self.0.is_lent.swap(true, Ordering::Relaxed) {
             return;
         }

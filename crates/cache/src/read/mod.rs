@@ -43,5 +43,5 @@ mod window;
 
 pub use known::Known;
 pub use object::Object;
-pub(crate) use side::ReadSide;
+pub(crate) use side::ReadContext;
 pub use slices::Slices;

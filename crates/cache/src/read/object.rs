@@ -14,8 +14,8 @@ use crate::format::part::DividedBody;
 use crate::meta::{ObjectMeta, Version};
 use crate::observe::Removal;
 use crate::read::hold::PartPins;
-use crate::read::side::ReadSide;
-use crate::state::description::Description;
+use crate::read::side::ReadContext;
+use crate::state::description::ExtentDescription;
 use crate::zero_copy::ReadPath;
 
 /// A handle to a stored object. The handle pins the object, so its disk space is not reused until all clones of the handle, and all
@@ -25,13 +25,13 @@ pub struct Object(pub(super) Arc<PinnedExtent>);
 
 #[derive(Debug)]
 pub(super) struct PinnedExtent {
-    pub(super) reads: Arc<ReadSide>,
-    pub(super) description: Arc<Description>,
+    pub(super) reads: Arc<ReadContext>,
+    pub(super) description: Arc<ExtentDescription>,
     pub(super) location: Location,
     pub(super) first_region: u32,
     /// Whether readers must stop, because the object is damaged or unreadable, or was pinned too long while writers needed space.
     pub(super) is_revoked: AtomicBool,
-    /// Whether [`Object::lend`] has registered this object as the owner of memory-mapped slices.
+    /// Whether [`Object::register_as_owner`] has registered this object as the owner of memory-mapped slices.
     pub(super) is_lent: AtomicBool,
     pub(super) pinned_at: Instant,
     /// Pins that stop the parts of a large body from being overwritten.
@@ -119,24 +119,24 @@ impl Object {
         self.0.part_pins.as_ref()
     }
 
-    pub(crate) fn reads(&self) -> &Arc<ReadSide> {
+    pub(crate) fn reads(&self) -> &Arc<ReadContext> {
         &self.0.reads
     }
 
     /// Returns how the body is split into separately stored parts, or `None` if the body is stored together with its header.
-    pub(crate) fn divided(&self) -> Option<DividedBody> {
+    pub(crate) fn part_layout(&self) -> Option<DividedBody> {
         self.description().annex.divided
     }
 
     /// Pins and opens the object stored at `location`. Blocks if the object's header must be read from disk.
     pub(crate) fn pin_blocking(
-        reads: &Arc<ReadSide>,
+        reads: &Arc<ReadContext>,
         hash: u64,
         location: Location,
     ) -> Result<Self, CacheError> {
         let (first_region, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
         let guard = PinGuard::new(reads, first_region);
-        let version = Version { unit: location.unit(), seq };
+        let version = Version { unit: location.offset_units(), seq };
         let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
             None => reads.load_header_blocking(version).inspect_err(|error| {
@@ -150,14 +150,18 @@ impl Object {
 
     /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone or unreadable. A
     /// damaged object is removed from the index.
-    pub(crate) fn pin_latest(reads: &Arc<ReadSide>, hash: u64, location: Location) -> Option<Self> {
+    pub(crate) fn pin_latest(
+        reads: &Arc<ReadContext>,
+        hash: u64,
+        location: Location,
+    ) -> Option<Self> {
         Self::try_pin_latest(reads, hash, location).ok()?
     }
 
     /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone, and an error if
     /// a disk read fails but the object remains in the index.
     pub(crate) fn try_pin_latest(
-        reads: &Arc<ReadSide>,
+        reads: &Arc<ReadContext>,
         hash: u64,
         mut location: Location,
     ) -> Result<Option<Self>, CacheError> {
@@ -183,7 +187,7 @@ impl Object {
         let description = self.description().clone();
         let part_pins = reads.pin_parts(&description);
         // Take a second pin for the new handle, because dropping `self` releases the first.
-        if part_pins.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.first_region) {
+        if part_pins.is_none() || !reads.catalog.segments.pins.pin_segment(self.0.first_region) {
             return self;
         }
         PinGuard::new(reads, self.0.first_region).into_object(
@@ -197,7 +201,7 @@ impl Object {
         self.0.location
     }
 
-    pub(crate) fn description(&self) -> &Arc<Description> {
+    pub(crate) fn description(&self) -> &Arc<ExtentDescription> {
         &self.0.description
     }
 
@@ -239,7 +243,7 @@ impl PinGuard<'_> {
     /// Builds an [`Object`] handle that takes over this guard's pin.
     pub(crate) fn into_object(
         self,
-        description: Arc<Description>,
+        description: Arc<ExtentDescription>,
         location: Location,
         part_pins: Option<PartPins>,
     ) -> Object {

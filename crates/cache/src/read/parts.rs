@@ -14,20 +14,20 @@ use crate::meta::Version;
 use crate::observe::Removal;
 use crate::read::Object;
 use crate::read::pin::PinGuard;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
 /// The number of a part, and a range of its bytes.
-type Piece = (u64, Range<u64>);
+type PartRange = (u64, Range<u64>);
 
 impl Object {
     /// Splits a body range at part boundaries. Yields each part's number and the range within that part.
-    pub(crate) fn pieces(
+    pub(crate) fn part_ranges(
         &self,
         layout: DividedBody,
         range: &Range<u64>,
-    ) -> impl Iterator<Item = Piece> + use<> {
+    ) -> impl Iterator<Item = PartRange> + use<> {
         let len = self.len();
         let range = range.clone();
         let mut offset = range.start;
@@ -49,17 +49,17 @@ impl Object {
             .part_pins()
             .and_then(|part_pins| part_pins.locations.parts.get(usize::try_from(part).ok()?));
         let (location, seq) = *entry.ok_or(CacheError::Closed)?;
-        Ok((location, Version { unit: location.unit(), seq }))
+        Ok((location, Version { unit: location.offset_units(), seq }))
     }
 
     /// Returns the parsed header of body part number `part`, if that header is cached in memory.
-    fn cached_part_header(&self, part: u64) -> Option<Arc<Description>> {
+    fn cached_part_header(&self, part: u64) -> Option<Arc<ExtentDescription>> {
         self.reads().catalog.descriptions.find(self.part_location(part).ok()?.1)
     }
 
     fn pin_part(
         &self,
-        description: Arc<Description>,
+        description: Arc<ExtentDescription>,
         location: Location,
     ) -> Result<Object, CacheError> {
         let reads = self.reads();
@@ -83,9 +83,9 @@ impl Object {
         if let Some(description) = self.cached_part_header(part) {
             return self.pin_part(description, location);
         }
-        if let Some(layout) = self.divided() {
+        if let Some(layout) = self.part_layout() {
             let part_range = layout.part_range(part, self.len());
-            let offset = location.unit() * UNIT_BYTES;
+            let offset = location.offset_units() * UNIT_BYTES;
             let len = large_extent_len(part_range.end - part_range.start);
             self.reads().read_folios_of_part(FileRange { offset, len }, self.len());
         }
@@ -110,10 +110,10 @@ impl Object {
 
     /// Whether a range is known to have been verified since the cache was opened.
     pub(crate) fn are_parts_verified(&self, layout: DividedBody, range: &Range<u64>) -> bool {
-        self.pieces(layout, range).all(|(part, range_in_part)| {
+        self.part_ranges(layout, range).all(|(part, range_in_part)| {
             self.is_part_verified(part)
                 || self.cached_part_header(part).is_some_and(|description| {
-                    Description::windows(&range_in_part)
+                    ExtentDescription::window_indices(&range_in_part)
                         .all(|window| description.is_verified(window))
                 })
         })
@@ -124,7 +124,7 @@ impl Object {
         if !verified_flag.load(Ordering::Acquire)
             && self
                 .cached_part_header(part)
-                .is_some_and(|description| description.is_verified_whole())
+                .is_some_and(|description| description.is_fully_verified())
         {
             verified_flag.store(true, Ordering::Release);
         }
@@ -138,17 +138,18 @@ impl Object {
     pub(crate) fn are_parts_ready(&self, layout: DividedBody, range: &Range<u64>) -> bool {
         self.are_parts_verified(layout, range)
             && self
-                .pieces(layout, range)
+                .part_ranges(layout, range)
                 .all(|(part, range_in_part)| self.is_part_sendable(part, &range_in_part))
     }
 
     fn is_part_sendable(&self, part: u64, range_in_part: &Range<u64>) -> bool {
-        self.file_range_of_piece(part, range_in_part)
+        self.part_file_range(part, range_in_part)
             .is_some_and(|file_range| self.reads().is_sendable(file_range))
     }
 
-    fn file_range_of_piece(&self, part: u64, range_in_part: &Range<u64>) -> Option<FileRange> {
-        let body_offset = self.part_location(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
+    fn part_file_range(&self, part: u64, range_in_part: &Range<u64>) -> Option<FileRange> {
+        let body_offset =
+            self.part_location(part).ok()?.0.offset_units() * UNIT_BYTES + BLOCK_BYTES;
         Some(FileRange {
             offset: body_offset + range_in_part.start,
             len: range_in_part.end - range_in_part.start,
@@ -161,12 +162,12 @@ impl Object {
         layout: DividedBody,
         range: &Range<u64>,
     ) -> Option<FileRange> {
-        let mut pieces = self.pieces(layout, range);
+        let mut pieces = self.part_ranges(layout, range);
         let (part, range_in_part) = pieces.next()?;
         if pieces.next().is_some() {
             return None;
         }
-        self.file_range_of_piece(part, &range_in_part)
+        self.part_file_range(part, &range_in_part)
     }
 
     /// Loads `range` of a multi-part body into memory, and verifies its checksums.
@@ -191,7 +192,7 @@ impl Object {
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
         self.check_range(&range)?;
-        let mut pieces = self.pieces(layout, &range);
+        let mut pieces = self.part_ranges(layout, &range);
         match (pieces.next(), pieces.next()) {
             (None, _) => Ok(Bytes::new()),
             (Some((part, range_in_part)), None) => {
@@ -217,13 +218,13 @@ impl Object {
         layout: DividedBody,
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
-        for (part, range_in_part) in self.pieces(layout, range) {
+        for (part, range_in_part) in self.part_ranges(layout, range) {
             let part_object = self.open_part_blocking(part)?;
             part_object
                 .prepare_inline_blocking(&range_in_part)
                 .map_err(|error| self.handle_part_error(error))?;
             if let Some(verified_flag) = self.verified_flag(part)
-                && part_object.description().is_verified_whole()
+                && part_object.description().is_fully_verified()
             {
                 verified_flag.store(true, Ordering::Release);
             }
@@ -239,7 +240,7 @@ impl Object {
         should_continue: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
         let mut is_continuing = true;
-        for (part, _) in self.pieces(layout, &(0..self.len())) {
+        for (part, _) in self.part_ranges(layout, &(0..self.len())) {
             let part = self.open_part_uncached(part)?;
             let mut on_progress = |bytes| {
                 is_continuing = should_continue(bytes);
@@ -265,9 +266,9 @@ impl Object {
 
     pub(super) fn part_number_containing(&self, range: FileRange) -> Option<u64> {
         // Compute each part's exact length, because the length stored in its `Location` is rounded up.
-        let mut parts = self.pieces(self.divided()?, &(0..self.len()));
+        let mut parts = self.part_ranges(self.part_layout()?, &(0..self.len()));
         let part = parts.find(|(part, range_in_part)| {
-            self.file_range_of_piece(*part, range_in_part).is_some_and(|file_range| {
+            self.part_file_range(*part, range_in_part).is_some_and(|file_range| {
                 range.offset >= file_range.offset
                     && range.offset - file_range.offset < file_range.len
             })
@@ -283,7 +284,7 @@ impl Object {
         buffer: &mut [u8],
     ) -> Result<(), CacheError> {
         let mut filled_bytes = 0;
-        for (part, range_in_part) in self.pieces(layout, range) {
+        for (part, range_in_part) in self.part_ranges(layout, range) {
             let part = self.open_part_blocking(part)?;
             let len =
                 usize::try_from(range_in_part.end - range_in_part.start).unwrap_or(usize::MAX);
@@ -305,12 +306,12 @@ impl Object {
         if let Some(mapping) = cached_mapping.upgrade() {
             return Some(self.wrap_pinned(JoinedBytes(mapping)));
         }
-        if !reads.joined_maps.has_room(locations.parts.len()) {
+        if !reads.joined_maps.has_capacity_for(locations.parts.len()) {
             return None;
         }
         let ranges = self
-            .pieces(layout, &body_range)
-            .map(|(part, range_in_part)| self.file_range_of_piece(part, &range_in_part));
+            .part_ranges(layout, &body_range)
+            .map(|(part, range_in_part)| self.part_file_range(part, &range_in_part));
         let mapping = match file.map_contiguous(&ranges.collect::<Option<Vec<_>>>()?) {
             Ok(mapping) => Arc::new(mapping),
             Err(error) => {

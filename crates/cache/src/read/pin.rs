@@ -1,7 +1,7 @@
 //! Guards that hold a segment pin while an object is being opened, or while memory-mapped bytes are in use.
 use std::sync::Arc;
 
-use crate::read::side::ReadSide;
+use crate::read::side::ReadContext;
 
 /// The owner of a memory-mapped [`bytes::Bytes`]. Holds the slice, and a pin that stops its disk space from being reused.
 pub(super) struct MappedBody<S, P> {
@@ -17,17 +17,17 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
 
 /// Releases a pin when it is dropped, unless [`Self::into_raw`] passed the pin on.
 pub(crate) struct PinGuard<'a> {
-    reads: &'a Arc<ReadSide>,
+    reads: &'a Arc<ReadContext>,
     pub(super) first_region: u32,
 }
 
 impl<'a> PinGuard<'a> {
-    pub(crate) fn new(reads: &'a Arc<ReadSide>, first_region: u32) -> Self {
+    pub(crate) fn new(reads: &'a Arc<ReadContext>, first_region: u32) -> Self {
         Self { reads, first_region }
     }
 
     /// Consumes the guard without unpinning. The caller must release the pin later.
-    pub(super) fn into_raw(self) -> (Arc<ReadSide>, u32) {
+    pub(super) fn into_raw(self) -> (Arc<ReadContext>, u32) {
         let pin = (self.reads.clone(), self.first_region);
         std::mem::forget(self);
         pin

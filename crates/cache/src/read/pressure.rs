@@ -13,7 +13,7 @@ pub(crate) struct MemoryPressure {
 
 impl MemoryPressure {
     /// Notes that the system has dropped pages that were in memory.
-    pub(crate) fn note_dropped(&self, now_ms: u64) {
+    pub(crate) fn record_page_eviction(&self, now_ms: u64) {
         self.last_eviction_ms.store(now_ms.max(1), Ordering::Relaxed);
     }
 
@@ -32,10 +32,10 @@ mod tests {
     fn it_lasts_a_minute_from_the_last_dropped_page() {
         let pressure = MemoryPressure::default();
         assert!(!pressure.is_active(|| unreachable!("the clock is not read")));
-        pressure.note_dropped(0);
+        pressure.record_page_eviction(0);
         assert!(pressure.is_active(|| PRESSURE_DURATION_MS));
         assert!(!pressure.is_active(|| PRESSURE_DURATION_MS + 1));
-        pressure.note_dropped(PRESSURE_DURATION_MS);
+        pressure.record_page_eviction(PRESSURE_DURATION_MS);
         assert!(pressure.is_active(|| PRESSURE_DURATION_MS + 1));
     }
 }

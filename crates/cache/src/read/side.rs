@@ -1,4 +1,4 @@
-//! [`ReadSide`], the state shared by all readers of a cache.
+//! [`ReadContext`], the state shared by all readers of a cache.
 use std::any::Any;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -7,7 +7,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::bad_sectors::BadSectors;
-use super::joined::JoinedMaps;
+use super::joined::JoinedMappings;
 use super::kept::SmallBodyCache;
 use super::pressure::MemoryPressure;
 use crate::device::CacheFile;
@@ -17,11 +17,11 @@ use crate::zero_copy::{FileRange, ZeroCopyManager};
 
 /// The state for finding and reading objects. It has no access to the journal, so readers cannot make persistent changes.
 #[derive(Debug)]
-pub(crate) struct ReadSide {
+pub(crate) struct ReadContext {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
-    pub(crate) joined_maps: JoinedMaps,
+    pub(crate) joined_maps: JoinedMappings,
     /// The open objects that have handed out memory-mapped slices (see `lent.rs`). Stored as `dyn Any` to avoid a circular import.
     pub(super) lent_objects: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     pub(super) small_bodies: SmallBodyCache,
@@ -35,7 +35,7 @@ pub(crate) struct ReadSide {
     opened_at: Instant,
 }
 
-impl ReadSide {
+impl ReadContext {
     pub(crate) fn new(
         disk: Arc<Disk>,
         catalog: Arc<Catalog>,
@@ -47,7 +47,7 @@ impl ReadSide {
             disk,
             catalog,
             zero_copy,
-            joined_maps: JoinedMaps::default(),
+            joined_maps: JoinedMappings::default(),
             lent_objects: Mutex::default(),
             small_bodies: SmallBodyCache::default(),
             pressure: MemoryPressure::default(),
@@ -71,7 +71,7 @@ impl ReadSide {
     }
 
     /// Whether there is memory pressure, meaning that the OS evicted an in-use page of the cache file within the last minute.
-    pub(crate) fn is_memory_short(&self) -> bool {
+    pub(crate) fn has_memory_pressure(&self) -> bool {
         self.pressure.is_active(|| self.uptime_ms(Instant::now()))
     }
 

@@ -27,7 +27,7 @@ impl Slices {
         if range.is_empty() || range.end > self.object.len() {
             return range.is_empty().then(Bytes::new);
         }
-        let file_range = match self.object.divided() {
+        let file_range = match self.object.part_layout() {
             Some(layout) => self.object.file_range_in_part(layout, &range)?,
             None => self.object.0.to_file_range(&range),
         };

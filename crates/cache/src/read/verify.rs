@@ -18,7 +18,7 @@ use crate::format::crc32c;
 use crate::format::units::{BLOCK_BYTES, CHUNK_BYTES};
 use crate::io::stall;
 use crate::observe::Removal;
-use crate::state::description::{Description, WINDOW_BYTES};
+use crate::state::description::{ExtentDescription, WINDOW_BYTES};
 use crate::zero_copy::FileRange;
 
 /// Maximum size of one read-ahead system call. The kernel allocates pages during the call, and on most servers it cannot be preempted while
@@ -57,7 +57,7 @@ impl PinnedExtent {
 
     /// Whether the range has passed its checksums since the cache was opened. Its bytes may have been damaged since.
     pub(super) fn was_verified(&self, range: &Range<u64>) -> bool {
-        Description::windows(range).all(|window| self.description.is_verified(window))
+        ExtentDescription::window_indices(range).all(|window| self.description.is_verified(window))
     }
 
     /// Whether the body range is already verified, so that it can be served without first being loaded by [`Self::load_and_verify`].
@@ -72,15 +72,15 @@ impl PinnedExtent {
         let len = description.meta.len;
         let is_short =
             len <= SHORT_BODY_BYTES && description.trailer_offset == description.body_offset + len;
-        if description.is_verified_whole() || !is_short {
-            return Ok(description.is_verified_whole());
+        if description.is_fully_verified() || !is_short {
+            return Ok(description.is_fully_verified());
         }
         let len = usize::try_from(len).unwrap_or(CHUNK_BYTES);
-        self.note_pack_tail();
+        self.record_pack_tail();
         let result =
             self.reads.read_if_in_memory(description.body_offset, len + description.trailer_len());
         let Some(bytes) = result? else { return Ok(false) };
-        self.parse_and_cache_sums(&bytes[len..])?;
+        self.parse_and_cache_checksums(&bytes[len..])?;
         self.check_chunk(0, &bytes[..len])?;
         description.set_verified(0);
         Ok(true)
@@ -145,7 +145,7 @@ impl PinnedExtent {
             if buffer[to_usize(start - chunk_range.start)..to_usize(end - chunk_range.start)]
                 != *copied
             {
-                return Err(self.corrupt_error());
+                return Err(self.drop_as_corrupt());
             }
         }
         Ok(true)
@@ -170,7 +170,7 @@ impl PinnedExtent {
         if read_len.is_some_and(|read_len| read_len < buffer.len()) {
             if self.reads.disk.mapped_file().is_some() {
                 // Report the page eviction now. `load_and_verify` will count the cold read, but the pages may be back in memory by then.
-                self.note_page_dropped();
+                self.report_page_eviction();
             } else {
                 self.reads.zero_copy.count_cold();
             }
@@ -198,8 +198,8 @@ impl PinnedExtent {
     /// Loads and verifies the windows (1 MiB body ranges) of `range` that are not ready to send. Blocks. An I/O error is returned here
     /// instead of causing a SIGBUS later.
     pub(super) fn load_and_verify(&self, range: &Range<u64>) -> Result<(), CacheError> {
-        for window in Description::windows(range) {
-            let window_range = self.description.window(window);
+        for window in ExtentDescription::window_indices(range) {
+            let window_range = self.description.window_range(window);
             if self.is_ready(&window_range) {
                 continue;
             }
@@ -213,12 +213,12 @@ impl PinnedExtent {
             if self.was_verified(&window_range)
                 && file.is_some_and(|file| !file.is_resident(file_range))
             {
-                self.note_page_dropped();
+                self.report_page_eviction();
             }
-            self.note_pack_tail();
+            self.record_pack_tail();
             self.reads.zero_copy.count_cold();
             if self.description.meta.len < CHUNK {
-                self.reads.disk.frames().budget.note_small_miss(file_range.len + BLOCK_BYTES);
+                self.reads.disk.frames().budget.record_small_miss(file_range.len + BLOCK_BYTES);
             }
             self.read_ahead(window_range.start, range.end.max(window_range.end));
             match file {
@@ -231,18 +231,22 @@ impl PinnedExtent {
 
     /// Records whether the body ends in the disk block to which small objects are still being appended. Each append evicts that block from
     /// the page cache, which must not be mistaken for memory pressure. Call this before reading the body.
-    fn note_pack_tail(&self) {
+    fn record_pack_tail(&self) {
         let description = &self.description;
-        let mark = self.reads.disk.pack_tail.mark(description.body_offset + description.meta.len);
+        let mark = self
+            .reads
+            .disk
+            .pack_tail
+            .write_counter_at(description.body_offset + description.meta.len);
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
     /// Reports memory pressure, because a page of this body has left the page cache. Appending a small object to the body's last block also
     /// drops a page. If that may be the cause, reports nothing.
-    fn note_page_dropped(&self) {
+    fn report_page_eviction(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
         if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {
-            self.reads.pressure.note_dropped(self.reads.uptime_ms(Instant::now()));
+            self.reads.pressure.record_page_eviction(self.reads.uptime_ms(Instant::now()));
         }
     }
 
@@ -263,7 +267,7 @@ impl PinnedExtent {
 
     /// Reads the 1 MiB body range with index `window`, and verifies its checksums. Blocks.
     pub(super) fn check_window(&self, window: u64) -> Result<(), CacheError> {
-        let window_range = self.description.window(window);
+        let window_range = self.description.window_range(window);
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         for offset in window_range.clone().step_by(CHUNK_BYTES) {
             buffer.set_len(
@@ -280,29 +284,30 @@ impl PinnedExtent {
     fn check_chunk(&self, chunk: u64, bytes: &[u8]) -> Result<(), CacheError> {
         let checksums = match self.description.checksums.get() {
             Some(checksums) => checksums,
-            None => self.load_sums()?,
+            None => self.load_checksums()?,
         };
         let expected = usize::try_from(chunk).ok().and_then(|chunk| checksums.get(chunk));
         if expected == Some(&crc32c(bytes).to_le_bytes()) {
             Ok(())
         } else {
-            Err(self.corrupt_error())
+            Err(self.drop_as_corrupt())
         }
     }
 
-    fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
+    fn load_checksums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
         let mut trailer = vec![0; description.trailer_len()];
         self.read_from_disk(&mut trailer, description.trailer_offset)?;
-        self.parse_and_cache_sums(&trailer)
+        self.parse_and_cache_checksums(&trailer)
     }
 
-    fn parse_and_cache_sums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
-        let checksums = self.description.parse_sums(trailer).ok_or_else(|| self.corrupt_error())?;
+    fn parse_and_cache_checksums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
+        let checksums =
+            self.description.parse_checksums(trailer).ok_or_else(|| self.drop_as_corrupt())?;
         Ok(self.description.checksums.get_or_init(|| checksums.into()))
     }
 
-    fn corrupt_error(&self) -> CacheError {
+    fn drop_as_corrupt(&self) -> CacheError {
         self.drop_damaged();
         CacheError::Corrupt { key: self.description.meta.key.clone() }
     }
@@ -310,7 +315,8 @@ impl PinnedExtent {
     /// Fills a buffer from a file offset in this extent. Blocks.
     fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> Result<(), CacheError> {
         let read = || self.reads.disk.device.read_at(buffer, offset);
-        let key = (!self.location.is_internal()).then_some(self.description.meta.key.as_str());
+        let key =
+            (!self.location.is_part_or_internal()).then_some(self.description.meta.key.as_str());
         match self.reads.read_with_retry("reading an object", read) {
             Err(error) if self.reads.should_drop_object(&error, key) => {
                 self.drop_damaged();

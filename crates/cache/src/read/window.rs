@@ -19,7 +19,7 @@ use crate::meta::Version;
 const PART_SCRATCH_BYTES: usize = 3 * BLOCK;
 
 /// The portion of a read that falls within one body part.
-struct Piece {
+struct WindowPiece {
     version: Version,
     hash: u64,
     part_len: usize,
@@ -27,7 +27,7 @@ struct Piece {
     range_in_part: Range<usize>,
 }
 
-impl Piece {
+impl WindowPiece {
     /// The length of the body part that this piece belongs to, rounded down to whole disk blocks. The part's remaining bytes are stored in
     /// the block where its checksums begin.
     fn aligned_len(&self) -> usize {
@@ -68,7 +68,7 @@ impl Object {
             segments.push((tail_offset, &mut tail[..tail_len.min(2 * BLOCK)]));
         }
         self.reads().zero_copy.count_cold();
-        let read = || read_segments(&*disk.device, &mut segments);
+        let read = || read_coalesced(&*disk.device, &mut segments);
         self.reads()
             .read_with_retry("reading an object", read)
             .map_err(|error| self.handle_part_error(error))?;
@@ -81,10 +81,10 @@ impl Object {
         &self,
         layout: DividedBody,
         range: &Range<u64>,
-    ) -> Result<Vec<Piece>, CacheError> {
+    ) -> Result<Vec<WindowPiece>, CacheError> {
         let to_piece = |(part, range_in_part): (u64, Range<u64>)| {
             let part_range = layout.part_range(part, self.len());
-            Ok(Piece {
+            Ok(WindowPiece {
                 version: self.part_location(part)?.1,
                 hash: self.reads().catalog.part_hash(layout.body_id, part),
                 part_len: saturate_usize(part_range.end - part_range.start),
@@ -92,13 +92,13 @@ impl Object {
                     ..saturate_usize(range_in_part.end),
             })
         };
-        self.pieces(layout, range).map(to_piece).collect()
+        self.part_ranges(layout, range).map(to_piece).collect()
     }
 
     /// Completes and verifies the read of `piece`, a range within one body part. Whole disk blocks are already in `bytes`. The `scratch`
     /// buffer holds the part's header, its unaligned tail and its checksums. If the range includes the tail, this copies the tail into
     /// `bytes`. Returns `false` if the part is damaged.
-    fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], scratch: &[u8]) -> bool {
+    fn complete_and_check(&self, piece: &WindowPiece, bytes: &mut [u8], scratch: &[u8]) -> bool {
         let (header, tail_and_trailer) = scratch.split_at(BLOCK);
         let (tail, trailer) = tail_and_trailer.split_at(piece.part_len - piece.aligned_len());
         if let Some(rest) = bytes.get_mut(piece.aligned_len() - piece.range_in_part.start..) {
@@ -108,7 +108,7 @@ impl Object {
         let is_expected_part = part.hash == piece.hash
             && part.meta.len == piece.part_len as u64
             && part.body_offset == piece.offset(0);
-        let Some(checksums) = part.parse_sums(trailer).filter(|_| is_expected_part) else {
+        let Some(checksums) = part.parse_checksums(trailer).filter(|_| is_expected_part) else {
             return false;
         };
         let mut expected = checksums.iter().skip(piece.range_in_part.start / CHUNK_BYTES);
@@ -119,10 +119,10 @@ impl Object {
 
 /// Pairs each piece with its slice of the output `buffer` and its slice of `scratch`.
 fn split_buffers<'a>(
-    pieces: &'a [Piece],
+    pieces: &'a [WindowPiece],
     mut buffer: &'a mut [u8],
     scratch: &'a mut [u8],
-) -> impl Iterator<Item = (&'a Piece, &'a mut [u8], &'a mut [u8])> {
+) -> impl Iterator<Item = (&'a WindowPiece, &'a mut [u8], &'a mut [u8])> {
     pieces.iter().zip(scratch.chunks_mut(PART_SCRATCH_BYTES)).map(move |(piece, scratch)| {
         let bytes;
         (bytes, buffer) = std::mem::take(&mut buffer).split_at_mut(piece.range_in_part.len());
@@ -131,7 +131,7 @@ fn split_buffers<'a>(
 }
 
 /// Fills each `(file offset, buffer)` pair. Adjacent file ranges are combined into one vectored read.
-fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::Result<()> {
+fn read_coalesced(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::Result<()> {
     let mut io_slices = Vec::with_capacity(segments.len());
     let mut file_range = 0..0;
     for (offset, buffer) in segments.iter_mut().filter(|(_, buffer)| !buffer.is_empty()) {

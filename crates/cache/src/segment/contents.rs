@@ -28,14 +28,14 @@ impl SegmentContents {
             hashes.reserve_exact(hashes.len() / 8 + 4);
         }
         hashes.push(hash);
-        self.note_changed(first_region);
+        self.mark_changed(first_region);
     }
 
     /// Records that an entry has left the segment identified by `first_region`. Its hash is removed lazily: once about half of the
     /// segment's list is stale, only the hashes that satisfy `is_in_segment` are retained. Without this pruning, overwrites would grow the
     /// list without bound.
     pub(crate) fn remove(&mut self, first_region: u32, is_in_segment: impl Fn(u64) -> bool) {
-        self.note_changed(first_region);
+        self.mark_changed(first_region);
         let Some(segment) = self.by_first_region.get_mut(&first_region) else { return };
         segment.stale_count += 1;
         if segment.stale_count > segment.hashes.len() / 2 + STALE_HASH_SLACK {
@@ -50,7 +50,7 @@ impl SegmentContents {
     /// Forgets a segment that was freed.
     pub(crate) fn clear(&mut self, first_region: u32) {
         self.by_first_region.remove(&first_region);
-        self.note_changed(first_region);
+        self.mark_changed(first_region);
     }
 
     /// The key hashes of the objects and body parts in a segment. `first_region` identifies the segment by its first region (allocation
@@ -59,7 +59,7 @@ impl SegmentContents {
         self.by_first_region.get(&first_region).map_or(&[], |segment| &segment.hashes)
     }
 
-    pub(crate) fn note_changed(&mut self, first_region: u32) {
+    pub(crate) fn mark_changed(&mut self, first_region: u32) {
         self.changed_segments.insert(first_region);
     }
 

@@ -12,7 +12,7 @@
 //! - `Free -> Open`: the allocator, under its lock, and only on a word that `try_free` made free.
 //! - `Open -> Sealed -> Draining`: the allocator and the reclaimer, under the allocator's lock. All three can be pinned.
 //! - `Draining -> Free`: the reclaimer, by a compare-and-swap that succeeds only at zero pins. After it a reader's pin
-//!   finds `Free` and is taken back, so nothing can be read while the segment is rewritten.
+//!   finds `FreeSegment` and is taken back, so nothing can be read while the segment is rewritten.
 //!
 //! A reader pins the leader's word and *then* checks that the state, the low bits of the sequence number and the region's leader still
 //! match the index. None of these can change while the pin is held. A stale location can still pass, because a freed region keeps its last
@@ -80,7 +80,7 @@ impl PinTable {
 
     /// Pins the segment that starts at region `first_region`. Returns `false` if the segment is free or has too many pins. The caller must
     /// hold the allocator's lock or another pin, so that the segment cannot have been reused.
-    pub(crate) fn pin_leader(&self, first_region: u32) -> bool {
+    pub(crate) fn pin_segment(&self, first_region: u32) -> bool {
         let word = &self.words[first_region as usize];
         let old_word = word.fetch_add(PIN_ONE, Ordering::AcqRel);
         if state(old_word) != FREE && pins(old_word) < MAX_PINS {
@@ -90,7 +90,7 @@ impl PinTable {
         false
     }
 
-    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_leader`]. The segment is identified by its `first_region`.
+    /// Releases a pin taken by [`Self::try_pin`] or [`Self::pin_segment`]. The segment is identified by its `first_region`.
     pub(crate) fn unpin(&self, first_region: u32) {
         self.words[first_region as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
     }
@@ -299,7 +299,7 @@ mod models {
             let table = Arc::new(PinTable::new(1));
             let is_wanted = Arc::new(AtomicU32::new(0));
             table.open(0, 1, 1);
-            assert!(table.pin_leader(0));
+            assert!(table.pin_segment(0));
             table.mark_draining(0);
             let reader = {
                 let table = table.clone();

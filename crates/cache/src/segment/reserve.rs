@@ -1,6 +1,6 @@
 //! Space for writers: reservations, the pins that hold them, and the writers that wait for space.
 //!
-//! Lock order: the lock of [`SpaceDemand`] is taken before that of [`AllocatorState`]. `AllocatorState` is a leaf: nothing is locked,
+//! Lock order: the lock of [`SpaceWaitQueue`] is taken before that of [`AllocatorState`]. `AllocatorState` is a leaf: nothing is locked,
 //! awaited or read from the device while it is held.
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,7 +21,7 @@ use crate::segment::space::{ExtentReservation, SegmentClass, SegmentOpening, Spa
 pub(crate) struct SegmentAllocator {
     pub(crate) pins: PinTable,
     pub(crate) space: Mutex<AllocatorState>,
-    pub(crate) demand: SpaceDemand,
+    pub(crate) demand: SpaceWaitQueue,
     pub(crate) last_hits: LastHits,
     /// The number of unfinished write reservations in each segment. The index is the segment's position in the file (the number of its
     /// first region). Incremented only while `space` is locked.
@@ -42,20 +42,20 @@ pub(crate) struct AllocatorState {
 /// A disk space reservation that pins its segment. The segment cannot be reused until this value and all guards from [`Self::io_guard`] are
 /// dropped.
 #[derive(Debug)]
-pub(crate) struct HeldSpace {
-    pin: Arc<PinnedForWriting>,
+pub(crate) struct PinnedReservation {
+    pin: Arc<WritePin>,
     pub(crate) reservation: ExtentReservation,
 }
 
 #[derive(Debug)]
-struct PinnedForWriting {
+struct WritePin {
     segments: Arc<SegmentAllocator>,
     first_region: u32,
 }
 
 /// The space that a writer asks for.
 #[derive(Debug, Clone)]
-pub(crate) struct SpaceNeed {
+pub(crate) struct SpaceRequest {
     pub(crate) kind: SegmentClass,
     pub(crate) len: u64,
     pub(crate) align: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Lane {
 /// every unpin reads this struct, and every hit writes to fields next to it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct SpaceDemand {
+pub(crate) struct SpaceWaitQueue {
     state: Mutex<State>,
     state_changed: Condvar,
     /// Whether any writer is waiting for space. Written while `state` is locked, but readable without the lock.
@@ -85,17 +85,17 @@ pub(crate) struct SpaceDemand {
 
 #[derive(Debug, Default)]
 struct State {
-    requests: VecDeque<Request>,
+    requests: VecDeque<SpaceWaiter>,
     is_woken: bool,
     is_stopped: bool,
 }
 
 #[derive(Debug)]
-struct Request {
-    need: SpaceNeed,
+struct SpaceWaiter {
+    need: SpaceRequest,
     /// When the request times out, or `None` if that time would overflow an `Instant`.
     deadline: Option<Instant>,
-    reply: oneshot::Sender<HeldSpace>,
+    reply: oneshot::Sender<PinnedReservation>,
 }
 
 /// A task for the reclaimer (the eviction thread).
@@ -136,7 +136,7 @@ impl SegmentAllocator {
         Arc::new(Self {
             pins,
             space,
-            demand: SpaceDemand::default(),
+            demand: SpaceWaitQueue::default(),
             last_hits,
             writer_counts,
             region_count,
@@ -159,12 +159,12 @@ impl SegmentAllocator {
         kind: SegmentClass,
         len: u64,
         align: u64,
-    ) -> Option<HeldSpace> {
-        self.try_allocate(&SpaceNeed::shared(kind, len, align))
+    ) -> Option<PinnedReservation> {
+        self.try_allocate(&SpaceRequest::shared(kind, len, align))
     }
 
     /// Reserves and pins the space described by `need` without waiting. Returns `None` if too little space is free.
-    pub(crate) fn try_allocate(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
+    pub(crate) fn try_allocate(self: &Arc<Self>, need: &SpaceRequest) -> Option<PinnedReservation> {
         self.try_allocate_leaving(spare_regions(self.region_count), need)
     }
 
@@ -181,16 +181,16 @@ impl SegmentAllocator {
         kind: SegmentClass,
         len: u64,
         align: u64,
-    ) -> Option<HeldSpace> {
-        self.try_allocate_leaving(min_free_regions, &SpaceNeed::shared(kind, len, align))
+    ) -> Option<PinnedReservation> {
+        self.try_allocate_leaving(min_free_regions, &SpaceRequest::shared(kind, len, align))
     }
 
     fn try_allocate_leaving(
         self: &Arc<Self>,
         min_free_regions: u32,
-        need: &SpaceNeed,
-    ) -> Option<HeldSpace> {
-        let SpaceNeed { kind, len, align, .. } = *need;
+        need: &SpaceRequest,
+    ) -> Option<PinnedReservation> {
+        let SpaceRequest { kind, len, align, .. } = *need;
         let body_id = need.lane.as_ref().map(|lane| lane.body_id);
         let mut space = self.space.lock();
         if !body_id.is_some_and(|body_id| space.map.has_lane(body_id))
@@ -211,15 +211,14 @@ impl SegmentAllocator {
             self.install_pins(&opening);
             space.pending_openings.push(opening);
         }
-        if !self.pins.pin_leader(reservation.first_region) {
+        if !self.pins.pin_segment(reservation.first_region) {
             space.map.shrink(&reservation, 0);
             return None;
         }
         self.writer_counts[reservation.first_region as usize].fetch_add(1, Ordering::Relaxed);
         drop(space);
-        let pin =
-            PinnedForWriting { segments: self.clone(), first_region: reservation.first_region };
-        Some(HeldSpace { pin: Arc::new(pin), reservation })
+        let pin = WritePin { segments: self.clone(), first_region: reservation.first_region };
+        Some(PinnedReservation { pin: Arc::new(pin), reservation })
     }
 
     fn install_pins(&self, opening: &SegmentOpening) {
@@ -261,7 +260,7 @@ impl SegmentAllocator {
         };
         let unclaimed_space =
             state.requests.pop_front().and_then(|request| request.reply.send(space).err());
-        self.demand.note_requests(&state);
+        self.demand.update_has_waiters(&state);
         state.is_woken = true;
         drop(state);
         self.demand.set_starved(false);
@@ -272,7 +271,7 @@ impl SegmentAllocator {
     }
 }
 
-impl SpaceNeed {
+impl SpaceRequest {
     /// A request for space in the segment that all writers share.
     pub(crate) fn shared(kind: SegmentClass, len: u64, align: u64) -> Self {
         Self { kind, len, align, lane: None }
@@ -285,14 +284,14 @@ impl Drop for Lane {
     }
 }
 
-impl Drop for PinnedForWriting {
+impl Drop for WritePin {
     fn drop(&mut self) {
         self.segments.writer_counts[self.first_region as usize].fetch_sub(1, Ordering::Release);
         self.segments.unpin(self.first_region);
     }
 }
 
-impl HeldSpace {
+impl PinnedReservation {
     /// Returns a guard that pins the segment during a write. Without the guard, the write of an abandoned upload could land in a segment
     /// that has been reused.
     pub(crate) fn io_guard(&self) -> IoGuard {
@@ -310,7 +309,7 @@ impl HeldSpace {
     }
 }
 
-impl SpaceDemand {
+impl SpaceWaitQueue {
     /// Whether writers are waiting for space and eviction cannot free any.
     pub(crate) fn is_starved(&self) -> bool {
         self.is_starved.load(Ordering::Relaxed)
@@ -327,7 +326,7 @@ impl SpaceDemand {
 
     /// Updates the lock-free `has_waiters` flag to show whether any writer is waiting. Call it with `state` locked, after each change to
     /// the request queue.
-    fn note_requests(&self, state: &State) {
+    fn update_has_waiters(&self, state: &State) {
         self.has_waiters.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
 
@@ -335,16 +334,16 @@ impl SpaceDemand {
     pub(crate) fn enqueue(
         &self,
         timeout: Duration,
-        need: SpaceNeed,
-    ) -> Option<oneshot::Receiver<HeldSpace>> {
+        need: SpaceRequest,
+    ) -> Option<oneshot::Receiver<PinnedReservation>> {
         let (reply, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if state.is_stopped || state.requests.len() >= MAX_WAITING {
             return None;
         }
         let deadline = Instant::now().checked_add(timeout);
-        state.requests.push_back(Request { need, deadline, reply });
-        self.note_requests(&state);
+        state.requests.push_back(SpaceWaiter { need, deadline, reply });
+        self.update_has_waiters(&state);
         self.state_changed.notify_all();
         Some(receiver)
     }
@@ -368,13 +367,13 @@ impl SpaceDemand {
     }
 
     /// Wakes the eviction thread to free space before writers run out of it.
-    pub(crate) fn free_ahead(&self) {
+    pub(crate) fn request_free_ahead(&self) {
         self.state.lock().is_woken = true;
         self.state_changed.notify_all();
     }
 
     /// Whether any writer is waiting for space. If so, also makes the eviction thread's next [`Self::wait`] return immediately.
-    pub(crate) fn is_urgent(&self) -> bool {
+    pub(crate) fn wake_if_writers_wait(&self) -> bool {
         let mut state = self.state.lock();
         let is_urgent = !state.requests.is_empty();
         state.is_woken |= is_urgent;
@@ -404,7 +403,7 @@ impl SpaceDemand {
         state.requests.retain(|request| {
             !request.reply.is_closed() && request.deadline.is_none_or(|deadline| deadline > now)
         });
-        self.note_requests(&state);
+        self.update_has_waiters(&state);
         if state.requests.is_empty() {
             // Clear the flag, because the last waiting writer may have given up. Readers then no longer need to release long-held pins.
             self.set_starved(false);
@@ -422,7 +421,7 @@ impl SpaceDemand {
         let mut state = self.state.lock();
         state.is_stopped = true;
         state.requests.clear();
-        self.note_requests(&state);
+        self.update_has_waiters(&state);
         self.state_changed.notify_all();
     }
 }
@@ -433,9 +432,9 @@ mod tests {
 
     #[test]
     fn readers_are_not_pressed_any_more_once_the_last_writer_gave_up() {
-        let demand = SpaceDemand::default();
+        let demand = SpaceWaitQueue::default();
         let asked = demand
-            .enqueue(Duration::ZERO, SpaceNeed::shared(SegmentClass::SmallMain, 1, 1))
+            .enqueue(Duration::ZERO, SpaceRequest::shared(SegmentClass::SmallMain, 1, 1))
             .expect("a place in the queue");
         demand.set_starved(true);
         assert_eq!(demand.wait(false), Some(ReclaimWork::FreeAhead), "its time is over");

@@ -39,7 +39,7 @@ const CLASS_COUNT: usize = 6;
 impl SegmentClass {
     /// The four classes that the file format distinguishes. A class's position in this array is the byte that stands for it on disk.
     /// `SmallKept` and `LargeKept` exist only in memory, and are written as `SmallMain` and `LargeMain`.
-    pub(crate) const ALL: [Self; 4] =
+    pub(crate) const ON_DISK: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
     /// Returns the byte that stands for this class on disk.
@@ -49,7 +49,7 @@ impl SegmentClass {
 
     /// Decodes the on-disk byte. Returns `None` for an unknown value.
     pub(crate) fn from_code(code: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(code)).copied()
+        Self::ON_DISK.get(usize::from(code)).copied()
     }
 
     pub(crate) fn is_small(self) -> bool {
@@ -327,7 +327,7 @@ impl SpaceMap {
         self.next_eviction_order += 1;
         if let Some(segment) = self.segments.get_mut(&first_region) {
             segment.eviction_order = eviction_order;
-            self.contents.note_changed(first_region);
+            self.contents.mark_changed(first_region);
         }
     }
 
@@ -358,7 +358,7 @@ impl SpaceMap {
     }
 
     /// Returns the position in the eviction order that the next new segment will get. Higher values are newer.
-    pub(crate) fn next_age(&self) -> u64 {
+    pub(crate) fn next_eviction_order(&self) -> u64 {
         self.next_eviction_order
     }
 
@@ -376,19 +376,19 @@ impl SpaceMap {
 
     /// The segment that a byte of the file belongs to.
     pub(crate) fn segment_at_mut(&mut self, offset: u64) -> Option<&mut Segment> {
-        self.leader_at(offset).and_then(|first_region| self.segments.get_mut(&first_region))
+        self.first_region_at(offset).and_then(|first_region| self.segments.get_mut(&first_region))
     }
 
     /// Returns the segment that contains `location`, or `None` if that segment has been freed.
     pub(crate) fn segment_of_mut(&mut self, location: Location) -> Option<&mut Segment> {
-        self.segment_at_mut(location.unit() * UNIT_BYTES)
+        self.segment_at_mut(location.offset_units() * UNIT_BYTES)
             .filter(|segment| Location::seq_low(segment.seq) == location.seq_bits())
     }
 
     /// Returns the first region of the large-object segment that contains the file range `range`. Returns `None` if there is no such
     /// segment, or if `range` reaches into space that is still open for allocation.
     pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
-        let segment = self.segment(self.leader_at(range.start)?)?;
+        let segment = self.segment(self.first_region_at(range.start)?)?;
         let end = if segment.is_open { segment.cursor } else { self.segment_end(segment) };
         (!segment.kind.is_small() && range.end <= end).then_some(segment.first_region)
     }
@@ -438,7 +438,7 @@ impl SpaceMap {
     }
 
     /// Returns the first region of each segment that overlaps the regions in `run`.
-    pub(crate) fn leaders_in(&self, run: Range<u32>) -> Vec<u32> {
+    pub(crate) fn first_regions_in(&self, run: Range<u32>) -> Vec<u32> {
         let mut first_regions: Vec<u32> = run
             .filter_map(|region| self.region_owners.get(region as usize).copied().flatten())
             .collect();
@@ -456,7 +456,7 @@ impl SpaceMap {
         u32::try_from(region).ok().filter(|region| (*region as usize) < self.region_owners.len())
     }
 
-    fn leader_at(&self, offset: u64) -> Option<u32> {
+    fn first_region_at(&self, offset: u64) -> Option<u32> {
         self.region_of(offset).and_then(|region| self.region_owners[region as usize])
     }
 

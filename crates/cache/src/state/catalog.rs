@@ -12,8 +12,8 @@ use crate::meta::Version;
 use crate::observe::{Observer, Removal};
 use crate::segment::pin::PinTable;
 use crate::segment::reserve::SegmentAllocator;
-use crate::state::claim::BodyClaims;
-use crate::state::description::{Description, DescriptionCache};
+use crate::state::claim::PartsGuardRegistry;
+use crate::state::description::{DescriptionCache, ExtentDescription};
 use crate::state::dropped::DroppedEntries;
 use crate::state::ghosts::GhostTable;
 use crate::state::keeps::{ActiveKeeps, KeepTable};
@@ -35,7 +35,7 @@ pub(crate) struct Catalog {
     pub(crate) descriptions: DescriptionCache,
     pub(crate) dropped_entries: DroppedEntries,
     pub(crate) orphans: Arc<OrphanQueue>,
-    pub(crate) claims: Arc<BodyClaims>,
+    pub(crate) claims: Arc<PartsGuardRegistry>,
     pub(crate) ghosts: GhostTable,
     pub(crate) keeps: ActiveKeeps,
     pub(crate) clock: Arc<dyn Clock>,
@@ -106,7 +106,7 @@ impl Catalog {
     /// Wakes the eviction thread if disk space or index capacity is running low.
     pub(crate) fn free_ahead_if_low(&self) {
         if self.segments.is_low_on_space() || self.is_index_nearly_full() {
-            self.segments.demand.free_ahead();
+            self.segments.demand.request_free_ahead();
         }
     }
 
@@ -144,7 +144,7 @@ impl Catalog {
     }
 
     pub(crate) fn region_of(&self, location: Location) -> Option<u32> {
-        let offset = (location.unit() * UNIT_BYTES).checked_sub(self.layout.data_offset)?;
+        let offset = (location.offset_units() * UNIT_BYTES).checked_sub(self.layout.data_offset)?;
         u32::try_from(offset / self.layout.region_size)
             .ok()
             .filter(|region| *region < self.layout.regions)
@@ -172,7 +172,7 @@ impl Catalog {
     /// journaled, because the object would still be expired after a restart.
     pub(crate) fn drop_unusable(
         &self,
-        description: &Description,
+        description: &ExtentDescription,
         location: Location,
         reason: Removal,
     ) -> bool {
@@ -187,7 +187,7 @@ impl Catalog {
         }
         self.release_replaced(Some(location));
         self.descriptions.remove(description.version);
-        if location.is_internal() {
+        if location.is_part_or_internal() {
             // Do not report an internal entry such as a body part. The removal of its owning object is reported instead.
             return true;
         }
@@ -211,7 +211,7 @@ impl Catalog {
             self.subtract_live_bytes(Some(location));
             self.counters.checksum_failures.add(1);
             tracing::warn!(
-                offset = location.unit() * UNIT_BYTES,
+                offset = location.offset_units() * UNIT_BYTES,
                 "an extent's header is damaged; the object is dropped"
             );
         }
@@ -226,7 +226,7 @@ impl Catalog {
         let Some((first_region, seq)) = self.try_pin(location) else { return };
         self.orphans.push(Orphan::Record {
             leader: first_region,
-            version: Version { unit: location.unit(), seq },
+            version: Version { unit: location.offset_units(), seq },
         });
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::format::location::Location;
 use crate::format::part::DividedBody;
 use crate::io::IoGuard;
-use crate::segment::reserve::HeldSpace;
+use crate::segment::reserve::PinnedReservation;
 use crate::state::orphans::{Orphan, OrphanQueue};
 
 /// Number of body parts written to the journal in one batch.
@@ -28,15 +28,15 @@ pub(crate) struct NewPart {
 /// Consecutive body parts stored in one segment, and the pin that stops that segment from being reused.
 #[derive(Debug)]
 pub(crate) struct PinnedRun {
-    pub(crate) space: HeldSpace,
+    pub(crate) space: PinnedReservation,
     pub(crate) parts: Vec<NewPart>,
 }
 
 /// A guard that protects the written parts of an upload from eviction until the object is committed. If the object is never committed, the
 /// parts are removed.
 #[derive(Debug)]
-pub(crate) struct BodyClaim {
-    claims: Arc<BodyClaims>,
+pub(crate) struct PartsGuard {
+    claims: Arc<PartsGuardRegistry>,
     pub(crate) layout: DividedBody,
     part_count: u64,
     pinned_runs: Vec<PinnedRun>,
@@ -50,28 +50,28 @@ pub(crate) struct BodyClaim {
     is_committed: bool,
 }
 
-/// An upload's [`BodyClaim`], shared by the writer and the eviction thread. A large body is stored in parts, which must be committed before
+/// An upload's [`PartsGuard`], shared by the writer and the eviction thread. A large body is stored in parts, which must be committed before
 /// the object itself. The lock enforces that order. The eviction thread holds the lock while it commits parts early, and the writer must
 /// take the claim out to commit the object.
-pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
+pub(crate) type SharedPartsGuard = tokio::sync::Mutex<Option<PartsGuard>>;
 
-/// The registry of the [`BodyClaim`] guards of all running uploads.
+/// The registry of the [`PartsGuard`] guards of all running uploads.
 #[derive(Debug)]
-pub(crate) struct BodyClaims {
+pub(crate) struct PartsGuardRegistry {
     orphans: Arc<OrphanQueue>,
-    /// Each running upload's [`BodyClaim`], by body ID.
-    by_body_id: Mutex<HashMap<u64, Weak<SharedClaim>>>,
+    /// Each running upload's [`PartsGuard`], by body ID.
+    by_body_id: Mutex<HashMap<u64, Weak<SharedPartsGuard>>>,
     unpinned_hashes: Mutex<HashSet<u64>>,
 }
 
-impl BodyClaims {
+impl PartsGuardRegistry {
     pub(crate) fn new(orphans: Arc<OrphanQueue>) -> Arc<Self> {
         Arc::new(Self { orphans, by_body_id: Mutex::default(), unpinned_hashes: Mutex::default() })
     }
 
-    /// Creates and registers the [`BodyClaim`] for a new upload.
-    pub(crate) fn begin(self: &Arc<Self>, layout: DividedBody) -> Arc<SharedClaim> {
-        let claim = Arc::new(SharedClaim::new(Some(BodyClaim {
+    /// Creates and registers the [`PartsGuard`] for a new upload.
+    pub(crate) fn begin(self: &Arc<Self>, layout: DividedBody) -> Arc<SharedPartsGuard> {
+        let claim = Arc::new(SharedPartsGuard::new(Some(PartsGuard {
             claims: self.clone(),
             layout,
             part_count: 0,
@@ -85,7 +85,7 @@ impl BodyClaims {
         claim
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<SharedClaim>> {
+    pub(crate) fn all(&self) -> Vec<Arc<SharedPartsGuard>> {
         self.by_body_id.lock().values().filter_map(Weak::upgrade).collect()
     }
 
@@ -96,12 +96,14 @@ impl BodyClaims {
     }
 }
 
-impl BodyClaim {
+impl PartsGuard {
     /// Adds a body part. Returns a guard that pins the part's segment while the part is written.
-    pub(crate) fn add(&mut self, part: NewPart, space: HeldSpace) -> IoGuard {
+    pub(crate) fn add(&mut self, part: NewPart, space: PinnedReservation) -> IoGuard {
         self.part_count += 1;
         let first_region = space.reservation.first_region;
-        if let Some(run) = self.pinned_runs.last_mut().filter(|run| run.leader() == first_region) {
+        if let Some(run) =
+            self.pinned_runs.last_mut().filter(|run| run.first_region() == first_region)
+        {
             run.parts.push(part);
             return run.space.io_guard();
         }
@@ -110,11 +112,11 @@ impl BodyClaim {
         guard
     }
 
-    pub(crate) fn pinned(&self) -> &[PinnedRun] {
+    pub(crate) fn pinned_runs(&self) -> &[PinnedRun] {
         &self.pinned_runs
     }
 
-    pub(crate) fn unpinned(&self) -> &[u64] {
+    pub(crate) fn unpinned_hashes(&self) -> &[u64] {
         &self.unpinned_hashes
     }
 
@@ -122,7 +124,7 @@ impl BodyClaim {
     /// removed if the body is abandoned.
     pub(crate) fn mark_maybe_indexed(&mut self) {
         if !std::mem::replace(&mut self.may_be_indexed, true) {
-            self.claims.orphans.count_claim(true);
+            self.claims.orphans.count_indexed_upload(true);
         }
     }
 
@@ -130,14 +132,16 @@ impl BodyClaim {
     /// first region (unit of disk space). The data that the upload wrote to those segments must already be in the index.
     pub(crate) fn unpin(&mut self, first_regions: &HashSet<u32>) {
         let old_len = self.unpinned_hashes.len();
-        for run in self.pinned_runs.extract_if(.., |run| first_regions.contains(&run.leader())) {
+        for run in
+            self.pinned_runs.extract_if(.., |run| first_regions.contains(&run.first_region()))
+        {
             self.unpinned_hashes.extend(run.parts.iter().map(|part| part.hash));
         }
         self.claims.unpinned_hashes.lock().extend(&self.unpinned_hashes[old_len..]);
     }
 
     /// Marks the body as complete, and returns the parts that the caller must now add to the index. The final batch of parts
-    /// ([`Self::last`]) is held back, to be committed together with the object.
+    /// ([`Self::last_batch`]) is held back, to be committed together with the object.
     pub(crate) fn close(&mut self) -> Vec<NewPart> {
         self.mark_maybe_indexed();
         let mut early_parts: Vec<NewPart> =
@@ -148,7 +152,7 @@ impl BodyClaim {
     }
 
     /// The final batch of parts, to be committed just before the object's metadata record.
-    pub(crate) fn last(&self) -> &[NewPart] {
+    pub(crate) fn last_batch(&self) -> &[NewPart] {
         &self.last_batch
     }
 
@@ -159,12 +163,12 @@ impl BodyClaim {
 }
 
 impl PinnedRun {
-    pub(crate) fn leader(&self) -> u32 {
+    pub(crate) fn first_region(&self) -> u32 {
         self.space.reservation.first_region
     }
 }
 
-impl Drop for BodyClaim {
+impl Drop for PartsGuard {
     fn drop(&mut self) {
         let claims = &self.claims;
         let body_id = self.layout.body_id;
@@ -176,7 +180,7 @@ impl Drop for BodyClaim {
             if !self.is_committed {
                 claims.orphans.push(Orphan::Body { body: body_id, parts: self.part_count });
             }
-            claims.orphans.count_claim(false);
+            claims.orphans.count_indexed_upload(false);
         }
     }
 }

@@ -8,18 +8,18 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::format::extent::{ChecksumStamp, ExtentView, HeaderAnnex};
+use crate::format::extent::{ChecksumStamp, ExtentView, HeaderExtras};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
 use crate::state::places::{PART_LOCATION_BYTES, PartLocations};
-use crate::state::tick_count::TickCount;
+use crate::state::tick_count::PerTickCounter;
 
 /// The parsed header of a stored object or body part. Also tracks which ranges of the body have been verified.
 #[derive(Debug)]
-pub(crate) struct Description {
+pub(crate) struct ExtentDescription {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: HeaderAnnex,
+    pub(crate) annex: HeaderExtras,
     pub(crate) hash: u64,
     /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
@@ -45,28 +45,28 @@ pub(crate) struct Description {
     unverified_count: AtomicU64,
     /// Distinguishes the cache's own page evictions from memory pressure. Appending a small object to a disk block evicts that block from
     /// the page cache. If the body ended in the block being appended to when it was last verified, this is the [write
-    /// counter](super::pack_tail::PackTail::mark) at that time. Otherwise it is zero.
+    /// counter](super::pack_tail::PackTail::write_counter_at) at that time. Otherwise it is zero.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the body's parts, if the body is stored in parts.
     pub(crate) part_locations: Mutex<Option<Arc<PartLocations>>>,
     /// The number of times that the whole body was copied for encryption in the current timer tick (1 to 10 ms). A high count marks the
     /// object as hot, and its body is then cached on the heap.
-    pub(crate) recent_copies: TickCount,
+    pub(crate) recent_copies: PerTickCounter,
 }
 
 /// The body is verified in steps of this many bytes.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 
-impl Description {
+impl ExtentDescription {
     pub(crate) fn new(
         meta: ObjectMeta,
         hash: u64,
         generation: u64,
         version: Version,
         offsets: ExtentOffsets,
-        annex: HeaderAnnex,
+        annex: HeaderExtras,
     ) -> Self {
-        // A multi-part body needs no verification bits here, because each part tracks them in its own `Description`.
+        // A multi-part body needs no verification bits here, because each part tracks them in its own `ExtentDescription`.
         let inline_len = if annex.divided.is_some() { 0 } else { meta.len };
         let window_count = inline_len.div_ceil(WINDOW_BYTES);
         let word_count = usize::try_from(window_count.div_ceil(64)).unwrap_or(usize::MAX);
@@ -90,7 +90,7 @@ impl Description {
             unverified_count: AtomicU64::new(window_count),
             tail_mark: AtomicU64::new(0),
             part_locations: Mutex::default(),
-            recent_copies: TickCount::default(),
+            recent_copies: PerTickCounter::default(),
         }
     }
 
@@ -113,7 +113,7 @@ impl Description {
             is_stamped: view.is_stamped,
         };
         let version = Version { unit, seq: view.seq() };
-        Self::new(meta, view.key_hash(), view.generation(), version, offsets, view.annex())
+        Self::new(meta, view.key_hash(), view.generation(), version, offsets, view.extras())
     }
 
     /// Returns the [`Location`] that the index stores for this object or body part.
@@ -147,7 +147,7 @@ impl Description {
     }
 
     /// Returns the indices of the windows (1 MiB body ranges) that overlap the body range `range`.
-    pub(crate) fn windows(range: &Range<u64>) -> Range<u64> {
+    pub(crate) fn window_indices(range: &Range<u64>) -> Range<u64> {
         if range.is_empty() {
             0..0
         } else {
@@ -156,25 +156,25 @@ impl Description {
     }
 
     /// Returns the body range of the 1 MiB verification unit with index `window`.
-    pub(crate) fn window(&self, window: u64) -> Range<u64> {
+    pub(crate) fn window_range(&self, window: u64) -> Range<u64> {
         window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.meta.len)
     }
 
     /// The number of checksums in this extent.
-    pub(crate) fn chunks(&self) -> usize {
+    pub(crate) fn chunk_count(&self) -> usize {
         let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         usize::try_from(inline_len.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
     }
 
     /// Length in bytes of the trailer: the chunk checksums and the optional [`ChecksumStamp`].
     pub(crate) fn trailer_len(&self) -> usize {
-        4 * (self.chunks() + usize::from(self.is_stamped))
+        4 * (self.chunk_count() + usize::from(self.is_stamped))
     }
 
     /// Parses the chunk checksums from `trailer`, the bytes that follow the body. Returns `None` if the trailer is truncated or was not
     /// written for this object.
-    pub(crate) fn parse_sums<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
-        let (checksums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
+    pub(crate) fn parse_checksums<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
+        let (checksums, rest) = trailer.as_chunks().0.split_at_checked(self.chunk_count())?;
         let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };
         let is_stamp_valid =
             !self.is_stamped || rest.first() == Some(&stamp.compute(checksums.as_flattened()));
@@ -206,7 +206,7 @@ impl Description {
     }
 
     /// Whether the whole body has passed its checksums.
-    pub(crate) fn is_verified_whole(&self) -> bool {
+    pub(crate) fn is_fully_verified(&self) -> bool {
         self.unverified_count.load(Ordering::Acquire) == 0
     }
 
@@ -225,7 +225,7 @@ impl Description {
         let part_count = self.annex.divided.map_or(0, |layout| layout.part_count(self.meta.len));
         let location_bytes = PART_LOCATION_BYTES
             * usize::try_from(part_count).unwrap_or(usize::MAX / PART_LOCATION_BYTES);
-        let verification_bytes = self.verified_windows.len() * 8 + self.chunks() * 4;
+        let verification_bytes = self.verified_windows.len() * 8 + self.chunk_count() * 4;
         (size_of::<Self>()
             + text_bytes
             + attribute_bytes
@@ -247,14 +247,14 @@ pub(crate) struct ExtentOffsets {
 /// A size-limited cache of parsed extent headers. The key is the extent's [`Version`]: its file position and segment sequence number.
 #[derive(Debug)]
 pub(crate) struct DescriptionCache {
-    cache: Cache<Version, Arc<Description>, ByWeight>,
+    cache: Cache<Version, Arc<ExtentDescription>, DescriptionWeighter>,
 }
 
 #[derive(Debug, Clone)]
-struct ByWeight;
+struct DescriptionWeighter;
 
-impl Weighter<Version, Arc<Description>> for ByWeight {
-    fn weight(&self, _key: &Version, description: &Arc<Description>) -> u64 {
+impl Weighter<Version, Arc<ExtentDescription>> for DescriptionWeighter {
+    fn weight(&self, _key: &Version, description: &Arc<ExtentDescription>) -> u64 {
         description.weight()
     }
 }
@@ -262,25 +262,34 @@ impl Weighter<Version, Arc<Description>> for ByWeight {
 impl DescriptionCache {
     pub(crate) fn new(capacity_bytes: u64) -> Self {
         let estimated_items = usize::try_from(capacity_bytes / 400).unwrap_or(usize::MAX).max(16);
-        Self { cache: Cache::with_weighter(estimated_items, capacity_bytes.max(1), ByWeight) }
+        Self {
+            cache: Cache::with_weighter(
+                estimated_items,
+                capacity_bytes.max(1),
+                DescriptionWeighter,
+            ),
+        }
     }
 
-    pub(crate) fn find(&self, version: Version) -> Option<Arc<Description>> {
+    pub(crate) fn find(&self, version: Version) -> Option<Arc<ExtentDescription>> {
         self.cache.get(&version)
     }
 
     /// Like [`Self::find`], but does not count as a use, so that a full scan does not displace frequently used entries.
-    pub(crate) fn peek(&self, version: Version) -> Option<Arc<Description>> {
+    pub(crate) fn peek(&self, version: Version) -> Option<Arc<ExtentDescription>> {
         self.cache.peek(&version)
     }
 
-    pub(crate) fn insert(&self, description: Arc<Description>) {
+    pub(crate) fn insert(&self, description: Arc<ExtentDescription>) {
         self.cache.insert(description.version, description);
     }
 
     /// Caches `description` and returns it. If another reader inserted one first, returns that instead, so that both readers share
     /// verification results.
-    pub(crate) fn get_or_insert(&self, description: Arc<Description>) -> Arc<Description> {
+    pub(crate) fn get_or_insert(
+        &self,
+        description: Arc<ExtentDescription>,
+    ) -> Arc<ExtentDescription> {
         let version = description.version;
         let Ok(shared) =
             self.cache.get_or_insert_with(&version, || Ok::<_, Infallible>(description));

@@ -33,7 +33,7 @@ impl DroppedEntries {
 
     /// Whether `hash` may have been removed from the index by a reader and still be waiting for the journal. Always true once the queue has
     /// overflowed.
-    pub(crate) fn may_have(&self, hash: u64) -> bool {
+    pub(crate) fn may_contain(&self, hash: u64) -> bool {
         let state = self.0.lock();
         state.has_overflowed || state.hashes.contains(&hash)
     }

@@ -122,7 +122,7 @@ impl GhostTable {
     }
 
     /// Whether the table remembers an eviction of this key hash, however long ago.
-    pub(crate) fn has(&self, hash: u64) -> bool {
+    pub(crate) fn contains(&self, hash: u64) -> bool {
         let ghost = *self.state.lock().slot(hash);
         ghost != 0 && ghost >> TAG_SHIFT == hash >> TAG_SHIFT
     }

@@ -11,7 +11,7 @@ use crate::format::layout::FileLayout;
 use crate::format::location::MAX_FILE_BYTES;
 use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
-use crate::state::shared_set::SharedSet;
+use crate::state::shared_set::CowSet;
 
 /// Maximum number of stems (key prefixes) across all keeps (eviction exemptions). Each stem takes about 75 bytes of memory.
 const MAX_STEMS: u64 = 2_000_000;
@@ -53,14 +53,14 @@ pub(crate) struct KeepLimits {
 /// A snapshot of all keeps (eviction exemptions). Cloning is O(1), so a change is prepared on a clone while lookups continue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
-    by_expiry: SharedSet<(u64, Arc<KeepEntry>)>,
+    by_expiry: CowSet<(u64, Arc<KeepEntry>)>,
     /// The keeps (eviction exemptions) that have been written to disk, sorted by their unique names.
-    by_name: SharedSet<Arc<KeepEntry>>,
-    stem_bytes: SharedSet<StemValue>,
-    stem_expiries: SharedSet<StemValue>,
+    by_name: CowSet<Arc<KeepEntry>>,
+    stem_bytes: CowSet<StemValue>,
+    stem_expiries: CowSet<StemValue>,
     /// `(expiry time, on-disk slot)` of each keep (eviction exemption) that lists at least one key prefix. The last element tells when all
     /// protection ends.
-    protection_expiries: SharedSet<(u64, u32)>,
+    protection_expiries: CowSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
     /// Total bytes reserved by all keeps. A `u128` never needs to saturate, so the total stays exact when a keep is subtracted again.
@@ -125,11 +125,11 @@ impl ActiveKeeps {
         }
         let now_ms = now_ms();
         let table = self.table.read().clone();
-        if now_ms < table.first_end_ms() {
+        if now_ms < table.earliest_expiry_ms() {
             return Some(table);
         }
         let mut table = self.table.write();
-        if now_ms >= table.first_end_ms() {
+        if now_ms >= table.earliest_expiry_ms() {
             let mut new_table = KeepTable::clone(&table);
             while let Some((_, expired_keep)) =
                 new_table.by_expiry.first().filter(|entry| entry.0 <= now_ms).cloned()
@@ -239,10 +239,8 @@ impl KeepTable {
     pub(crate) fn from_entries(entries: &[&Arc<KeepEntry>], limits: &KeepLimits) -> Self {
         let stem_bytes = sorted_values(entries, |_, bytes| bytes);
         let mut table = Self {
-            stem_bytes: SharedSet::from_sorted(&stem_bytes),
-            stem_expiries: SharedSet::from_sorted(&sorted_values(entries, |entry, _| {
-                entry.until_ms
-            })),
+            stem_bytes: CowSet::from_sorted(&stem_bytes),
+            stem_expiries: CowSet::from_sorted(&sorted_values(entries, |entry, _| entry.until_ms)),
             ..Self::default()
         };
         for stem_sizes in stem_bytes.chunk_by(|entry, next| entry.hash == next.hash) {
@@ -327,12 +325,12 @@ impl KeepTable {
         Footprint { bytes: to_u64(self.claimed_bytes), entries: to_u64(self.claimed_entries) }
     }
 
-    pub(crate) fn first_end_ms(&self) -> u64 {
+    pub(crate) fn earliest_expiry_ms(&self) -> u64 {
         self.by_expiry.first().map_or(Keep::FOREVER, |(until_ms, _)| *until_ms)
     }
 
     /// The latest expiry time of any keep that protects keys, or 0 if there is no such keep.
-    pub(crate) fn last_end_ms(&self) -> u64 {
+    pub(crate) fn latest_expiry_ms(&self) -> u64 {
         self.protection_expiries.last_where(|_| true).map_or(0, |(until_ms, _)| *until_ms)
     }
 
@@ -401,7 +399,7 @@ fn sorted_values(
     values
 }
 
-fn max_value_for(values: &SharedSet<StemValue>, stem_hash: u64) -> Option<u64> {
+fn max_value_for(values: &CowSet<StemValue>, stem_hash: u64) -> Option<u64> {
     values
         .last_where(|entry| entry.hash <= stem_hash)
         .filter(|entry| entry.hash == stem_hash)

@@ -60,14 +60,14 @@ impl OrphanQueue {
     pub(crate) fn start_search(&self, mut search: OrphanSearch) {
         // Sort by descending file position, because the search takes records from the end. It then reads them in file order, which benefits
         // from read-ahead.
-        search.records.sort_unstable_by_key(|(_, location)| Reverse(location.unit()));
+        search.records.sort_unstable_by_key(|(_, location)| Reverse(location.offset_units()));
         self.is_searching.store(true, Ordering::Release);
         self.push(Orphan::Search(search));
     }
 
     /// Counts the running uploads whose body parts may already be in the index. Call it with `true` to add an upload, and with `false` once
     /// that upload is committed or aborted.
-    pub(crate) fn count_claim(&self, is_added: bool) {
+    pub(crate) fn count_indexed_upload(&self, is_added: bool) {
         if is_added {
             self.claim_count.fetch_add(1, Ordering::AcqRel);
         } else {

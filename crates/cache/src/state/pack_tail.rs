@@ -25,13 +25,13 @@ impl PackTail {
 
     /// Small objects are appended by rewriting one disk block. If the file offset `end` is in that block, returns the current write
     /// counter. Pass the counter to [`Self::is_written_since`] to detect later rewrites of the block.
-    pub(crate) fn mark(&self, end: u64) -> Option<NonZeroU64> {
+    pub(crate) fn write_counter_at(&self, end: u64) -> Option<NonZeroU64> {
         let write_counter = self.write_counter.load(Ordering::SeqCst);
         NonZeroU64::new(write_counter)
             .filter(|_| self.block_index.load(Ordering::SeqCst) == end / BLOCK_BYTES)
     }
 
-    /// Whether a write was in progress when [`Self::mark`] returned `mark`, or has started since.
+    /// Whether a write was in progress when [`Self::write_counter_at`] returned `mark`, or has started since.
     pub(crate) fn is_written_since(&self, mark: NonZeroU64) -> bool {
         mark.get() % 2 == 1 || self.write_counter.load(Ordering::SeqCst) != mark.get()
     }

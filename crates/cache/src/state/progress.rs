@@ -30,33 +30,33 @@ pub(crate) struct WrittenPart {
 struct State {
     /// The parts written to disk so far, each with the body offset at which it ends.
     parts: Vec<(WrittenPart, u64)>,
-    outcome: Option<Outcome>,
+    outcome: Option<BodyWriteOutcome>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum BodyWriteOutcome {
     /// The whole body is on the device.
-    Whole,
+    Complete,
     /// The writer was dropped before the body was complete.
-    Broken,
+    Aborted,
 }
 
 /// The result of looking up an offset in a body that is being written.
-enum Step {
+enum OffsetLookup {
     /// The part that contains the offset, and the start and end of the remaining bytes within that part.
     Part((WrittenPart, u64, u64)),
-    End(Outcome),
-    Later,
+    End(BodyWriteOutcome),
+    Pending,
 }
 
 impl State {
-    fn step_at(&self, offset: u64) -> Step {
+    fn look_up_offset(&self, offset: u64) -> OffsetLookup {
         let index = self.parts.partition_point(|(_, end)| *end <= offset);
         let start = index.checked_sub(1).map_or(0, |previous| self.parts[previous].1);
         match (self.parts.get(index), self.outcome) {
-            (Some((part, end)), _) => Step::Part((*part, offset - start, end - start)),
-            (None, Some(outcome)) => Step::End(outcome),
-            (None, None) => Step::Later,
+            (Some((part, end)), _) => OffsetLookup::Part((*part, offset - start, end - start)),
+            (None, Some(outcome)) => OffsetLookup::End(outcome),
+            (None, None) => OffsetLookup::Pending,
         }
     }
 }
@@ -71,7 +71,7 @@ impl WriteProgress {
     }
 
     pub(crate) fn finish(&self) {
-        self.end(Outcome::Whole);
+        self.end(BodyWriteOutcome::Complete);
     }
 
     /// Waits until body offset `offset` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in
@@ -82,12 +82,12 @@ impl WriteProgress {
     ) -> Result<Option<(WrittenPart, u64, u64)>, CacheError> {
         loop {
             let changed = self.state_changed.notified();
-            let step = self.state.lock().step_at(offset);
+            let step = self.state.lock().look_up_offset(offset);
             match step {
-                Step::Part(part) => return Ok(Some(part)),
-                Step::End(Outcome::Whole) => return Ok(None),
-                Step::End(Outcome::Broken) => return Err(CacheError::Closed),
-                Step::Later => {}
+                OffsetLookup::Part(part) => return Ok(Some(part)),
+                OffsetLookup::End(BodyWriteOutcome::Complete) => return Ok(None),
+                OffsetLookup::End(BodyWriteOutcome::Aborted) => return Err(CacheError::Closed),
+                OffsetLookup::Pending => {}
             }
             changed.await;
         }
@@ -97,7 +97,7 @@ impl WriteProgress {
         self.state.lock().parts.iter_mut().for_each(|(part, _)| change(part));
     }
 
-    fn end(&self, outcome: Outcome) {
+    fn end(&self, outcome: BodyWriteOutcome) {
         self.state.lock().outcome.get_or_insert(outcome);
         self.state_changed.notify_waiters();
     }
@@ -109,6 +109,6 @@ pub(crate) struct ProgressReporter(pub(crate) Arc<WriteProgress>);
 
 impl Drop for ProgressReporter {
     fn drop(&mut self) {
-        self.0.end(Outcome::Broken);
+        self.0.end(BodyWriteOutcome::Aborted);
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
-use crate::state::description::Description;
+use crate::state::description::ExtentDescription;
 use crate::state::overdue::{OverduePurges, PurgeTarget};
 
 /// Limit on the purge rules in force at a time.
@@ -30,11 +30,11 @@ pub(crate) struct PurgeRules {
     recheck_threshold: AtomicU64,
     change_count: AtomicU64,
     overdue: RwLock<OverduePurges>,
-    active: RwLock<Vec<Arc<LiveRule>>>,
+    active: RwLock<Vec<Arc<ActivePurgeRule>>>,
     /// Maximum total encoded size of the purge rules, so that they fit in a checkpoint.
     max_bytes: usize,
-    uploads: Mutex<Uploads>,
-    sweeper_state: Mutex<Wake>,
+    uploads: Mutex<RunningUploads>,
+    sweeper_state: Mutex<SweeperState>,
     sweeper_wakeup: Condvar,
     /// Notified when finished purge rules are removed, which makes room for new rules.
     slot_freed: tokio::sync::Notify,
@@ -42,7 +42,7 @@ pub(crate) struct PurgeRules {
 
 /// Uploads under way.
 #[derive(Debug, Default)]
-struct Uploads {
+struct RunningUploads {
     by_generation: BTreeMap<u64, usize>,
     by_key: HashMap<u64, KeyUploads>,
 }
@@ -57,14 +57,14 @@ struct KeyUploads {
 }
 
 #[derive(Debug, Default)]
-struct Wake {
+struct SweeperState {
     is_stopped: bool,
     has_work: bool,
 }
 
 /// A purge rule in force.
 #[derive(Debug)]
-pub(crate) struct LiveRule {
+pub(crate) struct ActivePurgeRule {
     pub(crate) rule: PurgeRule,
     pub(crate) tally: Arc<PurgeTally>,
     /// Whether all objects that match the rule are removed, and no running upload can add another. Set only by [`PurgeRules::mark_swept`].
@@ -82,7 +82,7 @@ pub(crate) struct PurgeTally {
     pub(crate) is_retry: bool,
 }
 
-impl LiveRule {
+impl ActivePurgeRule {
     fn new(rule: PurgeRule, tally: Arc<PurgeTally>) -> Arc<Self> {
         Arc::new(Self { rule, tally, is_swept: AtomicBool::new(false) })
     }
@@ -91,7 +91,7 @@ impl LiveRule {
 /// Records which purges had happened when an upload began, so that later purges also apply to the upload. Held until the upload is
 /// committed or aborted.
 #[derive(Debug)]
-pub(crate) struct UploadTicket {
+pub(crate) struct UploadPurgeGuard {
     rules: Arc<PurgeRules>,
     pub(crate) generation: u64,
     /// Whether the upload changes a stored object's tags. Such an upload fails if any purge rule is added while it runs. Otherwise the
@@ -102,7 +102,7 @@ pub(crate) struct UploadTicket {
     purges_at_start: u64,
 }
 
-impl UploadTicket {
+impl UploadPurgeGuard {
     /// Whether any prefix or tag purge was applied since the upload began, or a failed purge is waiting to be retried.
     pub(crate) fn overlaps_purge_rule(&self) -> bool {
         self.rules.generation() != self.generation || self.rules.has_overdue()
@@ -118,7 +118,7 @@ impl UploadTicket {
     }
 }
 
-impl Drop for UploadTicket {
+impl Drop for UploadPurgeGuard {
     fn drop(&mut self) {
         let mut uploads = self.rules.uploads.lock();
         if let Some(count) = uploads.by_generation.get_mut(&self.generation) {
@@ -147,18 +147,18 @@ impl PurgeRules {
             change_count: AtomicU64::new(0),
             overdue: RwLock::default(),
             active: RwLock::new(
-                rules.into_iter().map(|rule| LiveRule::new(rule, Arc::default())).collect(),
+                rules.into_iter().map(|rule| ActivePurgeRule::new(rule, Arc::default())).collect(),
             ),
             max_bytes,
             uploads: Mutex::default(),
-            sweeper_state: Mutex::new(Wake { is_stopped: false, has_work }),
+            sweeper_state: Mutex::new(SweeperState { is_stopped: false, has_work }),
             sweeper_wakeup: Condvar::new(),
             slot_freed: tokio::sync::Notify::new(),
         })
     }
 
     /// Returns a counter that increases whenever a purge rule is added or the list of failed purges changes.
-    pub(crate) fn changes(&self) -> u64 {
+    pub(crate) fn change_count(&self) -> u64 {
         self.change_count.load(Ordering::Acquire)
     }
 
@@ -168,13 +168,13 @@ impl PurgeRules {
 
     /// Registers a new upload of the key with this hash, so that later purges also apply to it. Dropping the returned ticket unregisters
     /// the upload.
-    pub(crate) fn begin_upload(self: &Arc<Self>, hash: u64) -> UploadTicket {
+    pub(crate) fn begin_upload(self: &Arc<Self>, hash: u64) -> UploadPurgeGuard {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();
         *uploads.by_generation.entry(generation).or_default() += 1;
         let key_uploads = uploads.by_key.entry(hash).or_default();
         key_uploads.running_count += 1;
-        UploadTicket {
+        UploadPurgeGuard {
             rules: self.clone(),
             generation,
             changes_tags: false,
@@ -191,7 +191,7 @@ impl PurgeRules {
     }
 
     /// Returns the generation (purge counter) at which the oldest running upload began, or `u64::MAX` if no upload is running.
-    fn oldest_upload(&self) -> u64 {
+    fn oldest_upload_generation(&self) -> u64 {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
 
@@ -206,12 +206,12 @@ impl PurgeRules {
     /// removal could complete between the two steps. The reader would then find the object in the index, see no pending removal, and serve
     /// a removed object.
     #[inline]
-    pub(crate) fn is_purged(&self, description: &Description) -> bool {
+    pub(crate) fn is_purged(&self, description: &ExtentDescription) -> bool {
         description.checked_generation() < self.recheck_threshold.load(Ordering::Acquire)
             && self.matches_any_purge(description)
     }
 
-    fn matches_any_purge(&self, description: &Description) -> bool {
+    fn matches_any_purge(&self, description: &ExtentDescription) -> bool {
         if self.has_overdue() {
             let overdue = self.overdue.read();
             let meta = &description.meta;
@@ -252,7 +252,7 @@ impl PurgeRules {
         }
     }
 
-    pub(crate) fn count_overdue(&self) -> usize {
+    pub(crate) fn overdue_count(&self) -> usize {
         self.overdue.read().len()
     }
 
@@ -282,8 +282,11 @@ impl PurgeRules {
         self.change_count.fetch_add(1, Ordering::Release);
     }
 
-    pub(crate) fn covering_rule(&self, description: &Description) -> Option<Arc<LiveRule>> {
-        let covers = |active: &&Arc<LiveRule>| {
+    pub(crate) fn covering_rule(
+        &self,
+        description: &ExtentDescription,
+    ) -> Option<Arc<ActivePurgeRule>> {
+        let covers = |active: &&Arc<ActivePurgeRule>| {
             active.rule.covers(
                 description.generation,
                 &description.meta.key,
@@ -313,7 +316,7 @@ impl PurgeRules {
     /// Activates a purge rule that is already on disk, and wakes the thread that removes the matching objects.
     pub(crate) fn apply(&self, rule: PurgeRule, tally: Arc<PurgeTally>) {
         let generation = rule.generation;
-        self.active.write().push(LiveRule::new(rule, tally));
+        self.active.write().push(ActivePurgeRule::new(rule, tally));
         // Publish the generation after the rule, so that a reader that sees the new generation also sees the rule.
         self.change_overdue(|_| self.generation.store(generation, Ordering::Release));
         self.sweeper_state.lock().has_work = true;
@@ -360,23 +363,23 @@ impl PurgeRules {
 
     /// Returns the unfinished purge rules that one full scan of the cache can finish. These are the rules that are older than all running
     /// uploads. A newer rule must wait, because a running upload could still add a matching object after the scan.
-    pub(crate) fn sweepable_rules(&self) -> Vec<Arc<LiveRule>> {
+    pub(crate) fn sweepable_rules(&self) -> Vec<Arc<ActivePurgeRule>> {
         // Read the rules before the uploads. Any upload that this misses began after all of these rules, so they do not apply to it.
         let mut rules = self.unswept_rules();
-        let oldest_upload = self.oldest_upload();
+        let oldest_upload = self.oldest_upload_generation();
         rules.retain(|live_rule| live_rule.rule.generation <= oldest_upload);
         rules
     }
 
     /// Marks the purge rules as finished. The caller must have obtained them from [`Self::sweepable_rules`], and then removed all matching
     /// objects in a full scan.
-    pub(crate) fn mark_swept(rules: &[Arc<LiveRule>]) {
+    pub(crate) fn mark_swept(rules: &[Arc<ActivePurgeRule>]) {
         for live_rule in rules {
             live_rule.is_swept.store(true, Ordering::Release);
         }
     }
 
-    pub(crate) fn unswept_rules(&self) -> Vec<Arc<LiveRule>> {
+    pub(crate) fn unswept_rules(&self) -> Vec<Arc<ActivePurgeRule>> {
         let active = self.active.read();
         active.iter().filter(|active| !active.is_swept.load(Ordering::Acquire)).cloned().collect()
     }

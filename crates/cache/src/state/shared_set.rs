@@ -7,23 +7,23 @@ const MAX_ITEMS: usize = 64;
 
 /// A sorted set with O(1) clones and O(log n) changes.
 #[derive(Debug, Clone)]
-pub(crate) struct SharedSet<T>(Arc<Node<T>>);
+pub(crate) struct CowSet<T>(Arc<Node<T>>);
 
 #[derive(Debug, Clone)]
 struct Node<T> {
     /// In a leaf, the sorted items. In an inner node, the first item of each child. Only the root may be empty.
     items: Vec<T>,
     /// The subtrees of a branch. Empty in a leaf.
-    children: Vec<SharedSet<T>>,
+    children: Vec<CowSet<T>>,
 }
 
-impl<T> Default for SharedSet<T> {
+impl<T> Default for CowSet<T> {
     fn default() -> Self {
         Self(Arc::new(Node { items: Vec::new(), children: Vec::new() }))
     }
 }
 
-impl<T: Ord + Clone> SharedSet<T> {
+impl<T: Ord + Clone> CowSet<T> {
     /// Builds a set from sorted, distinct items. Much faster than inserting them one by one.
     pub(crate) fn from_sorted(items: &[T]) -> Self {
         let leaf =
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    fn unshared(set: &SharedSet<u32>, other: &SharedSet<u32>) -> Vec<u32> {
+    fn unshared(set: &CowSet<u32>, other: &CowSet<u32>) -> Vec<u32> {
         let mut items = Vec::new();
         set.for_each_unshared(other, &mut |item| items.push(*item));
         items
@@ -153,21 +153,21 @@ mod tests {
     fn a_set_from_sorted_items_finds_and_changes_as_any_other() {
         for count in [0, 1, 64, 65, 5000] {
             let even: Vec<u32> = (0..count).map(|item| 2 * item).collect();
-            let mut set = SharedSet::from_sorted(&even);
+            let mut set = CowSet::from_sorted(&even);
             for item in &even {
                 assert_eq!(set.last_where(|other| *other <= item + 1), Some(item));
                 set.insert(item + 1);
                 set.remove(item);
             }
             let odd = even.iter().map(|item| item + 1);
-            assert!(unshared(&set, &SharedSet::default()).into_iter().eq(odd));
+            assert!(unshared(&set, &CowSet::default()).into_iter().eq(odd));
         }
     }
 
     #[test]
     fn a_change_copies_one_leaf_and_leaves_clones_as_they_are() {
         const COUNT: u32 = 6007;
-        let mut set = SharedSet::default();
+        let mut set = CowSet::default();
         let mut model = BTreeSet::new();
         // Each stride toggles every item, so the set fills and empties twice.
         for stride in [2311, 1, COUNT - 1, 977] {
@@ -190,7 +190,7 @@ mod tests {
                     model.range(..=item).next_back()
                 );
             }
-            assert!(unshared(&snapshot, &SharedSet::default()).iter().eq(&expected));
+            assert!(unshared(&snapshot, &CowSet::default()).iter().eq(&expected));
         }
     }
 }

@@ -1,18 +1,18 @@
-//! [`TickCount`] counts events within one timer tick (1 to 10 ms).
+//! [`PerTickCounter`] counts events within one timer tick (1 to 10 ms).
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sys::residency::tick_ms;
 
-/// The value at which a `TickCount` saturates. It is also the count's bit mask: the lowest byte of the `u64` holds the count, and the
+/// The value at which a `PerTickCounter` saturates. It is also the count's bit mask: the lowest byte of the `u64` holds the count, and the
 /// higher bytes hold the timer tick.
 const MAX_COUNT: u64 = 0xff;
 
 /// An approximate event counter that resets on every timer tick (1 to 10 ms). Concurrent increments may be lost. On systems without a tick
 /// clock, the count never exceeds 1.
 #[derive(Debug, Default)]
-pub(crate) struct TickCount(AtomicU64);
+pub(crate) struct PerTickCounter(AtomicU64);
 
-impl TickCount {
+impl PerTickCounter {
     /// Counts an event, and returns the new count.
     pub(crate) fn add(&self) -> u64 {
         self.add_at(tick_ms())
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_count_saturates_and_ends_with_its_tick() {
-        let count = TickCount::default();
+        let count = PerTickCounter::default();
         assert!((1..1000).all(|events| count.add_at(8) == events.min(MAX_COUNT)));
         assert_eq!((count.count_at(8), count.count_at(9), count.add_at(12)), (MAX_COUNT, 0, 1));
         count.add_at(0);

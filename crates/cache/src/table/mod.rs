@@ -190,18 +190,18 @@ impl IndexTable {
     }
 
     /// The number of client-visible objects, which excludes internal entries.
-    pub(crate) fn client_objects(&self) -> u64 {
+    pub(crate) fn client_object_count(&self) -> u64 {
         self.client_objects.load(Ordering::Relaxed)
     }
 
     /// A counter that rises after each insertion and removal.
-    pub(crate) fn changes(&self) -> u64 {
+    pub(crate) fn change_count(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
     /// The bytes of memory in use, which grow with the entries.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.shape().buckets() * BUCKET_BYTES + size_of::<Self>() as u64
+        self.shape().bucket_count() * BUCKET_BYTES + size_of::<Self>() as u64
     }
 
     /// Returns the number of shards: the hash ranges into which the table is divided, so that it can be copied one piece at a time.
@@ -209,7 +209,7 @@ impl IndexTable {
         clippy::unused_self,
         reason = "callers must not rely on all tables having the same number"
     )]
-    pub(crate) fn shards(&self) -> u32 {
+    pub(crate) fn shard_count(&self) -> u32 {
         SHARDS
     }
 
@@ -222,20 +222,21 @@ impl IndexTable {
     /// Appends a consistent snapshot of the entries in `shard` to `output`, in no particular order.
     pub(crate) fn copy_shard(&self, shard: u32, output: &mut Vec<(u64, Location)>) {
         let _guard = self.writing.lock();
-        for section in self.shape().parts_of(shard) {
+        for section in self.shape().sections_of(shard) {
             for bucket in section.buckets() {
                 let entries = slots_of(bucket).filter_map(|slot| self.read(slot));
-                output.extend(entries.filter(|(hash, _)| section.holds(*hash, bucket)));
+                output.extend(entries.filter(|(hash, _)| section.owns_entry(*hash, bucket)));
             }
         }
     }
 
     fn update_use_count(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
         let Some((slot, current)) = self.locate(hash) else { return };
-        if let Some(use_count) = change(current.freq()).filter(|_| current.is_same_extent(location))
+        if let Some(use_count) =
+            change(current.use_count()).filter(|_| current.is_same_extent(location))
         {
             // Do not retry if a concurrent change or move wins the race, because losing one use-counter update does little harm.
-            let new_word = current.with_freq(use_count).get();
+            let new_word = current.with_use_count(use_count).get();
             let _result = self.location(slot).compare_exchange(
                 current.get(),
                 new_word,
@@ -256,8 +257,9 @@ impl IndexTable {
             counter.store(count + u64::from(new) - u64::from(old), Ordering::Relaxed);
         };
         adjust(&self.len, old.is_some(), new.is_some());
-        let is_client =
-            |location: Option<Location>| location.is_some_and(|location| !location.is_internal());
+        let is_client = |location: Option<Location>| {
+            location.is_some_and(|location| !location.is_part_or_internal())
+        };
         adjust(&self.client_objects, is_client(old), is_client(new));
         self.changes.fetch_add(1, Ordering::Release);
     }

@@ -1,6 +1,6 @@
 //! Frees slots in the index's cuckoo hash table, by moving entries to their alternative buckets or growing the table. Runs under the write
 //! lock.
-use super::search::{ReachedBucket, SlotSearch};
+use super::search::{SlotSearch, VisitedBucket};
 use super::shape::{GrowthStep, TableShape};
 use super::{IndexTable, SLOTS_PER_BUCKET, Slot, slots_of};
 use crate::format::location::Location;
@@ -21,9 +21,9 @@ impl IndexTable {
         let _guard = self.writing.lock();
         let mut shape = self.shape();
         let (numerator, denominator) = GROW_LOAD_FACTOR;
-        while shape.buckets() * SLOTS_PER_BUCKET as u64 * numerator
+        while shape.bucket_count() * SLOTS_PER_BUCKET as u64 * numerator
             < entries.saturating_mul(denominator)
-            && shape.larger().buckets() <= self.max_buckets
+            && shape.larger().bucket_count() <= self.max_buckets
         {
             shape = shape.larger();
         }
@@ -49,7 +49,7 @@ impl IndexTable {
     /// Advances the incremental resize if one is running or due. Returns `false` if the table is full.
     fn grow_incrementally(&self, search: &mut SlotSearch) -> bool {
         let shape = self.shape();
-        let slot_count = shape.buckets() * SLOTS_PER_BUCKET as u64;
+        let slot_count = shape.bucket_count() * SLOTS_PER_BUCKET as u64;
         let reaches_load = |(numerator, denominator): (u64, u64)| {
             self.len() * denominator >= slot_count * numerator
         };
@@ -70,7 +70,9 @@ impl IndexTable {
     pub(super) fn grow(&self, steps: usize, search: &mut SlotSearch) -> bool {
         for _ in 0..steps {
             let step = self.shape().next_step();
-            if step.next_shape.buckets() > self.max_buckets || !self.migrate_bucket(step, search) {
+            if step.next_shape.bucket_count() > self.max_buckets
+                || !self.migrate_bucket(step, search)
+            {
                 return false;
             }
             if !step.next_shape.is_growing() {
@@ -86,16 +88,16 @@ impl IndexTable {
     /// hash order, as they are when a checkpoint is loaded.
     fn rebuild(&self, search: &mut SlotSearch) -> bool {
         let old_shape = self.shape();
-        if old_shape.larger().buckets() > self.max_buckets {
+        if old_shape.larger().bucket_count() > self.max_buckets {
             return false;
         }
-        let slots = (0..old_shape.buckets()).flat_map(slots_of);
+        let slots = (0..old_shape.bucket_count()).flat_map(slots_of);
         let entries: Vec<(Slot, (u64, Location))> =
             slots.filter_map(|slot| Some((slot, self.read(slot)?))).collect();
         let larger_shapes =
             std::iter::successors(Some(old_shape.larger()), |shape| Some(shape.larger()));
         let mut larger_shapes =
-            larger_shapes.take_while(|shape| shape.buckets() <= self.max_buckets);
+            larger_shapes.take_while(|shape| shape.bucket_count() <= self.max_buckets);
         self.block_readers();
         let is_rebuilt = larger_shapes.any(|shape| {
             self.clear(shape);
@@ -117,7 +119,7 @@ impl IndexTable {
 
     /// Empties the table and switches it to `shape`, which must be at least the current size.
     fn clear(&self, shape: TableShape) {
-        for slot in (0..shape.buckets()).flat_map(slots_of) {
+        for slot in (0..shape.bucket_count()).flat_map(slots_of) {
             self.location(slot).store(0, Ordering::Release);
         }
         self.shape.store(shape.to_word(), Ordering::Release);
@@ -162,9 +164,9 @@ impl IndexTable {
         let shape = self.shape();
         let visited = &mut search.0;
         visited.clear();
-        visited.extend(buckets.map(|bucket| ReachedBucket { bucket, parent: None }));
+        visited.extend(buckets.map(|bucket| VisitedBucket { bucket, parent: None }));
         let mut index = 0;
-        while let Some(ReachedBucket { bucket, .. }) = visited.get(index).copied() {
+        while let Some(VisitedBucket { bucket, .. }) = visited.get(index).copied() {
             if let Some(free_slot) = slots_of(bucket).find(|slot| self.read(*slot).is_none()) {
                 return Some(self.shift_along_path(visited, index, free_slot));
             }
@@ -180,7 +182,7 @@ impl IndexTable {
                 if visited.len() < MAX_BUCKETS_SEARCHED
                     && visited.iter().all(|visited| visited.bucket != other_bucket)
                 {
-                    visited.push(ReachedBucket {
+                    visited.push(VisitedBucket {
                         bucket: other_bucket,
                         parent: Some((index, source_slot.slot)),
                     });
@@ -193,7 +195,7 @@ impl IndexTable {
 
     /// Shifts each entry on a cuckoo displacement path to its alternative bucket. The path ends at `visited[end]`, which has the empty slot
     /// `free_slot`. Returns the slot that becomes free at the start of the path.
-    fn shift_along_path(&self, visited: &[ReachedBucket], end: usize, mut free_slot: Slot) -> Slot {
+    fn shift_along_path(&self, visited: &[VisitedBucket], end: usize, mut free_slot: Slot) -> Slot {
         let mut index = end;
         while let Some((parent_index, slot)) = visited[index].parent {
             let source_slot = Slot { bucket: visited[parent_index].bucket, slot };

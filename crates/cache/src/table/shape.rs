@@ -78,7 +78,7 @@ impl TableShape {
     }
 
     /// The number of buckets. During a resize, this is the new, larger number.
-    pub(super) fn buckets(self) -> u64 {
+    pub(super) fn bucket_count(self) -> u64 {
         if self.is_growing() { next_bucket_count(self.buckets) } else { self.buckets }
     }
 
@@ -112,10 +112,10 @@ impl TableShape {
 
     /// Returns the five sections of the table that can hold entries of `shard`: one for their first candidate buckets, and four for their
     /// second (see [`ALT_BUCKET_DISTANCES`]).
-    pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
+    pub(super) fn sections_of(self, shard: u32) -> impl Iterator<Item = ShardSection> {
         std::iter::once(0).chain(ALT_BUCKET_DISTANCES).map(move |distance| {
             let section = (u64::from(shard) + distance) % u64::from(SHARDS);
-            LinePart { shape: self, shard, section }
+            ShardSection { shape: self, shard, section }
         })
     }
 
@@ -131,13 +131,13 @@ impl TableShape {
 
 /// One of the table sections that must be scanned to list the entries of a shard (a range of hashes).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LinePart {
+pub(super) struct ShardSection {
     shape: TableShape,
     shard: u32,
     section: u64,
 }
 
-impl LinePart {
+impl ShardSection {
     pub(super) fn buckets(self) -> RangeInclusive<u64> {
         let [start, end] =
             [self.section, self.section + 1].map(|section| section << SHARD_OFFSET_BITS);
@@ -147,7 +147,7 @@ impl LinePart {
     /// Whether the scan of this table section should list the entry `hash`, which was found in `bucket`. The entry must belong to the shard
     /// being listed. One of the hash's two positions must also lie in this section and map to `bucket`. Without that check, two adjacent
     /// sections that share a bucket would both list the entry.
-    pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
+    pub(super) fn owns_entry(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
                 position >> SHARD_OFFSET_BITS == self.section

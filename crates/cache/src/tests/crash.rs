@@ -45,16 +45,16 @@ pub(super) fn check(
     for key in keys {
         let Some(location) = recovered.index.find(hash_key(&secret, key)) else { continue };
         let seq = recovered.space_map.segment_of_mut(location).expect("an entry's segment").seq;
-        let Some(bytes) = header_at(image, location.unit() * UNIT_BYTES) else { continue };
+        let Some(bytes) = header_at(image, location.offset_units() * UNIT_BYTES) else { continue };
         let Ok(header) = ExtentHeader::parse(&bytes) else { continue };
         let mut rules = recovered.purges.rules.iter();
         let is_hidden = header.seq() != seq
             || header.key() != key
             || header.expires_ms().is_some_and(|end| end <= now_ms)
-                && !header.annex().outlives_expiry
+                && !header.extras().outlives_expiry
             || rules.any(|rule| rule.covers(header.generation(), key, header.tags()));
         if !is_hidden {
-            model.judge(key, &header.annex().attributes);
+            model.judge(key, &header.extras().attributes);
         }
     }
 }
@@ -66,7 +66,7 @@ fn whole_header(
     hash: u64,
 ) -> Option<(u64, Vec<u8>)> {
     let location = recovered.index.find(hash)?;
-    let offset = location.unit() * UNIT_BYTES;
+    let offset = location.offset_units() * UNIT_BYTES;
     let seq = recovered.space_map.segment_of_mut(location)?.seq;
     let bytes = header_at(image, offset)?;
     let is_meant = ExtentHeader::parse(&bytes)

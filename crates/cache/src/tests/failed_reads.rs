@@ -99,7 +99,8 @@ impl Fixture {
         let opened = open_on(builder.pin_wait(Duration::from_millis(200)), device.clone());
         let cache = opened.and_then(RawDiskCache::start).expect("opens");
         let catalog = &cache.engine().catalog;
-        let header = catalog.index.find(catalog.hash(KEY)).expect("an entry").unit() * UNIT_BYTES;
+        let header =
+            catalog.index.find(catalog.hash(KEY)).expect("an entry").offset_units() * UNIT_BYTES;
         Self { cache, device, body, offsets: [header, in_body], _folder: folder }
     }
 
@@ -127,7 +128,7 @@ async fn one_failure_costs_nothing_and_a_bad_sector_costs_its_object() {
             let offset = fixture.offsets[place];
             fixture.fail(offset..offset + 1, times);
             assert_eq!(fixture.is_served().await, times == 1, "{len} bytes, place {place}");
-            assert_eq!(fixture.cache.longest_body(KEY).is_some(), times == 1);
+            assert_eq!(fixture.cache.body_len_upper_bound(KEY).is_some(), times == 1);
         }
     }
 }
@@ -136,9 +137,12 @@ async fn one_failure_costs_nothing_and_a_bad_sector_costs_its_object() {
 async fn a_lookup_on_a_failing_disk_is_a_miss_only_if_the_key_is_not_kept() {
     let fixture = Fixture::new(LENGTHS[0]).await;
     fixture.fail(WHOLE_DISK, ALWAYS);
-    assert!(matches!(fixture.cache.find_expired(KEY, false).await, Err(CacheError::Io { .. })));
+    assert!(matches!(
+        fixture.cache.find_including_expired(KEY, false).await,
+        Err(CacheError::Io { .. })
+    ));
     assert!(matches!(fixture.cache.try_inspect(KEY), Err(CacheError::Io { .. })));
-    assert!(matches!(fixture.cache.find_expired("other", false).await, Ok(None)));
+    assert!(matches!(fixture.cache.find_including_expired("other", false).await, Ok(None)));
     fixture.assert_served_after_recovery().await;
 }
 
@@ -146,7 +150,8 @@ async fn a_lookup_on_a_failing_disk_is_a_miss_only_if_the_key_is_not_kept() {
 async fn a_reader_on_a_failing_disk_drops_no_kept_body() {
     for len in LENGTHS {
         let fixture = Fixture::new(len).await;
-        let object = fixture.cache.find_expired(KEY, false).await.expect("read").expect("stored");
+        let object =
+            fixture.cache.find_including_expired(KEY, false).await.expect("read").expect("stored");
         fixture.fail(WHOLE_DISK, ALWAYS);
         assert!(!fixture.is_served().await);
         assert!(object.prepare(0..object.len()).await.is_err());
@@ -190,7 +195,8 @@ async fn the_search_after_a_crash_spares_the_parts_of_a_record_that_it_cannot_re
     let fixture = Fixture::new(LENGTHS[1]).await;
     let catalog = &fixture.cache.engine().catalog;
     let mut entries = Vec::new();
-    (0..catalog.index.shards()).for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
+    (0..catalog.index.shard_count())
+        .for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
     let with_role = |role| entries.iter().filter(|(_, at)| at.role() == role).copied().collect();
     fixture.fail(WHOLE_DISK, ALWAYS);
     catalog.orphans.start_search(OrphanSearch {
@@ -208,7 +214,8 @@ async fn the_search_after_a_crash_spares_the_parts_of_a_record_that_it_cannot_re
 #[tokio::test]
 async fn a_bad_sector_is_reported_with_the_error_of_the_system() {
     let fixture = Fixture::new(LENGTHS[0]).await;
-    let object = fixture.cache.find_expired(KEY, false).await.expect("read").expect("stored");
+    let object =
+        fixture.cache.find_including_expired(KEY, false).await.expect("read").expect("stored");
     let offset = fixture.offsets[1];
     fixture.fail(offset..offset + 1, ALWAYS);
     let outcome = object.prepare(0..object.len()).await;

@@ -45,13 +45,14 @@ impl World {
     pub(super) fn flip_data(&mut self, key: &str, random: &mut Random) {
         let catalog = &self.cache().engine().catalog;
         let mut entries = Vec::new();
-        (0..catalog.index.shards()).for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
-        entries.sort_unstable_by_key(|(_, location)| location.unit());
+        (0..catalog.index.shard_count())
+            .for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
+        entries.sort_unstable_by_key(|(_, location)| location.offset_units());
         let any = entries.get(below(random, entries.len().max(1))).map(|(_, location)| *location);
         let key_location = catalog.index.find(catalog.hash(key)).filter(|_| random.one_in(2));
         let Some(location) = key_location.or(any) else { return };
         let offset =
-            location.unit() * UNIT_BYTES + random.below(location.size_units() * UNIT_BYTES);
+            location.offset_units() * UNIT_BYTES + random.below(location.size_units() * UNIT_BYTES);
         self.flip(offset.min(self.layout.size - 1), random);
     }
 

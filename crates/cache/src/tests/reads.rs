@@ -35,7 +35,7 @@ impl World {
     ) -> bool {
         self.note(format!("read {from}..{to} of version {}", version.id));
         let read = self.drive(async {
-            if !object.is_framed() || from.is_multiple_of(2) == to.is_multiple_of(2) {
+            if !object.uses_frame_cache() || from.is_multiple_of(2) == to.is_multiple_of(2) {
                 return object.read(from as u64..to as u64, Reason::SmallRead).await.map(Vec::from);
             }
             let mut bytes = Vec::new();

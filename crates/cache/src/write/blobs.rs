@@ -5,16 +5,16 @@ use std::sync::Arc;
 use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::extent::{self, ExtentHeader, HeaderAnnex};
+use crate::format::extent::{self, ExtentHeader, HeaderExtras};
 use crate::format::hash::hash_key;
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::ObjectMeta;
 use crate::read::Object;
-use crate::segment::reserve::HeldSpace;
+use crate::segment::reserve::PinnedReservation;
 use crate::segment::space::SegmentClass;
 use crate::state::claim::NewPart;
-use crate::write::side::WriteSide;
+use crate::write::side::WriteContext;
 
 /// Builds the key for the internal blob `number`. The key cannot collide with others, because client keys never start with NUL, and body
 /// part keys are longer.
@@ -27,7 +27,7 @@ pub(crate) fn blob_hash(secret: &[u8; 16], number: u64) -> u64 {
     hash_key(secret, &blob_key(number))
 }
 
-impl WriteSide {
+impl WriteContext {
     /// Stores or replaces a blob of at most 1 MiB. Blocks until the blob is durable.
     pub(crate) fn write_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
@@ -47,7 +47,7 @@ impl WriteSide {
         })
     }
 
-    fn reserve_for_blob(&self, len: u64) -> Result<HeldSpace, CacheError> {
+    fn reserve_for_blob(&self, len: u64) -> Result<PinnedReservation, CacheError> {
         self.reserve_blocking(self.pin_wait, SegmentClass::LargeMain, len, self.disk.align)
     }
 
@@ -55,7 +55,7 @@ impl WriteSide {
         &self,
         number: u64,
         bytes: &[u8],
-        reserve: impl FnOnce(u64) -> Result<HeldSpace, CacheError>,
+        reserve: impl FnOnce(u64) -> Result<PinnedReservation, CacheError>,
     ) -> io::Result<()> {
         let now_ms = self.catalog.clock.now_ms();
         let meta = ObjectMeta {
@@ -69,9 +69,9 @@ impl WriteSide {
             digest: None,
         };
         let hash = self.catalog.hash(&meta.key);
-        let annex = HeaderAnnex::default();
+        let annex = HeaderExtras::default();
         let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
-        let shape = header.large_shape();
+        let shape = header.large_layout();
         let space = reserve(shape.extent_len).map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
         let mut buffer = self.disk.aligned_buffer(len)?;
@@ -87,7 +87,7 @@ impl WriteSide {
         let location =
             Location::new(space.reservation.offset / UNIT_BYTES, space.reservation.seq, units);
         let location = location.with_role(ExtentRole::Internal);
-        let change = IndexChange::Parts(vec![NewPart { hash, location, units }]);
+        let change = IndexChange::InsertParts(vec![NewPart { hash, location, units }]);
         self.committer.commit_blocking(change, Some(space)).map_err(io::Error::other)?;
         self.disk.flush().map(drop)
     }
@@ -114,7 +114,7 @@ impl WriteSide {
     pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
         let hash = self.catalog.hash(&blob_key(number));
         let exists = self.catalog.index.find(hash).is_some();
-        let change = IndexChange::DropParts(vec![hash]);
+        let change = IndexChange::RemoveParts(vec![hash]);
         self.committer.commit_blocking(change, None).map_err(io::Error::other)?;
         Ok(exists)
     }
@@ -177,7 +177,7 @@ mod tests {
         let cache = builder.pin_wait(Duration::ZERO).open().await.expect("opens");
         let segments = &cache.engine().catalog.segments;
         let reserve = || segments.try_reserve(SegmentClass::LargeMain, BLOCK as u64, BLOCK as u64);
-        let _all_space: Vec<HeldSpace> = std::iter::from_fn(reserve).collect();
+        let _all_space: Vec<PinnedReservation> = std::iter::from_fn(reserve).collect();
         cache.store("body", vec![1; CHUNK_BYTES].into()).await.expect_err("no room");
 
         let name = "ledger".to_owned();
@@ -199,7 +199,8 @@ mod tests {
             engine.writes.write_blob(ONE, &vec![1; 4 * CHUNK_BYTES]).expect("written");
             let location =
                 engine.catalog.index.find(engine.catalog.hash(&blob_key(ONE))).expect("written");
-            let in_last_chunk = location.unit() * UNIT_BYTES + (BLOCK + 4 * CHUNK_BYTES - 1) as u64;
+            let in_last_chunk =
+                location.offset_units() * UNIT_BYTES + (BLOCK + 4 * CHUNK_BYTES - 1) as u64;
             let mut file = std::fs::File::options().write(true).open(&path).expect("a file");
             file.seek(io::SeekFrom::Start(in_last_chunk)).expect("a place");
             file.write_all(&[2]).and_then(|()| file.sync_data()).expect("damaged");
@@ -219,7 +220,7 @@ mod tests {
         tokio::task::block_in_place(|| engine.writes.write_blob(ONE, &[1; 10]).expect("written"));
         let hash = engine.catalog.hash(&blob_key(ONE));
         let now = engine.catalog.index.find(hash).expect("written");
-        let gone = Location::new(now.unit(), now.seq_bits() + 1, now.size_units());
+        let gone = Location::new(now.offset_units(), now.seq_bits() + 1, now.size_units());
         assert!(engine.catalog.index.insert(hash, gone.with_role(ExtentRole::Internal)).is_ok());
         let read = tokio::task::block_in_place(|| engine.writes.read_blob(ONE, 0, &mut [0]));
         assert_eq!(read.expect_err("gone").kind(), io::ErrorKind::NotFound);

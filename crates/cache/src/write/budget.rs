@@ -25,7 +25,7 @@ pub(crate) struct UploadBudget {
     /// Total number of body bytes that the cache can hold.
     capacity: u64,
     /// The uploads in progress, ordered by when they wrote their first part.
-    uploads: Mutex<BTreeMap<u64, Arc<Body>>>,
+    uploads: Mutex<BTreeMap<u64, Arc<UploadUsage>>>,
 }
 
 /// One upload's registration in the [`UploadBudget`], released on drop.
@@ -35,11 +35,11 @@ pub(crate) struct BudgetShare {
     sequence: u64,
     /// Bytes of the capacity that are reserved by keeps (eviction exemptions), and unavailable to this upload.
     kept_bytes: u64,
-    upload: Arc<Body>,
+    upload: Arc<UploadUsage>,
 }
 
 #[derive(Debug, Default)]
-struct Body {
+struct UploadUsage {
     /// The announced length of the body in bytes, or 0 if it is unknown.
     announced_len: u64,
     /// The number of body bytes written so far. Only modified while the budget's lock is held.
@@ -59,7 +59,7 @@ impl UploadBudget {
 
     /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept_bytes` is the number of bytes reserved for
     /// eviction-exempt objects.
-    pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept_bytes: u64) -> bool {
+    pub(crate) fn has_capacity_for(&self, len: u64, now_ms: u64, kept_bytes: u64) -> bool {
         let uploads = self.uploads.lock();
         self.fits(
             len,
@@ -78,8 +78,11 @@ impl UploadBudget {
         kept_bytes: u64,
     ) -> BudgetShare {
         let announced_len = announced_len.unwrap_or(0);
-        let upload =
-            Arc::new(Body { announced_len, last_active_ms: now_ms.into(), ..Body::default() });
+        let upload = Arc::new(UploadUsage {
+            announced_len,
+            last_active_ms: now_ms.into(),
+            ..UploadUsage::default()
+        });
         let mut uploads = self.uploads.lock();
         let sequence = uploads.last_key_value().map_or(0, |(last, _)| last + 1);
         uploads.insert(sequence, upload.clone());
@@ -110,7 +113,7 @@ impl UploadBudget {
 
 impl BudgetShare {
     /// Records that the upload received data at `now_ms`, so that it does not count as stalled.
-    pub(crate) fn note_active(&self, now_ms: u64) {
+    pub(crate) fn record_activity(&self, now_ms: u64) {
         self.upload.last_active_ms.store(now_ms, Ordering::Relaxed);
     }
 
@@ -149,7 +152,7 @@ impl Drop for BudgetShare {
     }
 }
 
-impl Body {
+impl UploadUsage {
     fn written(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
     }
@@ -196,12 +199,12 @@ mod tests {
         let budget = UploadBudget::with_capacity(1000);
         let long = [(); 3].map(|()| budget.register(Some(250), 0, 0));
         assert!(long.iter().all(|share| share.grow(2, 0)));
-        assert!(budget.has_room(180, 0, 0) && !budget.has_room(250, 0, 0));
-        assert!(budget.has_room(700, STALL_TIMEOUT_MS, 0));
+        assert!(budget.has_capacity_for(180, 0, 0) && !budget.has_capacity_for(250, 0, 0));
+        assert!(budget.has_capacity_for(700, STALL_TIMEOUT_MS, 0));
         let late = budget.register(Some(250), STALL_TIMEOUT_MS, 0);
         assert!(late.grow(1, STALL_TIMEOUT_MS));
         for share in &long {
-            share.note_active(STALL_TIMEOUT_MS);
+            share.record_activity(STALL_TIMEOUT_MS);
         }
         assert!(!late.grow(1, STALL_TIMEOUT_MS), "the earlier ones go on");
         assert!(long.iter().all(|share| share.grow(248, STALL_TIMEOUT_MS)));

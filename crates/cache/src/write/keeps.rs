@@ -8,14 +8,14 @@ use std::{io, panic, thread};
 
 use crate::durable::change::IndexChange;
 use crate::error::CacheError;
-use crate::format::keep::{self, Keep, MAX_RECORD_BYTES, START_BYTES};
+use crate::format::keep::{self, Keep, MAX_RECORD_BYTES, PREFIX_BYTES};
 use crate::format::layout::FileLayout;
 use crate::format::part;
 use crate::meta::check_key;
 use crate::state::keeps::{KeepEntry, KeepTable, check_limit};
 use crate::table::IndexTable;
 use crate::write::blobs::blob_hash;
-use crate::write::side::WriteSide;
+use crate::write::side::WriteContext;
 
 /// Maximum number of threads that read keep records at startup. Several are used because each read waits for the disk.
 const MAX_READERS: usize = 16;
@@ -48,7 +48,7 @@ impl KeepRecords {
     ///
     /// # Errors
     /// Fails if a possibly intact record cannot be read, because skipping it would let its objects be evicted.
-    pub(crate) fn load(writes: &Arc<WriteSide>) -> Result<Self, CacheError> {
+    pub(crate) fn load(writes: &Arc<WriteContext>) -> Result<Self, CacheError> {
         let catalog = &writes.catalog;
         let slots = used_slots(&catalog.index, &catalog.layout, &catalog.secret);
         let mut entries = read_entries(writes, &slots);
@@ -65,7 +65,7 @@ impl KeepRecords {
         };
         let mut newest_by_name = BTreeMap::new();
         for entry in &entries {
-            records.note_written(entry, newest_by_name.insert(&entry.name, entry).map(Arc::as_ref));
+            records.mark_written(entry, newest_by_name.insert(&entry.name, entry).map(Arc::as_ref));
         }
         let active_keeps: Vec<_> = newest_by_name.into_values().collect();
         catalog.keeps.publish(KeepTable::from_entries(&active_keeps, &catalog.keeps.limits));
@@ -86,7 +86,7 @@ impl KeepRecords {
 
     pub(crate) fn put(
         &mut self,
-        writes: &Arc<WriteSide>,
+        writes: &Arc<WriteContext>,
         keep: &Keep,
         limit: u64,
     ) -> Result<(), CacheError> {
@@ -110,7 +110,7 @@ impl KeepRecords {
         self.next_sequence += 1;
         let write_result = write_slot(writes, slot, &keep.encode(entry.sequence));
         if write_result.is_ok() {
-            self.note_written(&entry, replaced_keep.as_deref());
+            self.mark_written(&entry, replaced_keep.as_deref());
         }
         catalog.keeps.publish(if write_result.is_ok() {
             new_table
@@ -124,7 +124,7 @@ impl KeepRecords {
 
     pub(crate) fn release(
         &mut self,
-        writes: &Arc<WriteSide>,
+        writes: &Arc<WriteContext>,
         name: &str,
     ) -> Result<bool, CacheError> {
         let keeps = &writes.catalog.keeps;
@@ -133,12 +133,12 @@ impl KeepRecords {
         let mut new_table = KeepTable::clone(&old_table);
         new_table.remove(&entry, &keeps.limits);
         keeps.publish(new_table);
-        self.note_ended(&entry);
+        self.mark_ended(&entry);
         self.clear_unused(writes).map(|_| true)
     }
 
     /// Reads the keep `name` from disk. During a concurrent change, returns either the old or the new version.
-    pub(crate) fn read(writes: &Arc<WriteSide>, name: &str) -> Result<Option<Keep>, CacheError> {
+    pub(crate) fn read(writes: &Arc<WriteContext>, name: &str) -> Result<Option<Keep>, CacheError> {
         let find = || writes.catalog.keep_table()?.find(name);
         while let Some(entry) = find() {
             let result = read_slot(writes, entry.slot).map(|(keep, _)| Some(keep));
@@ -150,25 +150,25 @@ impl KeepRecords {
         Ok(None)
     }
 
-    fn note_written(&mut self, entry: &KeepEntry, replaced: Option<&KeepEntry>) {
+    fn mark_written(&mut self, entry: &KeepEntry, replaced: Option<&KeepEntry>) {
         self.used_slots.remove(&(ENDED_EXPIRY_MS, entry.slot));
         self.used_slots.insert((entry.until_ms, entry.slot));
         if let Some(replaced) = replaced {
-            self.note_ended(replaced);
+            self.mark_ended(replaced);
         }
     }
 
-    fn note_ended(&mut self, entry: &KeepEntry) {
+    fn mark_ended(&mut self, entry: &KeepEntry) {
         self.used_slots.remove(&(entry.until_ms, entry.slot));
         self.used_slots.insert((ENDED_EXPIRY_MS, entry.slot));
     }
 
     /// Durably erases the records of expired, replaced and released keeps (eviction exemptions). Returns the table of active keeps.
-    fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
+    fn clear_unused(&mut self, writes: &WriteContext) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
         // Every record that expires before the earliest active keep is obsolete.
         let obsolete_slots: Vec<_> =
-            self.used_slots.range(..(table.first_end_ms(), 0)).copied().collect();
+            self.used_slots.range(..(table.earliest_expiry_ms(), 0)).copied().collect();
         if !obsolete_slots.is_empty() {
             obsolete_slots.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
             writes.committer.commit_blocking(IndexChange::flush(&writes.catalog), None)?;
@@ -183,11 +183,11 @@ impl KeepRecords {
 
 /// Returns the size of the pieces into which a keep (eviction exemption) record is split on disk. Large bodies are split into pieces of the
 /// same size, so any free space that fits a body's piece also fits a record's piece.
-fn piece_bytes(writes: &WriteSide) -> usize {
+fn piece_bytes(writes: &WriteContext) -> usize {
     part::choose_size(writes.disk.layout.region_size) as usize
 }
 
-fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
+fn write_slot(writes: &Arc<WriteContext>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let disk = &writes.disk;
     // Clear the slot first. If an earlier record lost its first piece to damage, the slot looks free but still holds the other pieces.
@@ -209,12 +209,12 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
 }
 
 /// Whether any read since the cache was opened has failed for a reason other than a bad sector.
-fn is_disk_failing(writes: &WriteSide) -> bool {
+fn is_disk_failing(writes: &WriteContext) -> bool {
     writes.catalog.counters.inconclusive_reads.read() > 0
 }
 
 /// Reads the keeps stored in `slots`, skipping damaged and incomplete records.
-fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
+fn read_entries(writes: &Arc<WriteContext>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
     let read_one = |slot: &u32| match read_slot(writes, *slot) {
         Ok((keep, sequence)) => {
             Some(KeepEntry::new(&keep, *slot, sequence, &writes.catalog.secret))
@@ -242,8 +242,8 @@ fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
     })
 }
 
-fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
-    let mut prefix = [0; START_BYTES];
+fn read_slot(writes: &Arc<WriteContext>, slot: u32) -> io::Result<(Keep, u64)> {
+    let mut prefix = [0; PREFIX_BYTES];
     writes.read_blob(keep::blob_number(slot, 0), 0, &mut prefix)?;
     let mut record = vec![0; keep::record_len(&prefix).map_err(io::Error::other)?];
     for (piece, bytes) in (0..).zip(record.chunks_mut(piece_bytes(writes))) {
@@ -254,7 +254,7 @@ fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
 
 /// Removes the keep (eviction exemption) record in `slot`. A record is stored in pieces. The first piece is removed last, because startup
 /// looks for that piece to detect the record.
-fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
+fn clear_slot(writes: &WriteContext, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let max_record_bytes = MAX_RECORD_BYTES.min(catalog.layout.capacity());
     let pieces = (0..max_record_bytes.div_ceil(piece_bytes(writes) as u64)).rev();
@@ -263,5 +263,5 @@ fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     if hashes.is_empty() {
         return Ok(());
     }
-    writes.committer.commit_blocking(IndexChange::DropParts(hashes), None).map(drop)
+    writes.committer.commit_blocking(IndexChange::RemoveParts(hashes), None).map(drop)
 }

@@ -14,4 +14,4 @@ pub(crate) mod queue;
 mod side;
 pub(crate) mod tail;
 
-pub(crate) use side::WriteSide;
+pub(crate) use side::WriteContext;

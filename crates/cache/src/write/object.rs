@@ -13,7 +13,7 @@ use straightway_buffer::{BufferError, BufferTier, Reason, copy_counted};
 use crate::durable::change::ExpectedExtent;
 use crate::error::CacheError;
 use crate::format::extent::{
-    HeaderAnnex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAG_BYTES, MAX_TAGS,
+    HeaderExtras, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAG_BYTES, MAX_TAGS,
     MAX_TAGS_AND_ATTRIBUTES_BYTES,
 };
 use crate::format::units::{BLOCK, CHUNK_BYTES};
@@ -22,10 +22,10 @@ use crate::meta::{ObjectMeta, Version};
 use crate::read::follow::Following;
 use crate::state::disk::Disk;
 use crate::state::progress::ProgressReporter;
-use crate::state::rules::UploadTicket;
+use crate::state::rules::UploadPurgeGuard;
 use crate::write::parts::PartWriter;
 use crate::write::queue::ExtentContent;
-use crate::write::side::WriteSide;
+use crate::write::side::WriteContext;
 use crate::write::tail::BodyTail;
 
 /// A precondition for a store, checked at the moment when the store takes effect.
@@ -69,15 +69,15 @@ pub struct Stored {
 /// A writer for a new object's body. Dropping it before [`Self::finish`] discards the object.
 #[derive(Debug)]
 pub struct ObjectWriter {
-    writes: Arc<WriteSide>,
+    writes: Arc<WriteContext>,
     key: String,
     hash: u64,
     announced_len: Option<u64>,
     /// Maximum allowed body length in bytes.
     max_len: u64,
     options: StoreOptions,
-    annex: HeaderAnnex,
-    upload: UploadTicket,
+    annex: HeaderExtras,
+    upload: UploadPurgeGuard,
     written_bytes: u64,
     /// The body bytes buffered since the last complete 64 KiB chunk.
     tail: BodyTail,
@@ -93,9 +93,9 @@ pub struct ObjectWriter {
 /// Allocates body buffers that the cache can write to disk, and retain in RAM, without copying them.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct BodyBuffers(Arc<Disk>);
+pub struct BodyBufferAllocator(Arc<Disk>);
 
-impl BodyBuffers {
+impl BodyBufferAllocator {
     /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `remaining` is the number remaining, if
     /// known.
     pub fn next(&self, written: u64, remaining: Option<u64>) -> Result<BodyBuffer, BufferError> {
@@ -109,7 +109,7 @@ impl BodyBuffers {
 
 impl ObjectWriter {
     pub(crate) fn new(
-        writes: Arc<WriteSide>,
+        writes: Arc<WriteContext>,
         key: &str,
         announced_len: Option<u64>,
         max_len: u64,
@@ -130,7 +130,7 @@ impl ObjectWriter {
             announced_len,
             max_len,
             options,
-            annex: HeaderAnnex::default(),
+            annex: HeaderExtras::default(),
             written_bytes: 0,
             tail: BodyTail::default(),
             long_buffer: None,
@@ -198,7 +198,7 @@ impl ObjectWriter {
                 continue;
             }
             let mut buffer = match std::mem::take(&mut self.tail) {
-                BodyTail::Own(buffer) if buffer.remaining() > 0 => buffer,
+                BodyTail::Owned(buffer) if buffer.remaining() > 0 => buffer,
                 tail if tail.is_empty() => {
                     self.writes.disk.short_buffer(self.chunk_len(rest.len()))?
                 }
@@ -215,7 +215,7 @@ impl ObjectWriter {
             if buffer.len() >= CHUNK_BYTES {
                 self.put_chunk(buffer.freeze()).await?;
             } else {
-                self.tail = BodyTail::Own(buffer);
+                self.tail = BodyTail::Owned(buffer);
             }
         }
         Ok(())
@@ -245,8 +245,8 @@ impl ObjectWriter {
 
     /// Returns an allocator for buffers that [`Self::write_shared`] can write without copying.
     #[doc(hidden)]
-    pub fn buffers(&self) -> BodyBuffers {
-        BodyBuffers(self.writes.disk.clone())
+    pub fn buffers(&self) -> BodyBufferAllocator {
+        BodyBufferAllocator(self.writes.disk.clone())
     }
 
     /// Bytes written so far.
@@ -272,7 +272,7 @@ impl ObjectWriter {
         let (body, claim, part) = match self.part_writer.take() {
             None => (self.tail.into_bytes(), None, None),
             Some(part_writer) if self.shares_writes => {
-                let (claim, part) = Box::pin(part_writer.finish_shared(self.tail)).await?;
+                let (claim, part) = Box::pin(part_writer.finish_batched(self.tail)).await?;
                 (Bytes::new(), Some(claim), part)
             }
             Some(part_writer) => {
@@ -280,7 +280,7 @@ impl ObjectWriter {
             }
         };
         let layout = claim.as_ref().map(|claim| claim.layout);
-        let annex = HeaderAnnex { divided: layout, ..self.annex };
+        let annex = HeaderExtras { divided: layout, ..self.annex };
         let generation = self.upload.generation;
         let content = Box::new(ExtentContent {
             meta,

@@ -17,14 +17,14 @@ use crate::format::extent::{self, ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::queue::Receiver;
-use crate::segment::reserve::HeldSpace;
+use crate::segment::reserve::PinnedReservation;
 use crate::segment::space::SegmentClass;
-use crate::state::description::{Description, ExtentOffsets};
+use crate::state::description::{ExtentDescription, ExtentOffsets};
 use crate::state::disk::Disk;
 use crate::state::pack_tail::PackTail;
 use crate::write::pending;
 use crate::write::queue::{ExtentContent, QueuedObject};
-use crate::write::side::WriteSide;
+use crate::write::side::WriteContext;
 
 /// Maximum time that a small object waits to be batched with others into one disk write (see [`crate::ObjectWriter::share_writes`]).
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(8);
@@ -37,7 +37,7 @@ const PACK_BYTES: usize = 256 * 1024;
 
 /// Runs the thread that writes small objects in batches. Returns once [`PackQueue::stop`](super::queue::PackQueue::stop) has been called
 /// and all queued objects are committed.
-pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
+pub(crate) fn run(writes: &Arc<WriteContext>, queue: &Receiver<QueuedObject>) {
     let mut pack = match PackBuffer::new(&writes.disk, writes.disk.pack_tail.clone()) {
         Ok(pack) => pack,
         Err(error) => {
@@ -61,11 +61,11 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
 }
 
 /// Blocks until the commit thread has applied or rejected all changes submitted so far.
-fn wait_for_commits(writes: &WriteSide) {
-    drop(writes.committer.commit_blocking(IndexChange::Parts(Vec::new()), None));
+fn wait_for_commits(writes: &WriteContext) {
+    drop(writes.committer.commit_blocking(IndexChange::InsertParts(Vec::new()), None));
 }
 
-fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<QueuedObject>) {
+fn store_batch(writes: &Arc<WriteContext>, pack: &mut PackBuffer, batch: Vec<QueuedObject>) {
     let mut changes = Vec::with_capacity(batch.len());
     let parts = batch.iter().filter_map(|object| object.content.part.as_ref());
     let write_result = pending::write_all(&*writes.disk.device, parts.collect());
@@ -78,7 +78,7 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
             );
             continue;
         }
-        let len = header(&object.content).small_shape().extent_len;
+        let len = header(&object.content).small_layout().extent_len;
         let free_space =
             writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
         let space = if let Some(space) = free_space {
@@ -116,7 +116,7 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
 
 /// Writes the buffered objects to disk, and hands them to the commit thread. That thread replies to the callers while the next batch is
 /// written.
-fn flush_and_submit(writes: &WriteSide, pack: &mut PackBuffer, changes: Vec<QueuedChange>) {
+fn flush_and_submit(writes: &WriteContext, pack: &mut PackBuffer, changes: Vec<QueuedChange>) {
     // If a kept object is being replaced, flush the data before committing. Otherwise a power failure could persist the journal entry but
     // lose the new data, leaving neither version.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
@@ -138,13 +138,13 @@ fn clone_io_error(error: &io::Error) -> io::Error {
 
 /// Serialises a small object into the write buffer `pack`, at the offset reserved by `space`.
 fn encode_into_pack(
-    writes: &WriteSide,
+    writes: &WriteContext,
     pack: &mut PackBuffer,
     content: ExtentContent,
-    space: &HeldSpace,
-) -> Result<Arc<Description>, CacheError> {
+    space: &PinnedReservation,
+) -> Result<Arc<ExtentDescription>, CacheError> {
     let header = header(&content);
-    let shape = header.small_shape();
+    let shape = header.small_layout();
     let reservation = space.reservation;
     let offsets = ExtentOffsets {
         body: reservation.offset + u64::from(shape.body_offset),
@@ -162,7 +162,7 @@ fn encode_into_pack(
         .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
     let ExtentContent { meta, annex, hash, generation, .. } = content;
-    Ok(Arc::new(Description::new(meta, hash, generation, version, offsets, annex)))
+    Ok(Arc::new(ExtentDescription::new(meta, hash, generation, version, offsets, annex)))
 }
 
 fn header(content: &ExtentContent) -> ExtentHeader<'_> {
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
     use crate::RawDiskCache;
     use crate::durable::change::ExpectedExtent;
-    use crate::format::extent::HeaderAnnex;
+    use crate::format::extent::HeaderExtras;
     use crate::meta::ObjectMeta;
     use crate::state::rules::PurgeRules;
     use crate::write::queue::PackQueue;
@@ -293,7 +293,7 @@ mod tests {
         let body = Bytes::from_static(b"bytes");
         Box::new(ExtentContent {
             meta,
-            annex: HeaderAnnex::default(),
+            annex: HeaderExtras::default(),
             hash: 7,
             generation: 0,
             body,
@@ -385,7 +385,7 @@ mod tests {
             writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES)
         };
         // Whole regions, and then the rest of the last one.
-        let mut all: Vec<HeldSpace> = std::iter::from_fn(|| reserve(60_000)).collect();
+        let mut all: Vec<PinnedReservation> = std::iter::from_fn(|| reserve(60_000)).collect();
         all.extend(std::iter::from_fn(|| reserve(UNIT_BYTES)));
         let (reply, answer) = oneshot::channel();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");

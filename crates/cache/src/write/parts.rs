@@ -14,27 +14,27 @@ use bytes::Bytes;
 use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::extent::{self, ExtentHeader, HeaderAnnex};
+use crate::format::extent::{self, ExtentHeader, HeaderExtras};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::part::{self, DividedBody};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
-use crate::frames::buffer::WindowKeeper;
+use crate::frames::buffer::WindowInserter;
 use crate::io::{Completion, IoGuard};
 use crate::meta::ObjectMeta;
-use crate::segment::reserve::{Lane, SpaceNeed};
+use crate::segment::reserve::{Lane, SpaceRequest};
 use crate::segment::space::SegmentClass;
-use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, SharedClaim};
+use crate::state::claim::{NewPart, PARTS_PER_BATCH, PartsGuard, SharedPartsGuard};
 use crate::state::progress::{WriteProgress, WrittenPart};
 use crate::write::budget::BudgetShare;
 use crate::write::pending::PendingPart;
-use crate::write::side::WriteSide;
+use crate::write::side::WriteContext;
 use crate::write::tail::BodyTail;
 
 /// Properties that all parts of a body share.
 #[derive(Debug)]
-struct Common {
+struct SharedPartProperties {
     /// The header extension with the object's key hash, which links each part back to its object.
-    owner: HeaderAnnex,
+    owner: HeaderExtras,
     generation: u64,
     now_ms: u64,
     divided: DividedBody,
@@ -44,8 +44,8 @@ struct Common {
 /// Writes a body, part by part.
 #[derive(Debug)]
 pub(crate) struct PartWriter {
-    writes: Arc<WriteSide>,
-    common: Common,
+    writes: Arc<WriteContext>,
+    common: SharedPartProperties,
     /// Complete 64 KiB chunks collected for the next part. Their checksums are in `sums`.
     chunks: Vec<Bytes>,
     sums: Vec<u32>,
@@ -54,16 +54,16 @@ pub(crate) struct PartWriter {
     announced: Option<u64>,
     /// Number of parts for which disk space has been reserved.
     parts: u64,
-    /// The value of the shared counter [`WriteSide::parts_placed`] after this body's latest part. If the counter has moved on, another
+    /// The value of the shared counter [`WriteContext::parts_placed`] after this body's latest part. If the counter has moved on, another
     /// upload has allocated a part since.
     placed: u64,
-    claim: Arc<SharedClaim>,
+    claim: Arc<SharedPartsGuard>,
     /// This upload's share of the space budget for uploads in progress. `None` for a single-part body, which pins its space only during the
     /// write.
     share: Option<BudgetShare>,
     lane: Option<Arc<Lane>>,
     progress: Arc<WriteProgress>,
-    windows: WindowKeeper,
+    windows: WindowInserter,
 }
 
 /// Large bodies are written in parts. A body needs at least this many parts to get its own segments. Shorter bodies share segments with
@@ -71,11 +71,11 @@ pub(crate) struct PartWriter {
 const MIN_LANE_PARTS: u64 = 8;
 /// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
 /// negligible.
-const MAX_SHARED_BYTES: u64 = 256 * 1024;
+const MAX_BATCHED_BODY_BYTES: u64 = 256 * 1024;
 
 impl PartWriter {
     pub(crate) fn new(
-        writes: &Arc<WriteSide>,
+        writes: &Arc<WriteContext>,
         owner: u64,
         generation: u64,
         progress: Arc<WriteProgress>,
@@ -91,8 +91,8 @@ impl PartWriter {
         let kind =
             if skips_probation { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
         let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
-        let owner = HeaderAnnex { attributes, ..HeaderAnnex::default() };
-        let common = Common {
+        let owner = HeaderExtras { attributes, ..HeaderExtras::default() };
+        let common = SharedPartProperties {
             owner,
             generation,
             now_ms: writes.catalog.clock.now_ms(),
@@ -101,7 +101,7 @@ impl PartWriter {
         };
         progress.body_id.get_or_init(|| layout.body_id);
         Ok(Self {
-            windows: WindowKeeper::new(layout.body_id),
+            windows: WindowInserter::new(layout.body_id),
             writes: writes.clone(),
             common,
             chunks: Vec::new(),
@@ -135,7 +135,7 @@ impl PartWriter {
     /// part of the body, and waits for the previous write to finish.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         if let Some(share) = &self.share {
-            share.note_active(self.writes.catalog.clock.now_ms());
+            share.record_activity(self.writes.catalog.clock.now_ms());
         }
         self.sums.push(crc32c(&chunk));
         self.windows.add(self.writes.disk.frames(), &chunk, false);
@@ -183,31 +183,31 @@ impl PartWriter {
     }
 
     /// Writes the rest of the body. The body's parts are committed in batches, and the last batch is left to be committed with the object.
-    /// Returns a guard that removes all parts when dropped, unless [`BodyClaim::disarm`] was called.
-    pub(crate) async fn finish(mut self, tail: BodyTail) -> Result<BodyClaim, CacheError> {
+    /// Returns a guard that removes all parts when dropped, unless [`PartsGuard::disarm`] was called.
+    pub(crate) async fn finish(mut self, tail: BodyTail) -> Result<PartsGuard, CacheError> {
         self.write_part_if_full(tail.len()).await?;
         let (part, guard) = self.prepare_last_part(tail).await?;
         self.start_write(part, guard).await?;
         self.wait_for_write().await?;
         self.progress.finish();
-        self.finish_claim().await
+        self.finish_parts_guard().await
     }
 
     /// Completes the body, and returns the guard that protects its parts until the commit. If the body is a single short part, also returns
     /// that part unwritten, so that the caller can batch the write with others.
-    pub(crate) async fn finish_shared(
+    pub(crate) async fn finish_batched(
         mut self,
         tail: BodyTail,
-    ) -> Result<(BodyClaim, Option<PendingPart>), CacheError> {
+    ) -> Result<(PartsGuard, Option<PendingPart>), CacheError> {
         let buffered_bytes = self.buffered_bytes_plus(tail.len());
-        let max_len = MAX_SHARED_BYTES.min(self.common.divided.max_last_part_bytes());
+        let max_len = MAX_BATCHED_BODY_BYTES.min(self.common.divided.max_last_part_bytes());
         if self.parts > 0 || buffered_bytes > max_len {
             return Ok((self.finish(tail).await?, None));
         }
         // Hold the I/O guard until the claim is finished, so that the eviction thread does not mistake this unwritten part for a written
         // one.
         let (part, _guard) = self.prepare_last_part(tail).await?;
-        Ok((self.finish_claim().await?, Some(part)))
+        Ok((self.finish_parts_guard().await?, Some(part)))
     }
 
     /// The bytes of the collected chunks, plus `extra_bytes`.
@@ -230,29 +230,29 @@ impl PartWriter {
         self.prepare_part(chunks, tail, &checksums).await
     }
 
-    async fn finish_claim(self) -> Result<BodyClaim, CacheError> {
+    async fn finish_parts_guard(self) -> Result<PartsGuard, CacheError> {
         let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
         let writes = &self.writes;
         // Check that the parts that the eviction thread indexed early are still there. A full index or a damaged header may have dropped
         // one.
-        if claim.unpinned().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
+        if claim.unpinned_hashes().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
             return Err(writes.no_space_error(u64::from(claim.layout.part_bytes)));
         }
         self.mark_lane_newest(&claim);
         let early_parts = claim.close();
         for batch in early_parts.chunks(PARTS_PER_BATCH) {
-            writes.committer.commit(IndexChange::Parts(batch.to_vec()), None).await?;
+            writes.committer.commit(IndexChange::InsertParts(batch.to_vec()), None).await?;
         }
         Ok(claim)
     }
 
     /// Moves this body's dedicated segments to the back of the eviction order. Otherwise the first segments of a slow upload would already
     /// be due for eviction when the upload completes.
-    fn mark_lane_newest(&self, claim: &BodyClaim) {
-        for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
+    fn mark_lane_newest(&self, claim: &PartsGuard) {
+        for run in claim.pinned_runs().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.region_size() / 2 {
-                self.writes.catalog.segments.mark_newest(run.leader());
+                self.writes.catalog.segments.mark_newest(run.first_region());
             }
         }
     }
@@ -303,11 +303,12 @@ impl PartWriter {
         };
         let hash = writes.catalog.hash(&meta.key);
         let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
-        let shape = header.large_shape();
+        let shape = header.large_layout();
         let len = shape.extent_len;
         let align = writes.disk.align;
         let lane = self.lane.clone();
-        let space = writes.reserve(SpaceNeed { kind: self.common.kind, len, align, lane }).await?;
+        let space =
+            writes.reserve(SpaceRequest { kind: self.common.kind, len, align, lane }).await?;
         let reservation = space.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut header_block = writes.disk.short_buffer(BLOCK)?;

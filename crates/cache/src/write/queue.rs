@@ -7,11 +7,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::durable::change::{CommitOutcome, CommitReply, ExpectedExtent};
 use crate::error::CacheError;
-use crate::format::extent::HeaderAnnex;
+use crate::format::extent::HeaderExtras;
 use crate::meta::ObjectMeta;
 use crate::queue::{self, Receiver, Sender};
-use crate::state::claim::BodyClaim;
-use crate::state::rules::UploadTicket;
+use crate::state::claim::PartsGuard;
+use crate::state::rules::UploadPurgeGuard;
 use crate::write::pending::PendingPart;
 
 /// A small object that is queued to be written to disk.
@@ -20,8 +20,8 @@ pub(crate) struct QueuedObject {
     /// The metadata and body to write. Boxed, so that moving the object between queues is cheap.
     pub(crate) content: Box<ExtentContent>,
     pub(crate) expected_extent: ExpectedExtent,
-    pub(crate) upload: UploadTicket,
-    pub(crate) claim: Option<BodyClaim>,
+    pub(crate) upload: UploadPurgeGuard,
+    pub(crate) claim: Option<PartsGuard>,
     /// When the object was queued. Time spent in the queue counts towards the timeout for finding space.
     pub(super) queued_at: Instant,
     pub(super) reply: CommitReply,
@@ -34,7 +34,7 @@ pub(crate) struct QueuedObject {
 #[derive(Debug)]
 pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: HeaderAnnex,
+    pub(crate) annex: HeaderExtras,
     pub(crate) hash: u64,
     /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
@@ -77,8 +77,8 @@ impl PackQueue {
         &self,
         content: Box<ExtentContent>,
         expected_extent: ExpectedExtent,
-        upload: UploadTicket,
-        claim: Option<BodyClaim>,
+        upload: UploadPurgeGuard,
+        claim: Option<PartsGuard>,
         is_urgent: bool,
     ) -> Result<CommitOutcome, CacheError> {
         let queued_at = Instant::now();

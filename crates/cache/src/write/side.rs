@@ -1,4 +1,4 @@
-//! [`WriteSide`], the state shared by all writers, with the methods that reserve disk space.
+//! [`WriteContext`], the state shared by all writers, with the methods that reserve disk space.
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -10,18 +10,18 @@ use super::queue::PackQueue;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
 use crate::format::part::{self, DividedBody};
-use crate::read::ReadSide;
-use crate::segment::reserve::{HeldSpace, SpaceNeed};
+use crate::read::ReadContext;
+use crate::segment::reserve::{PinnedReservation, SpaceRequest};
 use crate::segment::space::SegmentClass;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
 /// The state shared by all writers. Written objects become visible only when the commit thread adds them to the index.
 #[derive(Debug)]
-pub(crate) struct WriteSide {
+pub(crate) struct WriteContext {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) reads: Arc<ReadSide>,
+    pub(crate) reads: Arc<ReadContext>,
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
     pub(crate) budget: Arc<UploadBudget>,
@@ -38,9 +38,12 @@ pub(crate) struct WriteSide {
     pub(crate) pin_wait: Duration,
 }
 
-impl WriteSide {
+impl WriteContext {
     /// Reserves disk space. If none is free, waits up to `pin_wait` for eviction to free some.
-    pub(crate) async fn reserve(&self, need: SpaceNeed) -> Result<HeldSpace, CacheError> {
+    pub(crate) async fn reserve(
+        &self,
+        need: SpaceRequest,
+    ) -> Result<PinnedReservation, CacheError> {
         let len = need.len;
         match self.reserve_or_enqueue(self.pin_wait, need)? {
             Ok(space) => Ok(space),
@@ -58,8 +61,8 @@ impl WriteSide {
         kind: SegmentClass,
         len: u64,
         align: u64,
-    ) -> Result<HeldSpace, CacheError> {
-        match self.reserve_or_enqueue(timeout, SpaceNeed::shared(kind, len, align))? {
+    ) -> Result<PinnedReservation, CacheError> {
+        match self.reserve_or_enqueue(timeout, SpaceRequest::shared(kind, len, align))? {
             Ok(space) => Ok(space),
             Err(receiver) => receiver.blocking_recv().map_err(|_| self.no_space_error(len)),
         }
@@ -70,8 +73,8 @@ impl WriteSide {
     fn reserve_or_enqueue(
         &self,
         timeout: Duration,
-        need: SpaceNeed,
-    ) -> Result<Result<HeldSpace, oneshot::Receiver<HeldSpace>>, CacheError> {
+        need: SpaceRequest,
+    ) -> Result<Result<PinnedReservation, oneshot::Receiver<PinnedReservation>>, CacheError> {
         let segments = &self.catalog.segments;
         let free_space = segments.demand.is_empty().then(|| segments.try_allocate(&need)).flatten();
         if let Some(space) = free_space {
@@ -89,7 +92,7 @@ impl WriteSide {
             DividedBody { body_id: 0, part_bytes: part::choose_size(self.disk.layout.region_size) };
         let (budget, kept_bytes) = self.budget_for(is_kept);
         if layout.part_count(len) == 1
-            || budget.has_room(len, self.catalog.clock.now_ms(), kept_bytes)
+            || budget.has_capacity_for(len, self.catalog.clock.now_ms(), kept_bytes)
         {
             return Ok(());
         }

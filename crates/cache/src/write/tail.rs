@@ -11,7 +11,7 @@ use crate::format::units::BLOCK;
 #[derive(Debug)]
 pub(crate) enum BodyTail {
     /// Bytes copied into an exclusively owned buffer, which can be appended to.
-    Own(PooledBuffer),
+    Owned(PooledBuffer),
     /// A read-only view of a shared buffer, such as one supplied by the caller.
     Shared(Bytes),
 }
@@ -27,7 +27,7 @@ impl Deref for BodyTail {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Self::Own(buffer) => buffer,
+            Self::Owned(buffer) => buffer,
             Self::Shared(bytes) => bytes,
         }
     }
@@ -36,7 +36,7 @@ impl Deref for BodyTail {
 impl BodyTail {
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
-            Self::Own(buffer) => buffer.freeze(),
+            Self::Owned(buffer) => buffer.freeze(),
             Self::Shared(bytes) => bytes,
         }
     }
@@ -50,7 +50,7 @@ impl BodyTail {
         buffers: &mut Vec<Bytes>,
     ) -> Result<(), CacheError> {
         let mut last_buffer = match self {
-            Self::Own(buffer) => buffer,
+            Self::Owned(buffer) => buffer,
             Self::Shared(mut blocks) => {
                 let partial_block = blocks.split_off(blocks.len() / BLOCK * BLOCK);
                 buffers.extend(Some(blocks).filter(|blocks| !blocks.is_empty()));

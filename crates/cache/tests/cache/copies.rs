@@ -197,7 +197,7 @@ async fn a_shared_chunk_beyond_the_announced_length_is_refused() {
 async fn a_body_gets_a_long_buffer_if_it_is_sure_to_fill_it() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
-    assert!(cache.long_buffer(256 * 1024 - 1).expect("no error").is_none());
-    let buffer = cache.long_buffer(256 * 1024).expect("no error").expect("a buffer");
+    assert!(cache.large_buffer(256 * 1024 - 1).expect("no error").is_none());
+    let buffer = cache.large_buffer(256 * 1024).expect("no error").expect("a buffer");
     assert_eq!((buffer.capacity(), buffer.as_ptr().addr() % 4096), (256 * KIB, 0));
 }

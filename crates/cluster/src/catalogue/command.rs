@@ -35,19 +35,19 @@ pub const VERSION: u8 = 1;
 
 /// Why bytes are not a command.
 #[derive(Debug)]
-pub(super) enum UnreadableCommand {
+pub(super) enum CommandDecodeError {
     /// The bytes are invalid for every build of this command version, so all members reject them alike.
     Malformed(&'static str),
     /// The command has a version or layout that this build does not support. It must not be skipped, because members that support it would
     /// apply it and the states would diverge.
-    Foreign(String),
+    Unsupported(String),
 }
 
-impl From<UnreadableCommand> for ClusterError {
-    fn from(error: UnreadableCommand) -> Self {
+impl From<CommandDecodeError> for ClusterError {
+    fn from(error: CommandDecodeError) -> Self {
         let reason = match error {
-            UnreadableCommand::Malformed(reason) => reason.into(),
-            UnreadableCommand::Foreign(reason) => reason,
+            CommandDecodeError::Malformed(reason) => reason.into(),
+            CommandDecodeError::Unsupported(reason) => reason,
         };
         Self::Invalid { what: "a command", reason }
     }
@@ -152,8 +152,8 @@ impl Command {
     }
 
     /// Reads a command in place without checking its limits.
-    pub(super) fn open(bytes: &[u8]) -> Result<&ArchivedCommand, UnreadableCommand> {
-        let malformed = |reason| Err(UnreadableCommand::Malformed(reason));
+    pub(super) fn open(bytes: &[u8]) -> Result<&ArchivedCommand, CommandDecodeError> {
+        let malformed = |reason| Err(CommandDecodeError::Malformed(reason));
         if bytes.len() > limits::COMMAND {
             return malformed("it is longer than a command may be");
         }
@@ -166,13 +166,13 @@ impl Command {
             return malformed("it does not begin like a command");
         }
         if version != VERSION {
-            return Err(UnreadableCommand::Foreign(format!(
+            return Err(CommandDecodeError::Unsupported(format!(
                 "its version is {version}, this build knows {VERSION}; bring all members to the same release"
             )));
         }
         let fingerprint = u32::from_le_bytes([a, b, c, d]);
         if (format, fingerprint) != (FORMAT, *FINGERPRINT) {
-            return Err(UnreadableCommand::Foreign(format!(
+            return Err(CommandDecodeError::Unsupported(format!(
                 "its layout is {format:#04x} {fingerprint:#010x}, this build's {FORMAT:#04x} {:#010x}; bring all \
                  members to the same release",
                 *FINGERPRINT

@@ -42,7 +42,7 @@ impl DatabaseLocation {
         }
     }
 
-    fn damaged_error(&self, reason: String) -> ClusterError {
+    fn corrupt_error(&self, reason: String) -> ClusterError {
         ClusterError::Corrupt { path: self.path(), offset: 0, reason }
     }
 
@@ -111,7 +111,7 @@ impl DatabaseLocation {
             .map_err(|error| match error {
                 DatabaseError::DatabaseAlreadyOpen => ClusterError::Locked { path: path.into() },
                 DatabaseError::Storage(StorageError::Corrupted(reason)) => {
-                    self.damaged_error(reason)
+                    self.corrupt_error(reason)
                 }
                 DatabaseError::Storage(StorageError::Io(error))
                     if matches!(
@@ -119,7 +119,7 @@ impl DatabaseLocation {
                         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
                     ) =>
                 {
-                    self.damaged_error(error.to_string())
+                    self.corrupt_error(error.to_string())
                 }
                 DatabaseError::Storage(StorageError::Io(error)) => {
                     ClusterError::file("open", path)(error)
@@ -191,7 +191,7 @@ impl CatalogueDisk {
         }
         location.remove_staging()?;
         let db = catch_redb_panic(|| location.open_database())
-            .unwrap_or_else(|reason| Err(location.damaged_error(reason.into())))?;
+            .unwrap_or_else(|reason| Err(location.corrupt_error(reason.into())))?;
         let state = load(&db, &location)?;
         let is_new = state.is_none();
         let mut disk = Self {
@@ -225,7 +225,7 @@ impl CatalogueDisk {
         Arc::clone(&self.db)
     }
 
-    pub(super) fn place(&self) -> &DatabaseLocation {
+    pub(super) fn location(&self) -> &DatabaseLocation {
         &self.location
     }
 
@@ -241,7 +241,7 @@ impl CatalogueDisk {
     }
 
     /// Records a disk error, so that later writes are refused.
-    pub(super) fn fail(&mut self, error: &ClusterError) {
+    pub(super) fn record_write_error(&mut self, error: &ClusterError) {
         self.write_error = Some(error.to_string());
     }
 
@@ -258,7 +258,7 @@ impl CatalogueDisk {
             .unwrap_or_else(|reason| {
                 Err(ClusterError::Catalogue { act: "written", reason: reason.into() })
             })
-            .inspect_err(|error| self.fail(error))
+            .inspect_err(|error| self.record_write_error(error))
     }
 
     fn write_rows(
@@ -276,37 +276,49 @@ impl CatalogueDisk {
         if changes.entries_cleared || !changes.entries.is_empty() {
             let mut table = open_table(&txn, Table::Entries)?;
             for (key, entry) in &changes.entries {
-                put(&mut table, key.as_bytes(), entry.as_ref().map(|entry| encoder.entry(entry)))?;
+                put_or_remove_row(
+                    &mut table,
+                    key.as_bytes(),
+                    entry.as_ref().map(|entry| encoder.entry(entry)),
+                )?;
             }
         }
         if !changes.members.is_empty() {
             let mut table = open_table(&txn, Table::Members)?;
             for (id, member) in &changes.members {
                 let value = member.as_ref().map(|member| encoder.member(member));
-                put(&mut table, &node_key(*id), value)?;
+                put_or_remove_row(&mut table, &node_key(*id), value)?;
             }
         }
         if !changes.tickets.is_empty() {
             let mut table = open_table(&txn, Table::Tickets)?;
             for (hash, ticket) in &changes.tickets {
-                put(&mut table, hash, ticket.as_ref().map(|ticket| encoder.ticket(ticket)))?;
+                put_or_remove_row(
+                    &mut table,
+                    hash,
+                    ticket.as_ref().map(|ticket| encoder.ticket(ticket)),
+                )?;
             }
         }
         if !changes.windows.is_empty() {
             let mut table = open_table(&txn, Table::Windows)?;
             for (node, window) in &changes.windows {
                 let value = window.map(|window| encoder.window(*node, window));
-                put(&mut table, &node_key(*node), value)?;
+                put_or_remove_row(&mut table, &node_key(*node), value)?;
             }
         }
         if !changes.answers.is_empty() {
             let mut table = open_table(&txn, Table::Answers)?;
             for (request, outcome) in &changes.answers {
                 let value = outcome.map(|outcome| encoder.answer(*request, outcome));
-                put(&mut table, &request_key(*request), value)?;
+                put_or_remove_row(&mut table, &request_key(*request), value)?;
             }
         }
-        put(&mut open_table(&txn, Table::Meta)?, STATE_KEY, Some(encoder.meta(meta, counts)))?;
+        put_or_remove_row(
+            &mut open_table(&txn, Table::Meta)?,
+            STATE_KEY,
+            Some(encoder.meta(meta, counts)),
+        )?;
         txn.commit().map_err(map_redb_error("committed"))
     }
 
@@ -316,8 +328,12 @@ impl CatalogueDisk {
         for table in Table::ALL {
             open_table(&txn, table)?;
         }
-        put(&mut open_table(&txn, Table::Meta)?, FORMAT_KEY, Some(self.row_encoder.format()))?;
-        put(
+        put_or_remove_row(
+            &mut open_table(&txn, Table::Meta)?,
+            FORMAT_KEY,
+            Some(self.row_encoder.format()),
+        )?;
+        put_or_remove_row(
             &mut open_table(&txn, Table::Meta)?,
             STATE_KEY,
             Some(self.row_encoder.meta(meta, [0; 5])),
@@ -350,7 +366,7 @@ pub(super) fn open_table(
 }
 
 /// Writes or removes a row.
-pub(super) fn put(
+pub(super) fn put_or_remove_row(
     table: &mut WritableTable<'_>,
     key: &[u8],
     value: Option<&[u8]>,
@@ -377,7 +393,7 @@ pub(super) fn load(
     location: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
     catch_redb_panic(|| read(db, location))
-        .unwrap_or_else(|reason| Err(location.damaged_error(reason.into())))
+        .unwrap_or_else(|reason| Err(location.corrupt_error(reason.into())))
 }
 
 fn read(
@@ -393,22 +409,22 @@ fn read(
         let rows = match txn.open_table(table.definition()) {
             Ok(rows) => rows,
             Err(TableError::Storage(error)) => return Err(map_read_error(location)(error)),
-            Err(other) => return Err(location.damaged_error(other.to_string())),
+            Err(other) => return Err(location.corrupt_error(other.to_string())),
         };
         for row in rows.iter().map_err(map_read_error(location))? {
             let (key, value) = row.map_err(map_read_error(location))?;
             loader
                 .load_row(table, key.value(), value.value())
-                .map_err(|reason| location.damaged_error(reason))?;
+                .map_err(|reason| location.corrupt_error(reason))?;
         }
     }
-    loader.finish().map(Some).map_err(|reason| location.damaged_error(reason))
+    loader.finish().map(Some).map_err(|reason| location.corrupt_error(reason))
 }
 
 fn map_read_error(location: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
     let location = location.clone();
     move |error| match error {
-        StorageError::Corrupted(reason) => location.damaged_error(reason),
+        StorageError::Corrupted(reason) => location.corrupt_error(reason),
         other => map_redb_error("read")(other),
     }
 }

@@ -125,7 +125,7 @@ impl EntryIndex {
     }
 
     /// How many times an object has become under-replicated, or more under-replicated than it was, since this index was built.
-    pub(super) fn fell_short(&self) -> u64 {
+    pub(super) fn under_replication_events(&self) -> u64 {
         self.replica_loss_count
     }
 

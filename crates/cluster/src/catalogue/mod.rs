@@ -52,7 +52,7 @@ pub use snapshot::{CHUNK, CatalogueMark, Manifest, SnapshotWriter};
 pub use state::Mark;
 
 use self::changes::{ChangedRows, CommandEffects};
-use self::command::UnreadableCommand;
+use self::command::CommandDecodeError;
 use self::disk::{CatalogueDisk, DatabaseLocation};
 use self::index::EntryIndex;
 use self::receive::SnapshotSlot;
@@ -286,7 +286,7 @@ impl Catalogue {
                         let outcome = state.finish_command(&execution, &mut effects);
                         (Some(execution.request), execution.is_duplicate, outcome)
                     }
-                    Err(UnreadableCommand::Malformed(_)) => {
+                    Err(CommandDecodeError::Malformed(_)) => {
                         (None, false, Outcome::Refused(Refusal::Malformed))
                     }
                     Err(error) => return Err(error.into()),
@@ -391,12 +391,12 @@ impl Catalogue {
                 mark.index, current_meta.applied.index
             ));
         }
-        let Some(state) = disk::load(&db, disk.place())? else {
+        let Some(state) = disk::load(&db, disk.location())? else {
             return reject("it is empty".into());
         };
         // If this rename fails, either the old or the new database file may be in place. Mark the database as failed, so that the node must
         // restart.
-        disk.place().promote_staging().inspect_err(|error| disk.fail(error))?;
+        disk.location().promote_staging().inspect_err(|error| disk.record_write_error(error))?;
         disk.swap(db);
         let objects_to_delete = {
             let old_state = self.shared.state.read();

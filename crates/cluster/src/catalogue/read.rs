@@ -67,7 +67,7 @@ impl Catalogue {
     /// Returns a counter that increases whenever an entry falls further short of its target number of replicas. If the value has changed,
     /// more entries may need repair. The counter resets when the in-memory index is replaced, for example by a full purge.
     pub fn fell_short(&self) -> u64 {
-        self.shared.state.read().index.fell_short()
+        self.shared.state.read().index.under_replication_events()
     }
 
     /// Returns the number of entries that are short of their target number of replicas.

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use redb::{Durability, WriteTransaction};
 
-use super::disk::{self, GuardedDatabase, begin_write, map_redb_error, open_table, put};
+use super::disk::{
+    self, GuardedDatabase, begin_write, map_redb_error, open_table, put_or_remove_row,
+};
 use super::limits;
 use super::rows::{self, FORMAT_KEY, MAX_VALUE_BYTES, STATE_KEY, Table};
 use super::snapshot::{
@@ -229,7 +231,7 @@ impl SnapshotReader {
             for RowPosition { key, value, .. } in table_rows {
                 self.uncommitted_bytes += key.len() + value.len();
                 let key = bytes.get(key.clone()).unwrap_or_default();
-                put(&mut table, key, bytes.get(value.clone()))?;
+                put_or_remove_row(&mut table, key, bytes.get(value.clone()))?;
             }
         }
         Ok(())

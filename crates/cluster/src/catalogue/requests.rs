@@ -12,15 +12,15 @@ use super::records::AnswerWindow;
 use crate::ids::RaftId;
 
 #[derive(Debug)]
-struct Answers {
+struct MemberOutcomes {
     window: AnswerWindow,
     by_serial: BTreeMap<u64, Outcome>,
 }
 
 /// The outcomes of each member's recent requests, kept so that a retried request takes effect only once.
 #[derive(Debug, Default)]
-pub(super) struct AnsweredRequests {
-    nodes: BTreeMap<RaftId, Answers>,
+pub(super) struct RequestOutcomes {
+    nodes: BTreeMap<RaftId, MemberOutcomes>,
 }
 
 /// The result of checking whether a request is a duplicate.
@@ -34,7 +34,7 @@ pub(super) enum RequestState {
     Refused(Refusal),
 }
 
-impl AnsweredRequests {
+impl RequestOutcomes {
     pub(super) fn look_up(&self, request: RequestId) -> RequestState {
         let Some(answers) = self.nodes.get(&request.node) else {
             return RequestState::New;
@@ -71,7 +71,7 @@ impl AnsweredRequests {
         let answers = self.nodes.entry(node).or_insert_with(|| {
             let window = AnswerWindow { boot, floor: 0 };
             changes.set_window(node, Some(window));
-            Answers { window, by_serial: BTreeMap::new() }
+            MemberOutcomes { window, by_serial: BTreeMap::new() }
         });
         answers.by_serial.insert(serial, outcome);
         changes.set_answer((node, serial), Some(outcome));
@@ -96,12 +96,12 @@ impl AnsweredRequests {
 
     /// Restores a member's range of remembered requests ([`AnswerWindow`]) when the catalogue is loaded from disk.
     pub(super) fn restore_window(&mut self, node: RaftId, window: AnswerWindow) {
-        self.nodes.insert(node, Answers { window, by_serial: BTreeMap::new() });
+        self.nodes.insert(node, MemberOutcomes { window, by_serial: BTreeMap::new() });
     }
 
     /// Restores a request outcome that was read from disk. Returns `false` if the member's range of remembered requests ([`AnswerWindow`])
     /// has not been restored first.
-    pub(super) fn restore_answer(&mut self, node: RaftId, serial: u64, outcome: Outcome) -> bool {
+    pub(super) fn restore_outcome(&mut self, node: RaftId, serial: u64, outcome: Outcome) -> bool {
         let Some(answers) = self.nodes.get_mut(&node) else {
             return false;
         };

@@ -317,7 +317,7 @@ impl StateLoader {
                 let serial = u64::from_be_bytes(serial.try_into().ok()?);
                 let outcome = deserialize_archive::<Outcome, ArchivedOutcome>(archive)?;
                 let node = RaftId::from_be_bytes(*node);
-                if !self.state.requests.restore_answer(node, serial, outcome) {
+                if !self.state.requests.restore_outcome(node, serial, outcome) {
                     return None;
                 }
             }

@@ -139,7 +139,7 @@ impl SnapshotWriter {
 
     fn fill(&mut self) -> Result<(), ClusterError> {
         while self.buffer.len() < CHUNK && self.manifest.is_none() {
-            self.next_row()?;
+            self.append_next_row()?;
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl SnapshotWriter {
     }
 
     /// Appends the next row to the output buffer, or the snapshot's trailer if no rows are left.
-    fn next_row(&mut self) -> Result<(), ClusterError> {
+    fn append_next_row(&mut self) -> Result<(), ClusterError> {
         let start = if self.serialized_bytes == 0 { 0 } else { self.buffer.len() };
         let Some((table, rows)) = &mut self.rows else {
             return Ok(());

@@ -16,7 +16,7 @@ use super::op::{
 };
 use super::outcome::{Event, Outcome, Refusal};
 use super::records::{Member, Ticket};
-use super::requests::{AnsweredRequests, RequestState};
+use super::requests::{RequestOutcomes, RequestState};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, ObjectId, RaftId};
 
@@ -72,7 +72,7 @@ pub(super) struct CatalogueState {
     pub(super) index: EntryIndex,
     pub(super) members: BTreeMap<RaftId, Arc<Member>>,
     pub(super) tickets: BTreeMap<[u8; 32], Ticket>,
-    pub(super) requests: AnsweredRequests,
+    pub(super) requests: RequestOutcomes,
 }
 
 impl CatalogueState {
@@ -109,7 +109,7 @@ impl CatalogueState {
             && let ArchivedOp::Put(put) = &command.op
         {
             // The put failed, so its bytes can be deleted.
-            self.forget_if_unreferenced(ArchivedObjectId::get(&put.object), effects);
+            self.delete_if_unreferenced(ArchivedObjectId::get(&put.object), effects);
         }
         StartedCommand { request, is_duplicate: false, should_record: !known, outcome }
     }
@@ -429,7 +429,7 @@ impl CatalogueState {
         Outcome::Expired(count)
     }
 
-    fn forget_if_unreferenced(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
+    fn delete_if_unreferenced(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
         if self.index.by_object(object).is_none() {
             effects.objects_to_delete.push(object);
         }

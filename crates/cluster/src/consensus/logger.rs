@@ -6,12 +6,12 @@ use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Seria
 /// Returns a slog logger that forwards raft-rs messages to `tracing`. Warnings and errors are logged as `warn`, info as `debug`, and the
 /// rest as `trace`.
 pub(super) fn tracing_logger() -> Logger {
-    Logger::root(ToTracing, slog::o!())
+    Logger::root(TracingDrain, slog::o!())
 }
 
-struct ToTracing;
+struct TracingDrain;
 
-impl Drain for ToTracing {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = Never;
 
@@ -32,7 +32,7 @@ struct Line<'a, 'r>(&'a Record<'r>);
 impl std::fmt::Display for Line<'_, '_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.0.msg())?;
-        let mut pairs = Pairs(String::new());
+        let mut pairs = KeyValueText(String::new());
         if self.0.kv().serialize(self.0, &mut pairs).is_ok() {
             f.write_str(&pairs.0)?;
         }
@@ -40,9 +40,9 @@ impl std::fmt::Display for Line<'_, '_> {
     }
 }
 
-struct Pairs(String);
+struct KeyValueText(String);
 
-impl Serializer for Pairs {
+impl Serializer for KeyValueText {
     fn emit_arguments(&mut self, key: Key, value: &std::fmt::Arguments<'_>) -> slog::Result {
         write!(self.0, " {key}={value}").map_err(slog::Error::from)
     }

@@ -21,9 +21,9 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct LeaseTable {
     lease_duration: Duration,
-    members: Vec<Member>,
-    leadership: Option<Leading>,
-    rounds: VecDeque<Round>,
+    members: Vec<MemberLease>,
+    leadership: Option<LeaderTerm>,
+    rounds: VecDeque<ConfirmationRound>,
     next_round: u64,
     /// The log index of the latest recorded membership change.
     membership_index: u64,
@@ -34,7 +34,7 @@ pub struct LeaseTable {
 }
 
 #[derive(Debug)]
-struct Member {
+struct MemberLease {
     id: RaftId,
     /// Whether the node is still a member. A removed member stays in the table at least until its lease expires.
     is_current: bool,
@@ -49,19 +49,19 @@ struct Member {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Leading {
+struct LeaderTerm {
     term: u64,
     elected_at: BootTime,
 }
 
 #[derive(Debug)]
-struct Round {
+struct ConfirmationRound {
     number: u64,
     started_at: BootTime,
     requests: Vec<(RaftId, u64)>,
 }
 
-impl Member {
+impl MemberLease {
     fn new(id: RaftId) -> Self {
         Self {
             id,
@@ -146,7 +146,7 @@ impl LeaseTable {
         self.members.retain(|member| member.is_current || member.lease_end > now);
         for id in members {
             if !self.members.iter().any(|member| member.id == *id) {
-                self.members.push(Member::new(*id));
+                self.members.push(MemberLease::new(*id));
             }
         }
         self.scanned(index);
@@ -171,7 +171,7 @@ impl LeaseTable {
             return;
         }
         self.stepped_down();
-        self.leadership = Some(Leading { term, elected_at: now });
+        self.leadership = Some(LeaderTerm { term, elected_at: now });
     }
 
     /// Records that this node is no longer the leader, and drops the pending lease requests. Leases already granted stay recorded.
@@ -214,7 +214,11 @@ impl LeaseTable {
             return None;
         }
         self.next_round += 1;
-        self.rounds.push_back(Round { number: self.next_round, started_at: now, requests });
+        self.rounds.push_back(ConfirmationRound {
+            number: self.next_round,
+            started_at: now,
+            requests,
+        });
         Some(self.next_round)
     }
 
@@ -299,7 +303,7 @@ impl LeaseTable {
         entry.map(|member| member.lease_end).filter(|lease_end| lease_end.0 > 0)
     }
 
-    fn find(&mut self, id: RaftId) -> Option<&mut Member> {
+    fn find(&mut self, id: RaftId) -> Option<&mut MemberLease> {
         self.members.iter_mut().find(|member| member.id == id)
     }
 

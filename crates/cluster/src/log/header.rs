@@ -15,7 +15,7 @@ pub(super) const MIN_SEGMENT_BYTES: u64 = 4096;
 /// Maximum segment size in bytes, chosen so that any record's length fits its 32-bit field.
 pub(super) const MAX_SEGMENT_BYTES: u64 = 1 << 31;
 const MAGIC: &[u8; 8] = b"SwRaftLg";
-const RECYCLED: u32 = 1;
+const FLAG_RECYCLED: u32 = 1;
 
 /// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,8 @@ impl SegmentHeader {
         let mut out = [0; HEADER_BYTES];
         out[..8].copy_from_slice(MAGIC);
         out[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        out[12..16].copy_from_slice(&(if self.is_recycled { RECYCLED } else { 0 }).to_le_bytes());
+        out[12..16]
+            .copy_from_slice(&(if self.is_recycled { FLAG_RECYCLED } else { 0 }).to_le_bytes());
         out[16..24].copy_from_slice(&self.generation.to_le_bytes());
         out[24..40].copy_from_slice(&self.storage_id.0);
         out[40..48].copy_from_slice(&self.salt.to_le_bytes());

@@ -7,13 +7,13 @@ use crate::error::ClusterError;
 
 /// A batch that was written but not flushed.
 #[derive(Debug, Clone)]
-struct Staged {
+struct UnflushedBatch {
     entries: Vec<Entry>,
     hard_state: Option<HardState>,
     snapshot: Option<LogMark>,
 }
 
-impl Staged {
+impl UnflushedBatch {
     fn batch(&self) -> Batch<'_> {
         let Self { entries, hard_state, snapshot } = self;
         Batch { entries, hard_state: hard_state.as_ref(), snapshot: snapshot.as_ref() }
@@ -27,7 +27,7 @@ impl Staged {
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     durable_content: Recovered,
-    unflushed_batches: Vec<Staged>,
+    unflushed_batches: Vec<UnflushedBatch>,
     outline: LogOutline,
     should_fail_sync: bool,
     stats: LogStats,
@@ -61,7 +61,7 @@ impl MemoryLog {
             self.stats.batches += 1;
             self.stats.writes += 1;
             self.stats.entries += batch.entries.len() as u64;
-            self.unflushed_batches.push(Staged {
+            self.unflushed_batches.push(UnflushedBatch {
                 entries: batch.entries.to_vec(),
                 hard_state: batch.hard_state.cloned(),
                 snapshot: batch.snapshot.cloned(),
@@ -81,7 +81,7 @@ impl MemoryLog {
         for staged in self.unflushed_batches.drain(..) {
             self.durable_content.apply(&staged.batch());
         }
-        Ok(Synced::through(self.outline.last()))
+        Ok(Synced::through(self.outline.last_index()))
     }
 
     /// Injects a fault: the next flush fails, and so do all writes and flushes after it.

@@ -205,7 +205,7 @@ impl SegmentPreparer {
         let (create_tx, create_rx) = bounded(1);
         let (retire_tx, retire_rx) = bounded(MAX_QUEUED_REMOVALS);
         let (prepared_tx, prepared_rx) = bounded(1);
-        let mut thread = Thread {
+        let mut thread = PreparerThread {
             factory: Arc::clone(&factory),
             create_rx,
             retire_rx,
@@ -228,7 +228,7 @@ impl SegmentPreparer {
         })
     }
 
-    pub(super) fn maker(&self) -> &SegmentFactory {
+    pub(super) fn factory(&self) -> &SegmentFactory {
         &self.factory
     }
 
@@ -287,7 +287,7 @@ impl Drop for SegmentPreparer {
 }
 
 /// The state of the background thread that creates and removes segments.
-struct Thread {
+struct PreparerThread {
     factory: Arc<SegmentFactory>,
     create_rx: Receiver<()>,
     retire_rx: Receiver<SegmentHeader>,
@@ -296,7 +296,7 @@ struct Thread {
     retire_queue: VecDeque<SegmentHeader>,
 }
 
-impl Thread {
+impl PreparerThread {
     fn run(&mut self) {
         let never_ready = never();
         loop {

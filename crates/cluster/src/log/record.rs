@@ -202,7 +202,7 @@ impl EncodedBatch {
     }
 
     /// Returns the checksum of the last record. The next record includes it, which chains the records together.
-    pub(super) fn chain(&self) -> u32 {
+    pub(super) fn last_checksum(&self) -> u32 {
         self.last_checksum
     }
 

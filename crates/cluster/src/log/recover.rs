@@ -79,7 +79,7 @@ pub(super) fn recover(
     let next_generation = newest_generation
         .checked_add(1)
         .ok_or_else(|| corrupt(volume, *newest_generation, 0, "no generation follows"))?;
-    let mut walk = Walk::new(volume);
+    let mut walk = LogScanner::new(volume);
     let mut unused_segments = Vec::new();
     for generation in generations {
         let name = segment_name(generation);
@@ -101,7 +101,7 @@ fn corrupt(volume: &dyn Volume, generation: u64, offset: usize, reason: &str) ->
     ClusterError::Corrupt { path, offset: offset as u64, reason: reason.to_owned() }
 }
 
-struct Walk<'a> {
+struct LogScanner<'a> {
     volume: &'a dyn Volume,
     replay: Replay,
     used_segments: Vec<UsedSegment>,
@@ -116,7 +116,7 @@ struct Walk<'a> {
     has_torn_tail: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> LogScanner<'a> {
     fn new(volume: &'a dyn Volume) -> Self {
         Self {
             volume,
@@ -306,20 +306,20 @@ impl Replay {
             return Ok(());
         };
         match content {
-            RecordContent::Start { index, .. } if index != outline.last() => {
+            RecordContent::Start { index, .. } if index != outline.last_index() => {
                 return Err(format!(
                     "a segment begins behind entry {index}, and the log ends with {}",
-                    outline.last()
+                    outline.last_index()
                 ));
             }
             RecordContent::Start { .. } => {}
             RecordContent::HardState(state) => outline.hard_state = Some(state),
             RecordContent::Entry(entry) => {
-                if Some(entry.index) != outline.last().checked_add(1) {
+                if Some(entry.index) != outline.last_index().checked_add(1) {
                     return Err(format!(
                         "entry {} follows on entry {}",
                         entry.index,
-                        outline.last()
+                        outline.last_index()
                     ));
                 }
                 if let Some(used) = used.last_mut() {
@@ -330,12 +330,12 @@ impl Replay {
             }
             RecordContent::Truncate { from } => {
                 let compacted_index = outline.mark.as_ref().map_or(0, |mark| mark.index);
-                if from <= compacted_index || from > outline.last() {
+                if from <= compacted_index || from > outline.last_index() {
                     return Err(format!(
                         "entries from {from} on are void, and {compacted_index} is settled"
                     ));
                 }
-                let removed_count = outline.last() - from + 1;
+                let removed_count = outline.last_index() - from + 1;
                 let remaining = self
                     .entries
                     .len()
@@ -345,11 +345,11 @@ impl Replay {
                 clamp_last_indexes(used.iter_mut().map(|used| &mut used.last_index), from);
             }
             RecordContent::Mark { mark, replaces } => {
-                if !replaces && mark.index > outline.last() {
+                if !replaces && mark.index > outline.last_index() {
                     return Err(format!(
                         "the mark at {} is beyond entry {}",
                         mark.index,
-                        outline.last()
+                        outline.last_index()
                     ));
                 }
                 if replaces {
@@ -376,10 +376,10 @@ impl Replay {
             ));
         }
         let commit = outline.hard_state.as_ref().map_or(0, |state| state.commit);
-        if commit > outline.last() {
+        if commit > outline.last_index() {
             return Err(format!(
                 "entries through {commit} were committed, and the log ends with {}",
-                outline.last()
+                outline.last_index()
             ));
         }
         Ok((outline, self.entries))

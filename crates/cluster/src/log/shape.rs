@@ -29,7 +29,7 @@ impl LogOutline {
         self.base
     }
 
-    pub(super) fn last(&self) -> u64 {
+    pub(super) fn last_index(&self) -> u64 {
         self.last_index
     }
 
@@ -159,7 +159,7 @@ mod tests {
         let terms: Vec<_> = (9..=16).map(|index| shape.term(index)).collect();
         assert_eq!(terms, [None, Some(2), Some(2), Some(2), Some(3), Some(5), Some(5), None]);
         shape.truncate(15);
-        assert_eq!((shape.last(), shape.last_term()), (14, 5));
+        assert_eq!((shape.last_index(), shape.last_term()), (14, 5));
         let mark = LogMark { index: 13, term: 3, ..LogMark::default() };
         assert!(!shape.is_replaced_by(&mark));
         shape.set_mark(&mark, false);
@@ -167,6 +167,6 @@ mod tests {
         let foreign = LogMark { index: 14, term: 4, ..LogMark::default() };
         assert!(shape.is_replaced_by(&foreign));
         shape.set_mark(&foreign, true);
-        assert_eq!((shape.base(), shape.last(), shape.last_term()), (14, 14, 4));
+        assert_eq!((shape.base(), shape.last_index(), shape.last_term()), (14, 14, 4));
     }
 }

@@ -61,7 +61,7 @@ impl RaftStorage {
         if let Some(LogMark { index, term, conf_state }) = applied_mark {
             let advice =
                 "remove this node from the cluster, empty its data folder and let it join again";
-            let last_index = tail.last();
+            let last_index = tail.last_index();
             let reason = match tail.term(index) {
                 None if index > last_index => {
                     format!(
@@ -90,12 +90,12 @@ impl RaftStorage {
         let Some(first) = entries.first() else { return Ok(()) };
         let mut tail = self.0.write();
         let invalid = |reason| ClusterError::Invalid { what: "entries for the log", reason };
-        if first.index <= tail.base || first.index > tail.last() + 1 {
+        if first.index <= tail.base || first.index > tail.last_index() + 1 {
             let reason = format!(
                 "entry {} does not follow on {} to {}",
                 first.index,
                 tail.base,
-                tail.last()
+                tail.last_index()
             );
             return Err(invalid(reason));
         }
@@ -138,7 +138,7 @@ impl RaftStorage {
     /// nothing was dropped.
     pub fn cut(&self, through: u64) -> Option<LogMark> {
         let mut tail = self.0.write();
-        let index = through.min(tail.last());
+        let index = through.min(tail.last_index());
         let term = tail.term(index).filter(|_| index > tail.base)?;
         while tail.entries.front().is_some_and(|entry| entry.index <= index) {
             let entry = tail.entries.pop_front()?;
@@ -167,7 +167,7 @@ impl RaftStorage {
 
     /// The index of the last entry.
     pub fn last(&self) -> u64 {
-        self.0.read().last()
+        self.0.read().last_index()
     }
 
     /// Returns the term of the entry at `index`. Also works for the last compacted entry.
@@ -212,7 +212,7 @@ fn encoded_len(entry: &Entry) -> u64 {
 }
 
 impl Tail {
-    fn last(&self) -> u64 {
+    fn last_index(&self) -> u64 {
         self.base + self.entries.len() as u64
     }
 

@@ -144,7 +144,7 @@ impl Volume for LockedFolder {
         file.sync_data()?;
         // Drop the file from the page cache before reading it: after a failed flush in an earlier process, the cache may have pages that
         // look clean but are on no disk.
-        let file = OnDisk(file);
+        let file = DiskSegmentFile(file);
         file.forget();
         let mut bytes = Vec::new();
         (&file.0).read_to_end(&mut bytes)?;
@@ -162,7 +162,7 @@ impl Volume for LockedFolder {
             Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&error) => {}
             Err(error) => return Err(error.into()),
         }
-        let file = OnDisk(file);
+        let file = DiskSegmentFile(file);
         if !zero_past_cache(&self.path(name), len)? {
             fill_with_zeros(&file, 0, len)?;
         }
@@ -172,7 +172,7 @@ impl Volume for LockedFolder {
 
     fn open(&self, name: &str) -> io::Result<Box<dyn SegmentFile>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(name))?;
-        Ok(Box::new(OnDisk(file)))
+        Ok(Box::new(DiskSegmentFile(file)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -190,9 +190,9 @@ impl Volume for LockedFolder {
 
 /// A segment file on the real file system, as opposed to a simulated one.
 #[derive(Debug)]
-struct OnDisk(File);
+struct DiskSegmentFile(File);
 
-impl SegmentFile for OnDisk {
+impl SegmentFile for DiskSegmentFile {
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
         Ok(rustix::io::pwritev(&self.0, parts, offset)?)
     }

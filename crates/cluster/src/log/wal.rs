@@ -33,7 +33,7 @@ pub struct SegmentLog {
     /// Full segments, oldest first.
     full_segments: VecDeque<UsedSegment>,
     /// The segment that is being written, or `None` if none could be created.
-    active_segment: Option<Active>,
+    active_segment: Option<ActiveSegment>,
     /// The checksum of the last record written.
     last_checksum: u32,
     batch_number: u64,
@@ -43,14 +43,14 @@ pub struct SegmentLog {
 }
 
 #[derive(Debug)]
-struct Active {
+struct ActiveSegment {
     segment: UsedSegment,
     file: Box<dyn SegmentFile>,
     /// The offset of the next record.
     write_offset: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     fn new(prepared: PreparedSegment) -> Self {
         let segment = UsedSegment { header: prepared.header, last_index: 0 };
         Self { segment, file: prepared.file, write_offset: HEADER_BYTES as u64 }
@@ -114,13 +114,13 @@ impl SegmentLog {
         volume: &dyn Volume,
         factory: &SegmentFactory,
         scan: &mut ScannedLog,
-    ) -> Result<Active, ClusterError> {
+    ) -> Result<ActiveSegment, ClusterError> {
         let mut unused_segments = std::mem::take(&mut scan.unused_segments).into_iter();
         let segment = match scan.used_segments.pop() {
             Some(segment) => segment,
             None => match unused_segments.next() {
                 Some(header) => UsedSegment { header, last_index: 0 },
-                None => return Ok(Active::new(factory.make_default_size()?)),
+                None => return Ok(ActiveSegment::new(factory.make_default_size()?)),
             },
         };
         for header in unused_segments {
@@ -133,7 +133,7 @@ impl SegmentLog {
             result.map_err(ClusterError::file("clear the end of", volume.path(&name)))?;
         }
         file.forget();
-        Ok(Active { segment, file, write_offset: scan.write_offset })
+        Ok(ActiveSegment { segment, file, write_offset: scan.write_offset })
     }
 
     /// Waits until the next segment is ready.
@@ -179,7 +179,7 @@ impl SegmentLog {
     /// Length of a batch's records.
     fn batch_len(&self, batch: &Batch<'_>) -> usize {
         let mut len = 0;
-        let mut last_index = self.outline.last();
+        let mut last_index = self.outline.last_index();
         if let Some(mark) = batch.snapshot {
             len += record::padded_record_len(record::mark_payload(mark).len());
             if self.outline.is_replaced_by(mark) {
@@ -197,10 +197,10 @@ impl SegmentLog {
     }
 
     /// Switches to a new segment if the current one has no room for `len` bytes. A batch never spans segments, so it needs only one flush.
-    fn make_room(&mut self, len: usize) -> Result<(), ClusterError> {
+    fn rotate_if_full(&mut self, len: usize) -> Result<(), ClusterError> {
         let preamble_len = self.preamble_len();
         let min_segment_len = (HEADER_BYTES + preamble_len + len) as u64;
-        let is_empty = self.active_segment.as_ref().is_some_and(Active::is_empty);
+        let is_empty = self.active_segment.as_ref().is_some_and(ActiveSegment::is_empty);
         let needed_bytes = if is_empty { preamble_len + len } else { len } as u64;
         if self
             .active_segment
@@ -226,7 +226,7 @@ impl SegmentLog {
         }
         self.stats.rolled += 1;
         self.stats.recycled += u64::from(new_segment.header.is_recycled);
-        self.active_segment = Some(Active::new(new_segment));
+        self.active_segment = Some(ActiveSegment::new(new_segment));
         self.preparer.request_segment();
         Ok(())
     }
@@ -249,13 +249,13 @@ impl SegmentLog {
         let headers =
             [Some(prepared_segment.header), empty_segment.map(|active| active.segment.header)];
         for header in headers.into_iter().flatten() {
-            if let Err(error) = self.preparer.maker().remove_newest(&header) {
+            if let Err(error) = self.preparer.factory().remove_newest(&header) {
                 // Refuse further writes, because they would leave this empty segment in the middle of the log.
                 return Err(self.poison_with(error.to_string()));
             }
         }
         let len = len.max(self.options.segment_bytes);
-        self.preparer.maker().make(len.next_multiple_of(MIN_SEGMENT_BYTES))
+        self.preparer.factory().make(len.next_multiple_of(MIN_SEGMENT_BYTES))
     }
 
     /// Encodes the batch's records.
@@ -273,7 +273,7 @@ impl SegmentLog {
                 RecordKind::Start,
                 0,
                 outline.last_term(),
-                outline.last(),
+                outline.last_index(),
                 &[],
             );
             if let Some(state) = &outline.hard_state {
@@ -290,7 +290,7 @@ impl SegmentLog {
             }
         }
         let last_flag = |is_last: bool| if is_last { FLAG_LAST } else { 0 };
-        let mut last_index = outline.last();
+        let mut last_index = outline.last_index();
         if let Some(mark) = batch.snapshot {
             let mut flags = last_flag(batch.entries.is_empty() && batch.hard_state.is_none());
             if outline.is_replaced_by(mark) {
@@ -351,13 +351,13 @@ impl SegmentLog {
         self.stats.entries += batch.entries.len() as u64;
         self.stats.payload_bytes += self.encoded_batch.entry_bytes as u64;
         self.stats.file_bytes += self.encoded_batch.len() as u64;
-        self.last_checksum = self.encoded_batch.chain();
+        self.last_checksum = self.encoded_batch.last_checksum();
         self.batch_number += 1;
         let replaces_log = batch.snapshot.is_some_and(|mark| self.outline.is_replaced_by(mark));
         let first_index = batch.entries.iter().map(|entry| entry.index).min();
         let truncate_from = if replaces_log { Some(0) } else { first_index };
         self.outline.apply_batch(batch);
-        let last_index = self.outline.last();
+        let last_index = self.outline.last_index();
         if let Some(active) = &mut self.active_segment {
             active.write_offset += self.encoded_batch.len() as u64;
             if let Some(from) = truncate_from {
@@ -379,7 +379,8 @@ impl SegmentLog {
     fn retire_segments_through(&mut self, index: u64) {
         // Keep the newest non-empty segment, because it holds the hard state and the compaction point. If the active segment is empty, that
         // is the last segment in `full_segments`.
-        let min_segments = usize::from(self.active_segment.as_ref().is_none_or(Active::is_empty));
+        let min_segments =
+            usize::from(self.active_segment.as_ref().is_none_or(ActiveSegment::is_empty));
         while self.full_segments.len() > min_segments
             && self.full_segments.front().is_some_and(|segment| {
                 segment.last_index <= index && self.preparer.retire(segment.header)
@@ -395,14 +396,14 @@ impl LogStore for SegmentLog {
         self.check_usable()?;
         self.outline.check(&batch)?;
         if !batch.is_empty() {
-            self.make_room(self.batch_len(&batch))?;
+            self.rotate_if_full(self.batch_len(&batch))?;
             self.encode_batch(&batch);
             self.write(batch.entries)?;
             if self.apply_batch(&batch) {
                 self.retire_segments_through(self.outline.base());
             }
         }
-        Ok(Synced::through(self.outline.last()))
+        Ok(Synced::through(self.outline.last_index()))
     }
 
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError> {

@@ -23,13 +23,13 @@ pub const BEACON_PERIOD: Duration = Duration::from_secs(5);
 /// The multicast group for beacons, which routers do not forward.
 pub const GROUP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(239, 255, 83, 87)), 8387);
 
-const HEAD_BYTES: usize = 50;
+const HEADER_BYTES: usize = 50;
 const ADDRESS_BYTES: usize = 18;
 const MAC_BYTES: usize = 16;
-const MAX_BYTES: usize = HEAD_BYTES + MAX_ADDRESSES * ADDRESS_BYTES + MAC_BYTES;
+const MAX_BYTES: usize = HEADER_BYTES + MAX_ADDRESSES * ADDRESS_BYTES + MAC_BYTES;
 const VERSION: u8 = 1;
 /// Maximum number of members whose last announced addresses are remembered to suppress duplicate reports.
-const MAX_REMEMBERED: usize = super::MAX_PEERS;
+const MAX_TRACKED_MEMBERS: usize = super::MAX_PEERS;
 
 /// A datagram in which a node announces its addresses on the local network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Beacon {
     /// Decodes a beacon. Returns `None` if it is malformed or does not belong to `cluster`.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Option<Self> {
         let (content, received_mac) = bytes.split_last_chunk::<MAC_BYTES>()?;
-        let (header, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
+        let (header, addresses) = content.split_first_chunk::<HEADER_BYTES>()?;
         let [version, rest @ .., count] = header;
         let (cluster_id, key) = rest.split_first_chunk()?;
         let key = NodeKey(key.try_into().ok()?);
@@ -177,7 +177,7 @@ pub fn start(
     let _entered = runtime.enter();
     let socket =
         tokio::net::UdpSocket::from_std(socket).map_err(|error| discovery_error(group, &error))?;
-    let (hint_sender, receiver) = mpsc::channel(MAX_REMEMBERED);
+    let (hint_sender, receiver) = mpsc::channel(MAX_TRACKED_MEMBERS);
     let task = runtime.spawn(run(socket, group, local_beacon, period, is_member, hint_sender));
     Ok((Discovery(task.abort_handle()), receiver))
 }
@@ -210,7 +210,7 @@ async fn run(
                 if key == local_beacon.key || !is_member(&key) || last_addresses.get(&key) == Some(&addresses) {
                     continue;
                 }
-                if last_addresses.len() >= MAX_REMEMBERED {
+                if last_addresses.len() >= MAX_TRACKED_MEMBERS {
                     last_addresses.clear();
                 }
                 // Remember the addresses only if the hint was queued. If the queue is full, the member's next beacon produces the hint

@@ -21,7 +21,7 @@ use crate::timer::{period_number, sleep_until_next_period};
 const MAX_EVENTS: usize = 256;
 /// Capacity of the outgoing datagram queue: twice the number that a node sends per tick in the largest cluster. Excess datagrams are
 /// dropped and counted.
-const MAX_WAITING: usize = 256;
+const MAX_QUEUED_DATAGRAMS: usize = 256;
 /// Maximum number of datagram batches that one call to [`Pump::receive`] handles.
 const MAX_BATCHES_PER_RECEIVE: usize = 8;
 
@@ -45,7 +45,7 @@ pub struct MeshStats {
 
 /// The heartbeat protocol's state and the socket's counters, shared between a [`Pump`] and its handles.
 #[derive(Debug)]
-struct Driven {
+struct SharedMeshState {
     mesh: Mesh,
     stats: MeshStats,
 }
@@ -53,19 +53,19 @@ struct Driven {
 /// Connects the heartbeat protocol ([`Mesh`]) to a non-blocking UDP socket. The caller drives it with [`Self::tick`] and [`Self::receive`].
 #[derive(Debug)]
 pub struct Pump {
-    shared: Arc<Mutex<Driven>>,
+    shared: Arc<Mutex<SharedMeshState>>,
     receiver: BatchReceiver,
     sender: BatchSender<Datagram>,
     events: mpsc::Sender<Event>,
 }
 
-struct Sending<'a> {
+struct SocketOutput<'a> {
     sender: &'a mut BatchSender<Datagram>,
     events: &'a mpsc::Sender<Event>,
     stats: &'a mut MeshStats,
 }
 
-impl Out for Sending<'_> {
+impl Out for SocketOutput<'_> {
     fn datagram(&mut self, to: SocketAddr, datagram: Datagram) {
         self.stats.unsent += u64::from(self.sender.push(to, datagram).is_err());
     }
@@ -91,11 +91,11 @@ impl Pump {
             ReceiveOptions { mtu: 256, batch: 32, offload, ..ReceiveOptions::default() };
         let receiver = BatchReceiver::new(socket.clone(), receive_options)
             .map_err(|error| socket_error(&error))?;
-        let send_options = SendOptions { queue: MAX_WAITING, offload };
+        let send_options = SendOptions { queue: MAX_QUEUED_DATAGRAMS, offload };
         let sender =
             BatchSender::new(socket, send_options).map_err(|error| socket_error(&error))?;
         let (events, event_receiver) = mpsc::channel(MAX_EVENTS);
-        let shared = Driven { mesh: Mesh::new(config), stats: MeshStats::default() };
+        let shared = SharedMeshState { mesh: Mesh::new(config), stats: MeshStats::default() };
         let shared = Arc::new(Mutex::new(shared));
         Ok((Self { shared, receiver, sender, events }, event_receiver))
     }
@@ -105,12 +105,12 @@ impl Pump {
         self.send_with(|mesh, out| mesh.tick(now, out));
     }
 
-    fn send_with(&mut self, action: impl FnOnce(&mut Mesh, &mut Sending<'_>)) {
+    fn send_with(&mut self, action: impl FnOnce(&mut Mesh, &mut SocketOutput<'_>)) {
         {
-            let Driven { mesh, stats } = &mut *self.shared.lock();
+            let SharedMeshState { mesh, stats } = &mut *self.shared.lock();
             let sender = &mut self.sender;
             let events = &self.events;
-            action(mesh, &mut Sending { sender, events, stats });
+            action(mesh, &mut SocketOutput { sender, events, stats });
         }
         self.flush();
     }
@@ -127,10 +127,10 @@ impl Pump {
                 }
             }
             {
-                let Driven { mesh, stats } = &mut *self.shared.lock();
+                let SharedMeshState { mesh, stats } = &mut *self.shared.lock();
                 let sender = &mut self.sender;
                 let events = &self.events;
-                let mut out = Sending { sender, events, stats };
+                let mut out = SocketOutput { sender, events, stats };
                 for datagram in self.receiver.datagrams() {
                     out.stats.received += 1;
                     let bytes = if datagram.truncated { &[] } else { datagram.bytes };
@@ -174,7 +174,7 @@ impl Pump {
 /// A handle to the running heartbeat protocol ([`Mesh`]). The task spawned by [`start`] stops when its last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct MeshHandle {
-    shared: Arc<Mutex<Driven>>,
+    shared: Arc<Mutex<SharedMeshState>>,
     task: Option<Arc<Task>>,
 }
 

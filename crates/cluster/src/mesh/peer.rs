@@ -63,7 +63,7 @@ struct Probe {
 
 /// The measurement from an answered heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProbeAnswer {
+pub(super) struct ProbeReply {
     pub(super) is_relayed: bool,
     pub(super) rtt: Duration,
 }
@@ -155,7 +155,7 @@ impl MeshPeer {
 
     /// Records the reply to heartbeat `id` and returns its measurement. Returns `None` if that heartbeat was already answered, is too old,
     /// or was never sent.
-    pub(super) fn record_answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
+    pub(super) fn record_reply(&mut self, id: u32, now: BootTime) -> Option<ProbeReply> {
         let probe = self.probes.iter_mut().find(|probe| probe.is_pending && probe.id == id)?;
         probe.is_pending = false;
         let has_rtt =
@@ -166,7 +166,7 @@ impl MeshPeer {
         if is_late && has_rtt {
             return None;
         }
-        let reply = ProbeAnswer { is_relayed: probe.is_relayed, rtt: now.since(probe.sent_at) };
+        let reply = ProbeReply { is_relayed: probe.is_relayed, rtt: now.since(probe.sent_at) };
         if !reply.is_relayed {
             self.probes_answered += 1;
             self.is_awaiting_reply = false;
@@ -344,8 +344,8 @@ mod tests {
             for (id, answered) in (0..).zip(&answers) {
                 peer.record_probe(id, BootTime(u64::from(id)), false);
                 if *answered {
-                    assert!(peer.record_answer(id, BootTime(u64::from(id) + 1)).is_some());
-                    assert!(peer.record_answer(id, BootTime(u64::from(id) + 1)).is_none(), "once only");
+                    assert!(peer.record_reply(id, BootTime(u64::from(id) + 1)).is_some());
+                    assert!(peer.record_reply(id, BootTime(u64::from(id) + 1)).is_none(), "once only");
                 }
             }
             peer.expire(BootTime(u64::MAX), Duration::ZERO);

@@ -284,14 +284,14 @@ impl Mesh {
                 if heartbeat.source != self.mac {
                     return Err(Reject::Misaddressed);
                 }
-                self.handle_answer(author_index, sender_index, heartbeat, now, out)
+                self.handle_reply(author_index, sender_index, heartbeat, now, out)
             }
         }
     }
 
     /// Records a heartbeat reply that `author_index` sent and `sender_index` delivered. Both are indexes into `peers`, and are equal for a
     /// direct reply.
-    fn handle_answer(
+    fn handle_reply(
         &mut self,
         author_index: usize,
         sender_index: usize,
@@ -301,7 +301,7 @@ impl Mesh {
     ) -> Result<(), Reject> {
         let via = self.peers[sender_index].id;
         let peer = &mut self.peers[author_index];
-        let reply = peer.record_answer(heartbeat.id, now).ok_or(Reject::Unasked)?;
+        let reply = peer.record_reply(heartbeat.id, now).ok_or(Reject::Unasked)?;
         if reply.is_relayed {
             peer.relayed_rtt.sample(reply.rtt);
             peer.last_relayed_reply = Some(now);

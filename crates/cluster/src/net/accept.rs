@@ -11,7 +11,7 @@ use iroh::endpoint::{
 
 use super::endpoint::{ADDRESSEE_ALPN_PREFIX, JOIN_ALPN, addressee_alpn, lane_of_alpn};
 use super::gate::RateLimiter;
-use super::half_open::{HalfOpen, HandshakePermit};
+use super::half_open::{HandshakeLimiter, HandshakePermit};
 use super::refusals::Refusal;
 use super::state::NetworkState;
 use super::{inbound, join};
@@ -23,7 +23,7 @@ const NO_APPLICATION_PROTOCOL: u8 = 120;
 pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
     let mut rate_limiter = RateLimiter::new(limits.connections, limits.connections_each);
-    let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
+    let half_open = HandshakeLimiter::new(limits.half_open, limits.half_open_each);
     let local_alpn = addressee_alpn(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
         let IncomingAddr::Ip(address) = incoming.remote_addr() else {

@@ -23,7 +23,7 @@ use super::state::{Held, Inbound, NetworkState};
 /// Handles the messages that arrive on one inbound connection from a member.
 pub(crate) struct Dispatcher {
     inbox: Arc<LaneInbox>,
-    handler: RaftProtocolHandler<Arc<LaneInbox>, Calls>,
+    handler: RaftProtocolHandler<Arc<LaneInbox>, PeerRpcHandler>,
     /// A buffer for the encoded responses that `handler` produces synchronously. They are queued for sending as one unit.
     response_buffer: Segments,
 }
@@ -34,7 +34,7 @@ impl Dispatcher {
         let inbox =
             LaneInbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, buffer_bytes };
         let inbox = Arc::new(inbox);
-        let calls = Calls(Arc::clone(shared), Arc::clone(peer));
+        let calls = PeerRpcHandler(Arc::clone(shared), Arc::clone(peer));
         // Set this per-connection RPC limit one above the service's limit, so that the service rejects excess calls first. The service
         // counts the calls on all of the peer's connections, and gives a reason when it refuses one.
         let max_calls = shared.limits.calls_answered.saturating_add(1);
@@ -80,7 +80,7 @@ impl Dispatcher {
                 let is_heartbeat = kind == MessageType::Heartbeat;
                 // The response is dropped if the send queue is full. The drop is not reported, because it does not mean that the peer is
                 // unreachable.
-                out_lane.put(if is_heartbeat {
+                out_lane.enqueue(if is_heartbeat {
                     OutgoingMessage::Echo(frames)
                 } else {
                     OutgoingMessage::Frames(frames)
@@ -135,7 +135,7 @@ struct LaneInbox {
 }
 
 /// A reservation for one inbound message: a queue slot, and the message's size ([`memory_of`]) from the peer's memory budget.
-struct Room<'a> {
+struct InboxReservation<'a> {
     memory_permit: Held,
     queue_slot: mpsc::Permit<'a, Inbound>,
 }
@@ -148,32 +148,36 @@ impl LaneInbox {
     }
 
     /// Reserves memory and a queue slot for a message without waiting. Returns `None` if either is unavailable.
-    fn try_reserve(&self, bytes: usize) -> Option<Room<'_>> {
+    fn try_reserve(&self, bytes: usize) -> Option<InboxReservation<'_>> {
         let permit_count = self.permits_for(bytes);
         let memory_permit = Arc::clone(self.peer.inbound_budget(self.lane))
             .try_acquire_many_owned(permit_count)
             .ok()?;
-        Some(Room {
+        Some(InboxReservation {
             memory_permit: Held::new(memory_permit),
             queue_slot: self.shared.inbound.try_reserve().ok()?,
         })
     }
 
     /// Waits to reserve memory and a queue slot for a message. Returns `None` if the node is stopping.
-    async fn reserve(&self, bytes: usize) -> Option<Room<'_>> {
+    async fn reserve(&self, bytes: usize) -> Option<InboxReservation<'_>> {
         let permit_count = self.permits_for(bytes);
         let memory_permit = Arc::clone(self.peer.inbound_budget(self.lane))
             .acquire_many_owned(permit_count)
             .await
             .ok()?;
-        Some(Room {
+        Some(InboxReservation {
             memory_permit: Held::new(memory_permit),
             queue_slot: self.shared.inbound.reserve().await.ok()?,
         })
     }
 
     /// Decodes a Raft message and queues it for the node. Fails if its sender, recipient or type does not match this connection.
-    fn decode_and_queue(&self, frame: Frame, reservation: Room<'_>) -> Result<(), WireError> {
+    fn decode_and_queue(
+        &self,
+        frame: Frame,
+        reservation: InboxReservation<'_>,
+    ) -> Result<(), WireError> {
         let peer = self.peer.id;
         let lane = self.lane;
         let local_id = self.shared.node.raft_id;
@@ -205,7 +209,7 @@ impl LaneInbox {
         let frame_bytes =
             if borrows_buffer { self.buffer_bytes.load(Ordering::Relaxed) } else { len };
         let message = Box::new(message);
-        let Room { memory_permit, queue_slot } = reservation;
+        let InboxReservation { memory_permit, queue_slot } = reservation;
         queue_slot.send(Inbound::Raft { peer, lane, message, frame_bytes, held: memory_permit });
         Ok(())
     }
@@ -228,9 +232,9 @@ impl RaftSink for LaneInbox {
 }
 
 /// Handles the RPCs from one member.
-struct Calls(Arc<NetworkState>, Arc<Peer>);
+struct PeerRpcHandler(Arc<NetworkState>, Arc<Peer>);
 
-impl RpcService for Calls {
+impl RpcService for PeerRpcHandler {
     fn call(&self, _: u64, request: RpcRequestView, ticket: Ticket) -> Option<RpcReply> {
         rpc::spawn_handler(&self.0, &self.1, request, ticket)
     }

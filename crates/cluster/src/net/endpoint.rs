@@ -169,7 +169,7 @@ async fn bind_to(
 
 /// The reason why a connection attempt to a peer failed.
 #[derive(Debug)]
-pub(crate) struct NotDialled {
+pub(crate) struct DialError {
     /// The peer's reason for closing, if it was reached.
     pub(crate) close_reason: Option<CloseReason>,
     /// Whether nothing answered at the peer's address, for example because the peer has not started yet.
@@ -179,7 +179,7 @@ pub(crate) struct NotDialled {
     pub(crate) reason: String,
 }
 
-impl NotDialled {
+impl DialError {
     pub(crate) fn lost(error: &ConnectionError) -> Self {
         let close_reason = CloseReason::from_error(error);
         let reason = match &close_reason {
@@ -202,7 +202,7 @@ impl NotDialled {
         })
     }
 
-    fn silent(reason: String) -> Self {
+    fn no_response(reason: String) -> Self {
         Self { close_reason: None, is_silent: true, is_busy: false, reason }
     }
 
@@ -218,9 +218,9 @@ pub(crate) async fn dial(
     addresses: &[SocketAddr],
     protocol: &[u8],
     limits: &NetLimits,
-) -> Result<Connection, NotDialled> {
-    let key = PublicKey::from_bytes(&key.0)
-        .map_err(|_| NotDialled::other("its key is no Ed25519 key"))?;
+) -> Result<Connection, DialError> {
+    let key =
+        PublicKey::from_bytes(&key.0).map_err(|_| DialError::other("its key is no Ed25519 key"))?;
     let address = addresses.iter().fold(EndpointAddr::new(key), |endpoint_addr, socket_addr| {
         endpoint_addr.with_ip_addr(*socket_addr)
     });
@@ -239,18 +239,18 @@ pub(crate) async fn dial(
         let connecting = endpoint
             .connect_with_opts(address, protocol, options)
             .await
-            .map_err(|error| NotDialled::other(format!("{error:#}")))?;
+            .map_err(|error| DialError::other(format!("{error:#}")))?;
         connecting.await.map_err(|error| match error {
             iroh::endpoint::ConnectingError::ConnectionError { source, .. } => {
-                NotDialled::lost(&source)
+                DialError::lost(&source)
             }
-            other => NotDialled::other(format!("{other:#}")),
+            other => DialError::other(format!("{other:#}")),
         })
     };
     // Box the future, because the QUIC library's futures are large.
     match tokio::time::timeout(limits.dial, Box::pin(attempt)).await {
         Ok(attempt) => attempt,
-        Err(_) => Err(NotDialled::silent(format!("no answer within {:?}", limits.dial))),
+        Err(_) => Err(DialError::no_response(format!("no answer within {:?}", limits.dial))),
     }
 }
 

@@ -69,21 +69,21 @@ pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     local_message: &T,
 ) -> io::Result<GreetingOutcome<T>> {
     let (client_nonce, server_nonce) = exchange_nonces(&mut stream).await?;
-    let keys = Keys::new(secret, &client_nonce, &server_nonce);
+    let keys = GreetingKeys::new(secret, &client_nonce, &server_nonce);
     send(&mut stream, &keys.client, &serde_json::to_vec(local_message)?).await?;
     receive(&mut stream, &keys.server).await
 }
 
 /// Runs the server side of the discovery handshake. Sends `local_message` only to a client that knows the cluster secret. Other clients
 /// learn only whether this node belongs to a cluster (`is_member`). The caller must apply a timeout.
-pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
+pub(crate) async fn accept_greeting<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
     local_message: &T,
     is_member: bool,
 ) -> io::Result<GreetingOutcome<T>> {
     let (server_nonce, client_nonce) = exchange_nonces(&mut stream).await?;
-    let keys = Keys::new(secret, &client_nonce, &server_nonce);
+    let keys = GreetingKeys::new(secret, &client_nonce, &server_nonce);
     let outcome = receive(&mut stream, &keys.client).await?;
     if matches!(outcome, GreetingOutcome::Proved(_)) {
         send(&mut stream, &keys.server, &serde_json::to_vec(local_message)?).await?;
@@ -97,12 +97,12 @@ pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
 type Nonce = [u8; 32];
 
 /// The MAC keys of one connection, by sender.
-struct Keys {
+struct GreetingKeys {
     client: [u8; 32],
     server: [u8; 32],
 }
 
-impl Keys {
+impl GreetingKeys {
     fn new(secret: &ClusterSecret, client_nonce: &Nonce, server_nonce: &Nonce) -> Self {
         let material = [secret.0, *client_nonce, *server_nonce].concat();
         Self {
@@ -175,7 +175,7 @@ mod tests {
         server: &ClusterSecret,
     ) -> (GreetingOutcome<u8>, GreetingOutcome<u8>) {
         let (near, far) = duplex(1024);
-        tokio::try_join!(greet(near, client, &1), answer(far, server, &2, true)).unwrap()
+        tokio::try_join!(greet(near, client, &1), accept_greeting(far, server, &2, true)).unwrap()
     }
 
     #[tokio::test]
@@ -199,7 +199,10 @@ mod tests {
         for hidden in [[b'a'; 32], secret.0, secret.ticket_secret().0] {
             assert!(!recorded.windows(32).any(|sent| sent == hidden));
         }
-        assert_eq!(answer(join(&recorded[..], sink()), &secret, &2, true).await.unwrap(), STRANGER);
+        assert_eq!(
+            accept_greeting(join(&recorded[..], sink()), &secret, &2, true).await.unwrap(),
+            STRANGER
+        );
     }
 
     #[tokio::test]
@@ -215,7 +218,7 @@ mod tests {
         fn random_bytes_prove_nothing(len in prop_oneof![0..64_u16, any::<u16>()], rest: Vec<u8>) {
             let sent = [&PROTOCOL[..], &[7; 32], &len.to_be_bytes(), &rest].concat();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            let greeted = runtime.block_on(answer(join(&sent[..], sink()), &secret("a"), &2, true));
+            let greeted = runtime.block_on(accept_greeting(join(&sent[..], sink()), &secret("a"), &2, true));
             prop_assert!(!matches!(greeted, Ok(GreetingOutcome::Proved(_))));
         }
     }

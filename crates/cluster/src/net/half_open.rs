@@ -13,7 +13,7 @@ struct Counts {
 
 /// Counts the handshakes in progress, and limits them globally and per IP address.
 #[derive(Debug)]
-pub(crate) struct HalfOpen {
+pub(crate) struct HandshakeLimiter {
     max_total: usize,
     max_per_address: usize,
     counts: Mutex<Counts>,
@@ -22,11 +22,11 @@ pub(crate) struct HalfOpen {
 /// The permit for one handshake. Dropping it makes room for another.
 #[derive(Debug)]
 pub(crate) struct HandshakePermit {
-    half_open: Arc<HalfOpen>,
+    half_open: Arc<HandshakeLimiter>,
     address: IpAddr,
 }
 
-impl HalfOpen {
+impl HandshakeLimiter {
     pub(crate) fn new(max_total: usize, max_per_address: usize) -> Arc<Self> {
         Arc::new(Self { max_total, max_per_address, counts: Mutex::default() })
     }
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn an_address_that_uses_half_of_its_share_is_busy_and_no_other() {
         let address = |last| IpAddr::from([10, 0, 0, last]);
-        let half_open = HalfOpen::new(100, 4);
+        let half_open = HandshakeLimiter::new(100, 4);
         let held: Vec<_> = (0..3).map_while(|_| half_open.try_acquire(address(1))).collect();
         assert_eq!(held.len(), 3);
         assert!(half_open.is_busy(address(1)) && !half_open.is_busy(address(2)));
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn one_address_cannot_take_all_slots_and_finished_handshakes_free_theirs() {
         let address = |last| IpAddr::from([10, 0, 0, last]);
-        let half_open = HalfOpen::new(3, 2);
+        let half_open = HandshakeLimiter::new(3, 2);
         let first = half_open.try_acquire(address(1)).expect("room");
         assert!(!half_open.is_busy(address(1)));
         let second = half_open.try_acquire(address(1)).expect("room");

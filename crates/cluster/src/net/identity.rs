@@ -10,7 +10,7 @@ use iroh::SecretKey;
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 
-use super::members::{MemberAddress, WrittenMember};
+use super::members::{MemberAddress, MemberAddressJson};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, NodeKey, RaftId, StorageId};
 
@@ -43,7 +43,7 @@ pub struct NodeRecord {
 /// The JSON representation of a [`NodeRecord`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct NodeRecordJson {
     #[serde(default)]
     cluster: Option<String>,
     #[serde(default)]
@@ -51,7 +51,7 @@ struct Stored {
     #[serde(default)]
     storage: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    members: Vec<WrittenMember>,
+    members: Vec<MemberAddressJson>,
     #[serde(default)]
     boot: u64,
     #[serde(default)]
@@ -60,13 +60,13 @@ struct Stored {
     name: String,
 }
 
-impl Stored {
+impl NodeRecordJson {
     fn from_record(record: &NodeRecord) -> Self {
         Self {
             cluster: record.cluster.map(|id| id.to_string()),
             raft_id: record.raft_id,
             storage: record.storage.map(|id| id.to_string()),
-            members: record.members.iter().map(WrittenMember::from).collect(),
+            members: record.members.iter().map(MemberAddressJson::from).collect(),
             boot: record.boot,
             listen: record.listen,
             name: record.name.clone(),
@@ -163,7 +163,7 @@ impl Identity {
         let mut new_record = self.record.clone();
         change(&mut new_record);
         let path = self.folder.join(RECORD_FILE);
-        let mut text = serde_json::to_vec_pretty(&Stored::from_record(&new_record))
+        let mut text = serde_json::to_vec_pretty(&NodeRecordJson::from_record(&new_record))
             .map_err(io::Error::from)
             .map_err(ClusterError::file("write", &path))?;
         text.push(b'\n');
@@ -266,8 +266,8 @@ fn read_record(path: &Path) -> Result<Option<NodeRecord>, ClusterError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ClusterError::file("open", path)(error)),
     };
-    let parsed = serde_json::from_slice::<Stored>(&text).map_err(|error| error.to_string());
-    let record = parsed.and_then(Stored::into_record);
+    let parsed = serde_json::from_slice::<NodeRecordJson>(&text).map_err(|error| error.to_string());
+    let record = parsed.and_then(NodeRecordJson::into_record);
     record.map(Some).map_err(|reason| ClusterError::Corrupt {
         path: path.to_path_buf(),
         offset: 0,

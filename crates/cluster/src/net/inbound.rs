@@ -152,14 +152,14 @@ async fn serve_bulk(
 
 /// The chunks read from a QUIC stream, held without copying.
 #[derive(Debug)]
-struct Pieces {
+struct StreamChunks {
     stream: RecvStream,
     chunks: Vec<Bytes>,
     /// The indexes of the `chunks` that have not been passed to the parser yet.
     unparsed_range: Range<usize>,
 }
 
-impl Source for Pieces {
+impl Source for StreamChunks {
     async fn read(&mut self, parser: &mut MessageParser) -> io::Result<bool> {
         if self.unparsed_range.is_empty() {
             match self.stream.read_many_chunks(&mut self.chunks).await? {
@@ -176,7 +176,7 @@ impl Source for Pieces {
 
 /// Reads framed messages from a member's inbound QUIC stream.
 struct Reader {
-    messages: MessageReader<Pieces>,
+    messages: MessageReader<StreamChunks>,
     limits: Limits,
     /// The parser's counters at the time when they were last added to the connection's statistics.
     reported_stats: ParserStats,
@@ -184,7 +184,7 @@ struct Reader {
 
 impl Reader {
     fn new(stream: RecvStream, limits: Limits) -> Self {
-        let source = Pieces {
+        let source = StreamChunks {
             stream,
             chunks: vec![Bytes::new(); MAX_CHUNKS_PER_READ],
             unparsed_range: 0..0,

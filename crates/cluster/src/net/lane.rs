@@ -71,7 +71,7 @@ pub(crate) fn add(counter: &AtomicU64, amount: usize) {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct SendQueueState {
     queue: LaneQueue,
     /// Whether the queue accepts messages. True while connected and during the first connection attempt.
     is_open: bool,
@@ -81,7 +81,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) struct OutLane {
     pub(crate) lane: Lane,
-    send_queue: Mutex<Waiting>,
+    send_queue: Mutex<SendQueueState>,
     /// Whether this node should keep the connection open even if the peer has not opened its own connection for this lane.
     is_required: AtomicBool,
     /// Wakes the sending task when a message is queued or the connection becomes needed.
@@ -107,7 +107,7 @@ impl OutLane {
     pub(crate) fn new(lane: Lane, limits: QueueLimits) -> Self {
         Self {
             lane,
-            send_queue: Mutex::new(Waiting { queue: LaneQueue::new(limits), is_open: true }),
+            send_queue: Mutex::new(SendQueueState { queue: LaneQueue::new(limits), is_open: true }),
             is_required: AtomicBool::new(false),
             wake: Notify::new(),
             redial: watch::Sender::new(0),
@@ -134,13 +134,13 @@ impl OutLane {
     }
 
     /// Puts a message into the queue. Returns `false` if it was dropped.
-    pub(crate) fn put(&self, message: OutgoingMessage) -> bool {
+    pub(crate) fn enqueue(&self, message: OutgoingMessage) -> bool {
         if matches!(message, OutgoingMessage::Raft(_)) {
             self.require();
         }
         let outcome = {
             let mut send_queue = self.send_queue.lock();
-            if send_queue.is_open { send_queue.queue.put(message) } else { QueueOutcome::Full }
+            if send_queue.is_open { send_queue.queue.enqueue(message) } else { QueueOutcome::Full }
         };
         match outcome {
             QueueOutcome::Queued => {
@@ -301,11 +301,14 @@ mod tests {
     fn a_lane_that_is_down_drops_messages_and_reports_once() {
         let out = OutLane::new(Lane::Control, QueueLimits { messages: 2, bytes: 1 << 20 });
         let message = || OutgoingMessage::Raft(Box::default());
-        assert!(out.put(message()) && out.put(message()), "before the first connection they wait");
-        assert!(!out.put(message()), "full");
+        assert!(
+            out.enqueue(message()) && out.enqueue(message()),
+            "before the first connection they wait"
+        );
+        assert!(!out.enqueue(message()), "full");
         assert!(out.mark_outage_reported() && !out.mark_outage_reported());
         out.mark_disconnected();
-        assert!(!out.put(message()), "down");
+        assert!(!out.enqueue(message()), "down");
         let stats = out.stats();
         assert_eq!((stats.queued, stats.dropped, stats.connected), (0, 4, false));
     }

@@ -23,14 +23,14 @@ pub struct MemberAddress {
 
 /// The JSON representation of a `MemberAddress`, used in join responses and in the node's saved metadata.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct WrittenMember {
+pub(crate) struct MemberAddressJson {
     id: RaftId,
     key: String,
     addresses: Vec<SocketAddr>,
     storage: Option<String>,
 }
 
-impl From<&MemberAddress> for WrittenMember {
+impl From<&MemberAddress> for MemberAddressJson {
     fn from(member: &MemberAddress) -> Self {
         Self {
             id: member.id,
@@ -41,10 +41,10 @@ impl From<&MemberAddress> for WrittenMember {
     }
 }
 
-impl TryFrom<WrittenMember> for MemberAddress {
+impl TryFrom<MemberAddressJson> for MemberAddress {
     type Error = String;
 
-    fn try_from(member: WrittenMember) -> Result<Self, String> {
+    fn try_from(member: MemberAddressJson) -> Result<Self, String> {
         let invalid_field = |field: &str| format!("the {field} of member {} is none", member.id);
         let storage =
             member.storage.as_ref().map(|id| id.parse().map_err(|_| invalid_field("log")));

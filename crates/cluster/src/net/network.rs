@@ -55,7 +55,7 @@ impl NetStats {
 pub struct Network {
     shared: Arc<NetworkState>,
     append_lanes: AppendLanes,
-    _close_guard: Arc<Open>,
+    _close_guard: Arc<NetworkGuard>,
 }
 
 /// Selects the peers to which this node opens an append lane (the connection that carries Raft log entries).
@@ -64,14 +64,14 @@ pub(crate) enum AppendLanes {
     All,
     /// Connect to a peer only on demand: when [`Network::require_append_lanes`] names it, when a Raft message is queued on its append lane,
     /// or when the peer opens its own append lane to this node.
-    Needed,
+    OnDemand,
 }
 
 /// A guard that aborts the network's tasks and closes its connections when the last `Network` handle is dropped.
 #[derive(Debug)]
-struct Open(Arc<NetworkState>);
+struct NetworkGuard(Arc<NetworkState>);
 
-impl Drop for Open {
+impl Drop for NetworkGuard {
     fn drop(&mut self) {
         // Dropping the set aborts its tasks.
         drop(self.0.take_tasks());
@@ -128,8 +128,11 @@ impl Network {
             request_ids,
         );
         let shared = Arc::new(shared);
-        let network =
-            Self { _close_guard: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
+        let network = Self {
+            _close_guard: Arc::new(NetworkGuard(Arc::clone(&shared))),
+            shared,
+            append_lanes,
+        };
         let shared = &network.shared;
         shared.spawn(Arc::clone(shared).deliver_peer_events());
         // Set the members before accepting connections, so that a member that connects early is not refused as unknown.

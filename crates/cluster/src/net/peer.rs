@@ -55,7 +55,7 @@ pub struct PeerStats {
 
 /// A peer's inbound connections, all opened since the peer last restarted.
 #[derive(Debug, Default)]
-struct Inbound {
+struct InboundConnections {
     boot: u64,
     connections: [Option<Connection>; 3],
     /// The `Hello` frame that began each inbound connection, indexed by [`Lane`].
@@ -84,7 +84,7 @@ pub(crate) struct Peer {
     /// Held while the connection for transfers is being opened, so that concurrent callers share one connection.
     pub(crate) bulk_dial_lock: tokio::sync::Mutex<()>,
     bulk_connection: Mutex<Option<Connection>>,
-    inbound: Mutex<Inbound>,
+    inbound: Mutex<InboundConnections>,
     /// The memory budgets for received but unprocessed messages, as `[control, append]`. One permit is one byte.
     inbound_budgets: [Arc<Semaphore>; 2],
     /// Limits the number of concurrent RPCs from the peer.
@@ -115,7 +115,7 @@ impl Peer {
             append: OutLane::new(Lane::Append, limits.append_queue),
             bulk_dial_lock: tokio::sync::Mutex::new(()),
             bulk_connection: Mutex::new(None),
-            inbound: Mutex::new(Inbound::default()),
+            inbound: Mutex::new(InboundConnections::default()),
             inbound_budgets: [Lane::Control, Lane::Append]
                 .map(|lane| permits(limits.max_inbound_bytes(lane))),
             inbound_call_permits: permits(limits.calls_answered),
@@ -204,12 +204,12 @@ impl Peer {
     /// to wait. The wait ends when that connection is marked as required. It also ends when the peer opens its own append connection,
     /// because the peer then expects a `Hello` and ping replies.
     pub(crate) async fn until_needed(&self, lane: Lane) {
-        while lane == Lane::Append && !self.append.is_required() && !self.has_dialled(lane) {
+        while lane == Lane::Append && !self.append.is_required() && !self.has_inbound(lane) {
             self.append.wake.notified().await;
         }
     }
 
-    fn has_dialled(&self, lane: Lane) -> bool {
+    fn has_inbound(&self, lane: Lane) -> bool {
         self.inbound.lock().connections[lane as usize].is_some()
     }
 
@@ -394,11 +394,11 @@ mod tests {
         let peer = Peer::new(&member, &NetLimits::default());
         let mut context = Context::from_waker(Waker::noop());
         let mut needed = std::pin::pin!(peer.until_needed(Lane::Append));
-        peer.append.put(OutgoingMessage::Echo(bytes::Bytes::new()));
+        peer.append.enqueue(OutgoingMessage::Echo(bytes::Bytes::new()));
         assert!(needed.as_mut().poll(&mut context).is_pending());
         // Even a message that is dropped counts, because Raft repeats it.
         peer.append.mark_disconnected();
-        peer.append.put(OutgoingMessage::Raft(Box::default()));
+        peer.append.enqueue(OutgoingMessage::Raft(Box::default()));
         assert!(needed.as_mut().poll(&mut context).is_ready());
     }
 

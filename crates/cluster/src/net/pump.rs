@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::backoff::Backoff;
 use super::close::CloseCode;
 use super::encoder::{EncodedMessage, Encoder};
-use super::endpoint::{self, NotDialled};
+use super::endpoint::{self, DialError};
 use super::lane::{OutLane, add};
 use super::peer::Peer;
 use super::queue::OutgoingMessage;
@@ -28,23 +28,23 @@ const MAX_UNANSWERED_DIALS: u32 = 3;
 
 /// The reason why an outbound connection ended or could not be opened.
 #[derive(Debug)]
-enum Lost {
+enum DisconnectReason {
     /// An immediate reconnect was requested, because the peer has restarted or changed its addresses.
-    Restarted,
-    NotDialled(NotDialled),
+    RedialRequested,
+    Failed(DialError),
 }
 
-impl From<ConnectionError> for Lost {
+impl From<ConnectionError> for DisconnectReason {
     fn from(error: ConnectionError) -> Self {
-        Self::NotDialled(NotDialled::lost(&error))
+        Self::Failed(DialError::lost(&error))
     }
 }
 
-impl From<WriteError> for Lost {
+impl From<WriteError> for DisconnectReason {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::ConnectionLost(error) => error.into(),
-            other => Self::NotDialled(NotDialled::other(other.to_string())),
+            other => Self::Failed(DialError::other(other.to_string())),
         }
     }
 }
@@ -73,7 +73,7 @@ pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane)
                 }
                 continue;
             }
-            dial_result = dial => dial_result.map_err(Lost::NotDialled),
+            dial_result = dial => dial_result.map_err(DisconnectReason::Failed),
         };
         let loss_reason = match dial_result {
             Ok((connection, stream)) => {
@@ -101,7 +101,7 @@ pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane)
             Err(loss_reason) => {
                 let peer_responded = matches!(
                     &loss_reason,
-                    Lost::NotDialled(NotDialled { close_reason: Some(_), .. })
+                    DisconnectReason::Failed(DialError { close_reason: Some(_), .. })
                 );
                 unanswered_dials =
                     if peer_responded { 0 } else { unanswered_dials.saturating_add(1) };
@@ -120,12 +120,12 @@ pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane)
         };
         out_lane.mark_disconnected();
         match loss_reason {
-            Lost::Restarted => {
+            DisconnectReason::RedialRequested => {
                 backoff.reset();
-                network.report_lost(&peer, lane, out_lane, &Lost::RESTARTED);
+                network.report_lost(&peer, lane, out_lane, &DisconnectReason::REDIAL_REQUESTED);
                 continue;
             }
-            Lost::NotDialled(loss_reason) => {
+            DisconnectReason::Failed(loss_reason) => {
                 network.report_lost(&peer, lane, out_lane, &loss_reason);
             }
         }
@@ -144,9 +144,9 @@ pub(crate) async fn run(network: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane)
     out_lane.mark_disconnected();
 }
 
-impl Lost {
-    const RESTARTED: NotDialled =
-        NotDialled { close_reason: None, is_silent: false, is_busy: false, reason: String::new() };
+impl DisconnectReason {
+    const REDIAL_REQUESTED: DialError =
+        DialError { close_reason: None, is_silent: false, is_busy: false, reason: String::new() };
 }
 
 /// Connects to the peer for `lane` and sends the hello. Returns the connection and its send stream.
@@ -154,26 +154,26 @@ pub(crate) async fn dial_with_hello(
     network: &NetworkState,
     peer: &Peer,
     lane: Lane,
-) -> Result<(Connection, SendStream), NotDialled> {
+) -> Result<(Connection, SendStream), DialError> {
     let limits = &network.limits;
     let addresses = peer.addresses();
     let connection =
         endpoint::dial(&network.endpoint, peer.key, &addresses, endpoint::alpn(lane), limits)
             .await?;
     let send_hello = async {
-        let mut stream = connection.open_uni().await.map_err(|error| NotDialled::lost(&error))?;
+        let mut stream = connection.open_uni().await.map_err(|error| DialError::lost(&error))?;
         let mut hello = Segments::new(QUIC_CUT);
         encode_hello(&mut hello, &network.hello(lane))
-            .map_err(|error| NotDialled::other(error.to_string()))?;
+            .map_err(|error| DialError::other(error.to_string()))?;
         stream.write_all_chunks(hello.finish()).await.map_err(|error| match error {
-            WriteError::ConnectionLost(error) => NotDialled::lost(&error),
-            other => NotDialled::other(other.to_string()),
+            WriteError::ConnectionLost(error) => DialError::lost(&error),
+            other => DialError::other(other.to_string()),
         })?;
         Ok(stream)
     };
     match tokio::time::timeout(limits.dial, send_hello).await {
         Ok(result) => result.map(|stream| (connection, stream)),
-        Err(_) => Err(NotDialled::other(format!("it took no hello within {:?}", limits.dial))),
+        Err(_) => Err(DialError::other(format!("it took no hello within {:?}", limits.dial))),
     }
 }
 
@@ -186,11 +186,12 @@ async fn pump(
     connection: &Connection,
     stream: SendStream,
     redial: &mut watch::Receiver<u64>,
-) -> Lost {
+) -> DisconnectReason {
     let limits = &network.limits;
     let hello = network.hello(out_lane.lane);
     let encoder = Encoder::new(hello.max_message);
-    let mut writer = Writer { out_lane, stream, redial, encoder, pending_stats: Sent::default() };
+    let mut writer =
+        Writer { out_lane, stream, redial, encoder, pending_stats: PendingSendStats::default() };
     let mut batch = Vec::with_capacity(64);
     let mut overtaking = Vec::new();
     let goes_first = network.node.raft_id < peer.id;
@@ -200,7 +201,7 @@ async fn pump(
             tokio::select! {
                 () = out_lane.wake.notified() => {}
                 error = connection.closed() => return error.into(),
-                _ = writer.redial.changed() => return Lost::Restarted,
+                _ = writer.redial.changed() => return DisconnectReason::RedialRequested,
                 () = wait_until_ping_due(out_lane, limits.keep_alive, goes_first) => {
                     let id = network.request_ids.next_id();
                     // Send the ping even if an earlier one is still unanswered, because its QUIC acknowledgement shows that the peer is
@@ -237,7 +238,7 @@ async fn wait_until_ping_due(out_lane: &OutLane, keep_alive: Duration, goes_firs
 
 /// Statistics of the encoded messages, which are added to the counters once the write succeeds.
 #[derive(Default)]
-struct Sent {
+struct PendingSendStats {
     messages: usize,
     /// For each message, its payload's length and whether it is in chunks.
     payload_lens: Vec<(usize, bool)>,
@@ -249,7 +250,7 @@ struct Writer<'a> {
     stream: SendStream,
     redial: &'a mut watch::Receiver<u64>,
     encoder: Encoder,
-    pending_stats: Sent,
+    pending_stats: PendingSendStats,
 }
 
 impl Writer<'_> {
@@ -260,7 +261,7 @@ impl Writer<'_> {
         network: &NetworkState,
         batch: &mut Vec<OutgoingMessage>,
         overtaking: &mut Vec<OutgoingMessage>,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), DisconnectReason> {
         for message in batch.drain(..) {
             self.encode(message);
             while self.next_chunk() {
@@ -300,7 +301,7 @@ impl Writer<'_> {
         tracing::warn!(%error, lane = ?self.out_lane.lane, "a message could not be sent");
     }
 
-    async fn write(&mut self, network: &NetworkState) -> Result<(), Lost> {
+    async fn write(&mut self, network: &NetworkState) -> Result<(), DisconnectReason> {
         let segments = &mut self.encoder.segments;
         let counters = &self.out_lane.counters;
         let bytes = segments.len_bytes();
@@ -309,10 +310,10 @@ impl Writer<'_> {
         }
         tokio::select! {
             written = self.stream.write_all_chunks(segments.finish()) => written?,
-            _ = self.redial.changed() => return Err(Lost::Restarted),
+            _ = self.redial.changed() => return Err(DisconnectReason::RedialRequested),
         }
         segments.clear();
-        let Sent { messages, payload_lens: lens } = &mut self.pending_stats;
+        let PendingSendStats { messages, payload_lens: lens } = &mut self.pending_stats;
         for (len, streamed) in lens.drain(..) {
             network.wire_metrics.sent(len, streamed);
         }

@@ -37,7 +37,7 @@ pub(crate) enum OutgoingMessage {
 
 impl OutgoingMessage {
     /// Estimates the message's size in memory, in bytes. The estimate is never less than the total size of the payloads.
-    fn weight(&self) -> usize {
+    fn estimated_bytes(&self) -> usize {
         match self {
             Self::Raft(message) => raft_bytes(message),
             Self::Request { method, payload, .. } => 64 + method.len() + payload.len(),
@@ -55,7 +55,7 @@ pub(crate) fn raft_bytes(message: &Message) -> usize {
     64 + entries + message.context.len() + message.get_snapshot().data.len()
 }
 
-/// The result of [`LaneQueue::put`].
+/// The result of [`LaneQueue::enqueue`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueOutcome {
     /// The message was queued.
@@ -67,20 +67,20 @@ pub(crate) enum QueueOutcome {
 }
 
 #[derive(Debug)]
-struct Bounded {
+struct BoundedQueue {
     items: VecDeque<(usize, OutgoingMessage)>,
     bytes: usize,
     limits: QueueLimits,
 }
 
-impl Bounded {
+impl BoundedQueue {
     fn new(limits: QueueLimits) -> Self {
         Self { items: VecDeque::new(), bytes: 0, limits }
     }
 
     /// Queues a message. Returns `false` if there is no room. A single message may exceed the limit of bytes if it is alone in the queue.
     fn push(&mut self, message: OutgoingMessage) -> bool {
-        let weight = message.weight();
+        let weight = message.estimated_bytes();
         let fits = self.bytes.saturating_add(weight) <= self.limits.bytes || self.items.is_empty();
         if !fits || self.items.len() >= self.limits.messages {
             return false;
@@ -100,17 +100,17 @@ impl Bounded {
 /// The send queue of one connection. Raft messages and RPCs have separate limits, so that neither crowds out the other.
 #[derive(Debug)]
 pub(crate) struct LaneQueue {
-    raft: Bounded,
-    calls: Bounded,
+    raft: BoundedQueue,
+    calls: BoundedQueue,
 }
 
 impl LaneQueue {
     pub(crate) fn new(limits: QueueLimits) -> Self {
-        Self { raft: Bounded::new(limits), calls: Bounded::new(limits) }
+        Self { raft: BoundedQueue::new(limits), calls: BoundedQueue::new(limits) }
     }
 
     /// Queues a message. A heartbeat replaces a queued heartbeat that it makes redundant.
-    pub(crate) fn put(&mut self, item: OutgoingMessage) -> QueueOutcome {
+    pub(crate) fn enqueue(&mut self, item: OutgoingMessage) -> QueueOutcome {
         let OutgoingMessage::Raft(message) = item else {
             if let OutgoingMessage::Echo(_) = item
                 && let Some((_, older)) = self
@@ -182,8 +182,8 @@ impl LaneQueue {
         let dropped_count = self.messages();
         let raft_limits = self.raft.limits;
         let call_limits = self.calls.limits;
-        self.raft = Bounded::new(raft_limits);
-        self.calls = Bounded::new(call_limits);
+        self.raft = BoundedQueue::new(raft_limits);
+        self.calls = BoundedQueue::new(call_limits);
         dropped_count
     }
 
@@ -246,18 +246,18 @@ mod tests {
     fn a_newer_heartbeat_takes_the_place_of_an_older_one() {
         let mut queue = LaneQueue::new(LIMITS);
         let heartbeat = MessageType::MsgHeartbeat;
-        assert_eq!(queue.put(message(heartbeat, 3, 7, b"")), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(message(heartbeat, 3, 7, b"")), QueueOutcome::Queued);
         assert_eq!(
-            queue.put(message(MessageType::MsgRequestVote, 3, 0, b"")),
+            queue.enqueue(message(MessageType::MsgRequestVote, 3, 0, b"")),
             QueueOutcome::Queued
         );
-        assert_eq!(queue.put(message(heartbeat, 3, 9, b"read")), QueueOutcome::Replaced);
+        assert_eq!(queue.enqueue(message(heartbeat, 3, 9, b"read")), QueueOutcome::Replaced);
         assert_eq!(
-            queue.put(message(heartbeat, 3, 9, b"")),
+            queue.enqueue(message(heartbeat, 3, 9, b"")),
             QueueOutcome::Queued,
             "it confirms no read"
         );
-        assert_eq!(queue.put(message(heartbeat, 3, 9, b"later")), QueueOutcome::Replaced);
+        assert_eq!(queue.enqueue(message(heartbeat, 3, 9, b"later")), QueueOutcome::Replaced);
         let commits = drained(&mut queue, usize::MAX)
             .into_iter()
             .map(|item| match item {
@@ -272,16 +272,16 @@ mod tests {
     #[test]
     fn messages_and_bytes_are_bounded_and_calls_have_room_of_their_own() {
         let mut queue = LaneQueue::new(LIMITS);
-        assert_eq!(queue.put(append(20_000)), QueueOutcome::Queued, "alone, whatever its size");
-        assert_eq!(queue.put(append(1)), QueueOutcome::Full);
-        assert_eq!(queue.put(call(5000)), QueueOutcome::Queued);
-        assert_eq!(queue.put(call(6000)), QueueOutcome::Full);
+        assert_eq!(queue.enqueue(append(20_000)), QueueOutcome::Queued, "alone, whatever its size");
+        assert_eq!(queue.enqueue(append(1)), QueueOutcome::Full);
+        assert_eq!(queue.enqueue(call(5000)), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(call(6000)), QueueOutcome::Full);
         assert_eq!(drained(&mut queue, usize::MAX).len(), 2);
         assert_eq!((queue.messages(), queue.bytes()), (0, 0));
         for _ in 0..4 {
-            assert_eq!(queue.put(append(1)), QueueOutcome::Queued);
+            assert_eq!(queue.enqueue(append(1)), QueueOutcome::Queued);
         }
-        assert_eq!(queue.put(append(1)), QueueOutcome::Full);
+        assert_eq!(queue.enqueue(append(1)), QueueOutcome::Full);
         assert_eq!(queue.clear(), 4);
         assert_eq!((queue.messages(), queue.bytes()), (0, 0));
     }
@@ -295,7 +295,7 @@ mod tests {
             OutgoingMessage::Raft(Box::new(message))
         };
         for item in [append(1), acknowledgement(1), append(2), acknowledgement(2), call(3)] {
-            assert_eq!(queue.put(item), QueueOutcome::Queued);
+            assert_eq!(queue.enqueue(item), QueueOutcome::Queued);
         }
         let mut passing = Vec::new();
         queue.drain_overtaking(&mut passing, usize::MAX);
@@ -318,14 +318,14 @@ mod tests {
     #[test]
     fn an_echo_takes_the_place_of_one_that_waits() {
         let mut queue = LaneQueue::new(LIMITS);
-        assert_eq!(queue.put(call(1)), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(call(1)), QueueOutcome::Queued);
         assert_eq!(
-            queue.put(OutgoingMessage::Echo(Bytes::from_static(b"1"))),
+            queue.enqueue(OutgoingMessage::Echo(Bytes::from_static(b"1"))),
             QueueOutcome::Queued
         );
         for _ in 0..1000 {
             assert_eq!(
-                queue.put(OutgoingMessage::Echo(Bytes::from_static(b"2"))),
+                queue.enqueue(OutgoingMessage::Echo(Bytes::from_static(b"2"))),
                 QueueOutcome::Replaced
             );
         }
@@ -336,9 +336,9 @@ mod tests {
     #[test]
     fn a_batch_is_bounded_and_raft_goes_first() {
         let mut queue = LaneQueue::new(LIMITS);
-        assert_eq!(queue.put(call(10)), QueueOutcome::Queued);
-        assert_eq!(queue.put(append(3000)), QueueOutcome::Queued);
-        assert_eq!(queue.put(append(3000)), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(call(10)), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(append(3000)), QueueOutcome::Queued);
+        assert_eq!(queue.enqueue(append(3000)), QueueOutcome::Queued);
         let first = drained(&mut queue, 3000);
         assert!(matches!(first[..], [OutgoingMessage::Raft(_)]), "{first:?}");
         let rest = drained(&mut queue, usize::MAX);

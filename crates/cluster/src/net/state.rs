@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::close::CloseCode;
 use super::config::LocalNode;
-use super::endpoint::NotDialled;
+use super::endpoint::DialError;
 use super::gate::RateLimiter;
 use super::handlers::Handlers;
 use super::lane::OutLane;
@@ -77,7 +77,7 @@ impl Held {
 
 /// The connectivity events of one peer that are not yet delivered to the node. Only the latest event of each kind is kept.
 #[derive(Debug, Default)]
-struct News {
+struct PendingPeerEvents {
     refusal: Option<(CloseCode, String)>,
     unreachable: bool,
     reachable: bool,
@@ -98,7 +98,7 @@ pub(crate) struct NetworkState {
     /// Framing statistics for Raft messages and RPCs, summed over all peers.
     pub(crate) wire_metrics: Arc<WireMetrics>,
     pub(crate) join_limiter: Mutex<RateLimiter>,
-    peer_events: Mutex<BTreeMap<RaftId, News>>,
+    peer_events: Mutex<BTreeMap<RaftId, PendingPeerEvents>>,
     events_queued: Notify,
     tasks: Mutex<Option<JoinSet<()>>>,
     /// The runtime on which tasks are spawned. The handle is stored because membership changes spawn tasks from a thread outside the
@@ -174,7 +174,7 @@ impl NetworkState {
     /// Queues a message for `peer`. Returns `false` if it was dropped. The first drop of an outage is reported as [`Inbound::Unreachable`].
     pub(crate) fn send(&self, peer: &Peer, lane: Lane, message: OutgoingMessage) -> bool {
         let Some(out_lane) = peer.out_lane(lane) else { return false };
-        let queued = out_lane.put(message);
+        let queued = out_lane.enqueue(message);
         if !queued {
             self.wire_metrics.dropped();
         }
@@ -198,7 +198,7 @@ impl NetworkState {
         peer: &Peer,
         lane: Lane,
         out_lane: &OutLane,
-        failure: &NotDialled,
+        failure: &DialError,
     ) {
         if lane == Lane::Control {
             peer.pending_calls.fail_all("the connection was lost");
@@ -221,7 +221,7 @@ impl NetworkState {
         });
     }
 
-    fn queue_peer_event(&self, peer: RaftId, update: impl FnOnce(&mut News)) {
+    fn queue_peer_event(&self, peer: RaftId, update: impl FnOnce(&mut PendingPeerEvents)) {
         update(self.peer_events.lock().entry(peer).or_default());
         self.events_queued.notify_one();
     }

@@ -203,7 +203,7 @@ impl Ticket {
         if checksum(body) != *stored_checksum {
             return Err(damaged("its checksum does not match"));
         }
-        let mut rest = Rest(body);
+        let mut rest = TicketParser(body);
         let ticket = rest.ticket().ok_or(damaged("its content makes no sense"))?;
         ticket.validate()?;
         if rest.0.is_empty() { Ok(ticket) } else { Err(damaged("something follows its end")) }
@@ -211,9 +211,9 @@ impl Ticket {
 }
 
 /// The bytes that are not parsed yet.
-struct Rest<'a>(&'a [u8]);
+struct TicketParser<'a>(&'a [u8]);
 
-impl Rest<'_> {
+impl TicketParser<'_> {
     fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (taken, rest) = self.0.split_first_chunk::<N>()?;
         self.0 = rest;

@@ -11,8 +11,8 @@ use crate::node::cluster::Node;
 use crate::node::later::DeferredWeak;
 use crate::node::membership::missed;
 use crate::node::peers::methods::{
-    APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBER_LIST, MEMBERS, PROPOSE, QUESTION, READ, RELEASE,
-    SNAPSHOT_FAILED, UNANNOUNCED, decode_index, encode_index,
+    APP_REQUEST, APPLIED, ATTRIBUTES, CHANGE_MEMBERS, KEY_QUERY, LEASE, MEMBER_LIST, PROPOSE, READ,
+    RELEASE, SNAPSHOT_FAILED, UNANNOUNCED, decode_index, encode_index,
 };
 use crate::node::threads::inbox::DriverInput;
 use crate::store::BoxFuture;
@@ -65,7 +65,7 @@ async fn handle_call(
         LEASE => {
             let lease_request = Ask::decode(&payload)?;
             let grant = leader
-                .ask_driver(|reply_tx| DriverInput::Ask(peer, lease_request, reply_tx))
+                .ask_driver(|reply_tx| DriverInput::RequestLease(peer, lease_request, reply_tx))
                 .await?;
             Ok(Bytes::copy_from_slice(&grant.encode()))
         }
@@ -85,10 +85,10 @@ async fn handle_call(
         }
         UNANNOUNCED => node.unannounced.answer_put_query(&payload),
         ATTRIBUTES => node.attributes.handle_request(&payload).await,
-        KEEPS => node.unlogged.answer_key_query(&payload).await,
-        QUESTION => node.unlogged.answer_question(&payload).await,
+        KEY_QUERY => node.unlogged.answer_key_query(&payload).await,
+        APP_REQUEST => node.unlogged.answer_app_request(&payload).await,
         MEMBER_LIST => missed::encode_member_list(&node.peers),
-        MEMBERS => node.membership.handle_request(&payload).await,
+        CHANGE_MEMBERS => node.membership.handle_request(&payload).await,
         _ => Err(ClusterError::Refused {
             reason: format!("there is no {method:?}; is the other node newer?"),
         }),

@@ -19,7 +19,7 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::agreement::snapshots::SnapshotFetcher;
 use crate::node::membership::admit::Admission;
 use crate::node::membership::change::Membership;
-use crate::node::membership::removed::RemovalWatch;
+use crate::node::membership::removed::RemovalDetector;
 use crate::node::objects::attributes::AttributeExchange;
 use crate::node::objects::fetch::{Arriving, Fetched, ObjectFetcher};
 use crate::node::objects::put::{ObjectWriter, PutOutcome};
@@ -49,7 +49,7 @@ pub(crate) struct Node {
     pub(crate) lease: Arc<ServeLease>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) removal: Arc<RemovalWatch>,
+    pub(crate) removal: Arc<RemovalDetector>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) writer: ObjectWriter,
     pub(crate) fetcher: Arc<ObjectFetcher>,
@@ -330,44 +330,44 @@ impl Cluster {
 
     /// Whether `member` is a voter or joined to become a voter. Such a member is exempt from the automatic removal of unreachable learners.
     #[doc(hidden)]
-    pub fn is_lasting(&self, member: RaftId) -> bool {
+    pub fn is_permanent_member(&self, member: RaftId) -> bool {
         !self.0.peers.is_learner(member)
             || self.0.leader.progress.detail().conf_state.voters.contains(&member)
     }
 
     /// Whether `member` is this node or replies to heartbeats.
     #[doc(hidden)]
-    pub fn answers(&self, member: RaftId) -> bool {
+    pub fn is_responsive(&self, member: RaftId) -> bool {
         member == self.id() || self.0.peers.mesh.is_reachable(member)
     }
 
     /// Picks the reachable member that is responsible for `key` by rendezvous hashing, preferring current and future voters
-    /// ([`Self::is_lasting`]). Returns `None` if that is this member.
+    /// ([`Self::is_permanent_member`]). Returns `None` if that is this member.
     #[doc(hidden)]
-    pub fn lasting_keeper(&self, key: &str) -> Option<Arc<Member>> {
-        self.0.unlogged.responsible_member(key, |member| self.is_lasting(member))
+    pub fn permanent_owner(&self, key: &str) -> Option<Arc<Member>> {
+        self.0.unlogged.responsible_member(key, |member| self.is_permanent_member(member))
     }
 
     /// Returns a token that authenticates this member to `peer` outside the cluster's connections, or `None` if the two are not connected.
     /// The token is valid only for this pair and direction, and only while their control connection lasts.
     #[doc(hidden)]
-    pub fn proof_for(&self, peer: RaftId) -> Option<String> {
-        Some(format!("{}:{}", self.id(), self.proof(peer, self.id())?.to_hex()))
+    pub fn peer_token_for(&self, peer: RaftId) -> Option<String> {
+        Some(format!("{}:{}", self.id(), self.peer_token_mac(peer, self.id())?.to_hex()))
     }
 
-    /// Whether `token` is a valid token that another member created for this member with [`Self::proof_for`].
+    /// Whether `token` is a valid token that another member created for this member with [`Self::peer_token_for`].
     #[doc(hidden)]
-    pub fn is_proof(&self, token: &str) -> bool {
+    pub fn is_valid_peer_token(&self, token: &str) -> bool {
         let check = || {
             let (peer, proof_hex) = token.split_once(':')?;
             let peer = peer.parse().ok()?;
             // `blake3::Hash` compares in constant time, so timing does not reveal the expected token.
-            Some(self.proof(peer, peer)? == blake3::Hash::from_hex(proof_hex).ok()?)
+            Some(self.peer_token_mac(peer, peer)? == blake3::Hash::from_hex(proof_hex).ok()?)
         };
         check() == Some(true)
     }
 
-    fn proof(&self, peer: RaftId, prover: RaftId) -> Option<blake3::Hash> {
+    fn peer_token_mac(&self, peer: RaftId, prover: RaftId) -> Option<blake3::Hash> {
         let exporter_key = self.0.peers.network.exporter_key(peer)?;
         let key = blake3::derive_key("straightway member 1: proof", &exporter_key);
         Some(blake3::keyed_hash(&key, &prover.to_le_bytes()))

@@ -31,7 +31,7 @@ pub struct Transfers {
 }
 
 /// Both halves of a transfer's QUIC stream, and its concurrency permit.
-struct Open {
+struct TransferStream {
     sender: TransferSender,
     receiver: TransferReceiver,
     permit: OwnedSemaphorePermit,
@@ -79,7 +79,7 @@ impl Transfers {
             (TransferAnswer::Found { info }, body, permit) => {
                 let remaining = info.len.map(|whole| whole.saturating_sub(offset));
                 let whole = offset == 0 && len.is_none();
-                let expected = Promised {
+                let expected = ExpectedBody {
                     len: remaining.map(|remaining| len.map_or(remaining, |len| len.min(remaining))),
                     digest: info.digest.filter(|_| whole),
                 };
@@ -100,9 +100,14 @@ impl Transfers {
             .fetch(peer, &TransferRequest::PullUnlogged { question: request }, TransferSort::Store)
             .await?
         {
-            (TransferAnswer::Found { .. }, body, permit) => {
-                Ok(Pull::new(peer, (), Promised { len: None, digest: None }, false, body, permit))
-            }
+            (TransferAnswer::Found { .. }, body, permit) => Ok(Pull::new(
+                peer,
+                (),
+                ExpectedBody { len: None, digest: None },
+                false,
+                body,
+                permit,
+            )),
             (other, ..) => Err(other.into_error()),
         }
     }
@@ -119,7 +124,7 @@ impl Transfers {
         let request = TransferRequest::PullSnapshot { index };
         match self.fetch(peer, &request, TransferSort::Snapshot).await? {
             (TransferAnswer::FoundSnapshot { mark }, body, permit) => {
-                let expected = Promised { len: mark.len, digest: None };
+                let expected = ExpectedBody { len: mark.len, digest: None };
                 Ok(Pull::new(peer, mark, expected, true, body, permit))
             }
             (other, ..) => Err(other.into_error()),
@@ -131,7 +136,7 @@ impl Transfers {
         peer: RaftId,
         request: &TransferRequest,
         kind: TransferSort,
-    ) -> Result<Open, ClusterError> {
+    ) -> Result<TransferStream, ClusterError> {
         let permit = self.network.transfer_permit(peer, kind).await?;
         let connection = Box::pin(self.network.open_bulk(peer)).await?;
         let unreachable = |reason: String| ClusterError::Unreachable { peer, reason };
@@ -143,7 +148,7 @@ impl Transfers {
         let mut sender = TransferSender::new(send);
         let receiver = TransferReceiver::new(receive, self.pool.clone());
         encode_opening(&mut sender.out, request)?;
-        Ok(Open { sender, receiver, permit })
+        Ok(TransferStream { sender, receiver, permit })
     }
 
     /// Opens a stream, sends a body, and waits until the peer has stored it.
@@ -153,7 +158,7 @@ impl Transfers {
         request: TransferRequest,
         source: &mut dyn ChunkSource,
     ) -> Result<(Trailer, [u8; 32]), ClusterError> {
-        let Open { mut sender, mut receiver, permit } =
+        let TransferStream { mut sender, mut receiver, permit } =
             self.open(peer, &request, TransferSort::Store).await?;
         let send_result = {
             let response = receiver.next(NO_TIMEOUT);
@@ -199,7 +204,8 @@ impl Transfers {
         request: &TransferRequest,
         kind: TransferSort,
     ) -> Result<(TransferAnswer, BodyReader, OwnedSemaphorePermit), ClusterError> {
-        let Open { mut sender, mut receiver, permit } = self.open(peer, request, kind).await?;
+        let TransferStream { mut sender, mut receiver, permit } =
+            self.open(peer, request, kind).await?;
         sender.flush().await.map_err(|error| attribute_to_peer(peer, error))?;
         sender.finish();
         let response = receiver
@@ -227,7 +233,7 @@ fn attribute_to_peer(peer: RaftId, error: ClusterError) -> ClusterError {
 }
 
 /// The expected length and digest of a body, if they are known before the transfer.
-struct Promised {
+struct ExpectedBody {
     len: Option<u64>,
     digest: Option<[u8; 32]>,
 }
@@ -237,7 +243,7 @@ struct Promised {
 pub struct Pull<About> {
     peer: RaftId,
     description: About,
-    expected: Promised,
+    expected: ExpectedBody,
     body: BodyReader,
     /// Hashes the body. `None` if only a part of it is fetched.
     hasher: Option<BackgroundHasher<Sha256>>,
@@ -260,7 +266,7 @@ impl<About> Pull<About> {
     fn new(
         peer: RaftId,
         description: About,
-        expected: Promised,
+        expected: ExpectedBody,
         is_whole_body: bool,
         body: BodyReader,
         permit: OwnedSemaphorePermit,
@@ -286,7 +292,7 @@ impl<About> Pull<About> {
         }
         let expected = self.expected.len;
         if let Some(hasher) = &mut self.hasher {
-            hasher.make_room().await.map_err(hash_error)?;
+            hasher.flush_if_full().await.map_err(hash_error)?;
         }
         if self.trailer.is_none() {
             match self.body.next().await.map_err(|error| attribute_to_peer(self.peer, error))? {

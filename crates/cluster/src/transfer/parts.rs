@@ -52,31 +52,31 @@ pub(crate) enum TransferFrame {
     /// Marks the end of the body. `aborted` is true if the sender failed before the body was complete.
     End { aborted: bool },
     /// A heartbeat: the sender needs more time.
-    Alive,
+    Heartbeat,
 }
 
 #[derive(Debug)]
 enum State {
     Header { bytes: [u8; MAX_HEADER_SIZE], have: usize },
-    Payload { header: MessageHeader, gather: Gather },
+    Payload { header: MessageHeader, gather: ReassemblyBuffer },
 }
 
 /// A buffer for reassembling a frame payload that arrives in several pieces. Body chunks and other frames have separate variants, because
 /// their copied bytes are counted separately.
 #[derive(Debug)]
-enum Gather {
+enum ReassemblyBuffer {
     /// The payload of a body chunk, collected in a pooled buffer.
     Body(ZeroCopyBuffer),
     /// The payload of a request, response or trailer. `len` is its expected total length.
-    Talk { bytes: Vec<u8>, len: usize },
+    Control { bytes: Vec<u8>, len: usize },
 }
 
-impl Gather {
+impl ReassemblyBuffer {
     /// Copies bytes from `input` until the payload is complete or `input` ends. Returns the number of bytes copied.
     fn write(&mut self, input: &[u8]) -> usize {
         match self {
             Self::Body(buffer) => buffer.write(input),
-            Self::Talk { bytes, len } => {
+            Self::Control { bytes, len } => {
                 let copied_len = input.len().min(*len - bytes.len());
                 bytes.extend_from_slice(&input[..copied_len]);
                 count_copied(copied_len, Reason::Gather);
@@ -88,14 +88,14 @@ impl Gather {
     fn missing_bytes(&self) -> usize {
         match self {
             Self::Body(buffer) => buffer.remaining(),
-            Self::Talk { bytes, len } => len - bytes.len(),
+            Self::Control { bytes, len } => len - bytes.len(),
         }
     }
 
     fn finish(self) -> Bytes {
         match self {
             Self::Body(buffer) => buffer.freeze(),
-            Self::Talk { bytes, .. } => bytes.into(),
+            Self::Control { bytes, .. } => bytes.into(),
         }
     }
 }
@@ -127,7 +127,7 @@ impl TransferParser {
         }
     }
 
-    /// Supplies the next received bytes. Drain all frames with [`Self::next_part`] before calling this again.
+    /// Supplies the next received bytes. Drain all frames with [`Self::next_frame`] before calling this again.
     pub(crate) fn feed(&mut self, input: Bytes) {
         if self.current_input.is_empty() {
             self.current_input = input;
@@ -142,7 +142,7 @@ impl TransferParser {
     }
 
     /// Returns the next frame, or `None` if more input is needed. After an error, the rest of the stream cannot be parsed.
-    pub(crate) fn next_part(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             match &mut self.state {
                 State::Header { bytes, have: filled_len } => {
@@ -217,9 +217,9 @@ impl TransferParser {
             return self.complete(&header, payload).map(Some);
         }
         let buffer = if header.msg_type == MessageType::StreamChunk {
-            Gather::Body(self.pool.allocate(len).map_err(|error| invalid(&error))?)
+            ReassemblyBuffer::Body(self.pool.allocate(len).map_err(|error| invalid(&error))?)
         } else {
-            Gather::Talk { bytes: Vec::new(), len }
+            ReassemblyBuffer::Control { bytes: Vec::new(), len }
         };
         self.state = State::Payload { header, gather: buffer };
         Ok(None)
@@ -249,7 +249,7 @@ impl TransferParser {
             (MessageType::Response, _) => TransferFrame::Response(payload),
             (_, Some(StreamRole::Chunk)) => TransferFrame::Chunk(payload),
             (_, Some(StreamRole::End { aborted })) => TransferFrame::End { aborted },
-            _ => TransferFrame::Alive,
+            _ => TransferFrame::Heartbeat,
         })
     }
 }
@@ -268,7 +268,7 @@ mod tests {
     }
 
     fn parsed(parts: &mut TransferParser) -> Vec<TransferFrame> {
-        std::iter::from_fn(|| parts.next_part().expect("valid")).collect()
+        std::iter::from_fn(|| parts.next_frame().expect("valid")).collect()
     }
 
     #[test]
@@ -306,9 +306,9 @@ mod tests {
         for cut in 1..frame.len() {
             let mut parts = parser();
             parts.feed(frame.slice(..cut));
-            assert!(parts.next_part().expect("valid").is_none());
+            assert!(parts.next_frame().expect("valid").is_none());
             parts.feed(frame.slice(cut..));
-            let Some(TransferFrame::Request(payload)) = parts.next_part().expect("valid") else {
+            let Some(TransferFrame::Request(payload)) = parts.next_frame().expect("valid") else {
                 panic!()
             };
             assert_eq!(decode_trailer(&payload).expect("valid"), trailer);
@@ -347,7 +347,7 @@ mod tests {
         ] {
             let mut parts = parser();
             parts.feed(bytes);
-            assert!(parts.next_part().is_err(), "{what}");
+            assert!(parts.next_frame().is_err(), "{what}");
         }
     }
 
@@ -363,7 +363,7 @@ mod tests {
                 let chunk = Bytes::from(vec![seq.to_le_bytes()[0]; *size]);
                 encode_chunk(&mut out, seq, chunk.clone()).expect("encoded");
                 encode_heartbeat(&mut out).expect("encoded");
-                expected.extend([TransferFrame::Chunk(chunk), TransferFrame::Alive]);
+                expected.extend([TransferFrame::Chunk(chunk), TransferFrame::Heartbeat]);
             }
             let last = u32::try_from(sizes.len()).expect("few") + 1;
             encode_end(&mut out, last, false).expect("encoded");

@@ -45,7 +45,7 @@ impl TransferReceiver {
     /// Reads the next frame, which may be a heartbeat. Returns `None` at the end of the stream.
     async fn read_frame(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
-            if let Some(frame) = self.parser.next_part()? {
+            if let Some(frame) = self.parser.next_frame()? {
                 return Ok(Some(frame));
             }
             if let Some(index) = self.unparsed_range.next() {
@@ -75,7 +75,7 @@ impl TransferReceiver {
                 });
             };
             match frame? {
-                Some(TransferFrame::Alive) => {}
+                Some(TransferFrame::Heartbeat) => {}
                 Some(frame) => return Ok(frame),
                 None => return Err(invalid(&"it was cut off")),
             }
@@ -130,7 +130,7 @@ impl BodyReader {
                 self.is_finished = true;
                 Ok(BodyPiece::End(trailer))
             }
-            TransferFrame::Request(_) | TransferFrame::Response(_) | TransferFrame::Alive => {
+            TransferFrame::Request(_) | TransferFrame::Response(_) | TransferFrame::Heartbeat => {
                 Err(invalid(&"another frame came in place of its body"))
             }
         }

@@ -199,21 +199,21 @@ pub struct EventRef<'a> {
     /// The kind of event.
     pub kind: Kind,
     /// The object's key, as in [`Event::key`].
-    #[rkyv(omit_bounds, with = Text)]
+    #[rkyv(omit_bounds, with = StrAsString)]
     pub key: &'a str,
     /// The node's name.
-    #[rkyv(omit_bounds, with = Text)]
+    #[rkyv(omit_bounds, with = StrAsString)]
     pub node: &'a str,
     /// Body length in bytes.
     pub len: u64,
     /// MIME type.
-    #[rkyv(omit_bounds, with = Map<Text>)]
+    #[rkyv(omit_bounds, with = Map<StrAsString>)]
     pub content_type: Option<&'a str>,
     /// The object's tags.
-    #[rkyv(omit_bounds, with = Texts)]
+    #[rkyv(omit_bounds, with = StringSliceAsVec)]
     pub tags: &'a [String],
     /// Entity tag.
-    #[rkyv(omit_bounds, with = Map<Text>)]
+    #[rkyv(omit_bounds, with = Map<StrAsString>)]
     pub etag: Option<&'a str>,
     /// When the object expires, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
@@ -248,9 +248,9 @@ impl EventRef<'_> {
 }
 
 /// An rkyv wrapper that archives a `&str` in the format of a `String`.
-struct Text;
+struct StrAsString;
 
-impl ArchiveWith<&str> for Text {
+impl ArchiveWith<&str> for StrAsString {
     type Archived = ArchivedString;
     type Resolver = StringResolver;
 
@@ -259,7 +259,7 @@ impl ArchiveWith<&str> for Text {
     }
 }
 
-impl<S> SerializeWith<&str, S> for Text
+impl<S> SerializeWith<&str, S> for StrAsString
 where
     S: Fallible<Error: Source> + ?Sized,
     str: SerializeUnsized<S>,
@@ -270,9 +270,9 @@ where
 }
 
 /// An rkyv wrapper that archives a `&[String]` in the format of a `Vec<String>`.
-struct Texts;
+struct StringSliceAsVec;
 
-impl ArchiveWith<&[String]> for Texts {
+impl ArchiveWith<&[String]> for StringSliceAsVec {
     type Archived = ArchivedVec<ArchivedString>;
     type Resolver = VecResolver;
 
@@ -281,7 +281,7 @@ impl ArchiveWith<&[String]> for Texts {
     }
 }
 
-impl<S> SerializeWith<&[String], S> for Texts
+impl<S> SerializeWith<&[String], S> for StringSliceAsVec
 where
     S: Fallible<Error: Source> + Writer + Allocator + ?Sized,
 {

@@ -8,7 +8,7 @@ mod tables;
 
 use straightway_buffer::{BufferPool, PoolConfig};
 
-use self::outline::{HashCollection, ValueOutline};
+use self::outline::{CollectionOrder, ValueOutline};
 use self::tables::ArchivedTable;
 use crate::archive::{Archived, RkyvCodec, WireType};
 use crate::codec::Codec;
@@ -37,10 +37,10 @@ pub fn fingerprint<T: WireType>() -> u32 {
 
 /// Whether equal values may produce different archives because of hash table iteration order. Returns `true` unless the archive is proven
 /// to be independent of that order.
-fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[HashCollection]) -> bool {
-    let is_fixed = |collection: &HashCollection| match collection {
-        HashCollection::FixedOrder => true,
-        HashCollection::RandomOrder { key_hashes } => {
+fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[CollectionOrder]) -> bool {
+    let is_fixed = |collection: &CollectionOrder| match collection {
+        CollectionOrder::Fixed => true,
+        CollectionOrder::Random { key_hashes } => {
             tables.iter().any(|table| table.has_keys_in_home_slots(key_hashes))
         }
     };

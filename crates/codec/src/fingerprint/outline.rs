@@ -10,12 +10,12 @@ use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
 /// Whether a hash map or set iterates in a deterministic order. Only collections with at least two entries are classified.
-pub(super) enum HashCollection {
+pub(super) enum CollectionOrder {
     /// The collection iterates in the same order in every process.
-    FixedOrder,
+    Fixed,
     /// The iteration order may differ between processes. That order affects the archive only if keys collide in rkyv's hash table. To check
     /// for collisions, `key_hashes` holds the predicted hash of each key, assuming a derived `Hash`.
-    RandomOrder { key_hashes: Vec<u64> },
+    Random { key_hashes: Vec<u64> },
 }
 
 /// A serde serialiser that records a value's contents and types in a canonical form. The output is independent of the iteration order of
@@ -23,7 +23,7 @@ pub(super) enum HashCollection {
 #[derive(Default)]
 pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
-    pub(super) collections: Vec<HashCollection>,
+    pub(super) collections: Vec<CollectionOrder>,
     /// Predicts the hash that rkyv computes when this value is a map key, assuming a derived `Hash`. The prediction is used to prove that
     /// the map has no collisions, and so is archived the same way in any iteration order. For keys that contain sequences or arrays, the
     /// prediction is wrong. That is safe, because the proof then fails.
@@ -98,12 +98,12 @@ impl UnsortedEntries<'_> {
 
 /// Determines from a collection's type name whether its iteration order is deterministic. Returns `None` unless the name is that of a known
 /// hash map or set.
-fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<HashCollection> {
+fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<CollectionOrder> {
     match last_segment(type_name) {
-        "IndexMap" | "IndexSet" => Some(HashCollection::FixedOrder),
+        "IndexMap" | "IndexSet" => Some(CollectionOrder::Fixed),
         "HashMap" | "HashSet" => Some(match last_argument(type_name).map(last_segment) {
-            Some("BuildHasherDefault" | "FxBuildHasher") => HashCollection::FixedOrder,
-            _ => HashCollection::RandomOrder { key_hashes },
+            Some("BuildHasherDefault" | "FxBuildHasher") => CollectionOrder::Fixed,
+            _ => CollectionOrder::Random { key_hashes },
         }),
         _ => None,
     }

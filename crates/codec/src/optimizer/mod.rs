@@ -76,14 +76,14 @@ pub(crate) struct TypeProfile {
     /// The application's override for the minimum payload size to compress, or [`AUTO_THRESHOLD`] if there is none. It is atomic because it
     /// is read for every payload.
     compress_from: AtomicUsize,
-    known: Mutex<Known>,
+    known: Mutex<ProfileState>,
 }
 
 /// The value of `compress_from` when the program leaves the threshold to the optimizer.
 const AUTO_THRESHOLD: usize = usize::MAX;
 
 #[derive(Debug, Default)]
-struct Known {
+struct ProfileState {
     stats: TypeStats,
     applied: PlanOverrides,
 }

@@ -5,7 +5,7 @@ use crate::catalog::{Catalog, EditScope};
 use crate::change::{Addition, NewHold, NewTag, Precondition};
 use crate::error::LedgerError;
 use crate::names::{ItemId, TagId};
-use crate::state::{ChangeId, File, Hold, HoldEnd, Item, Lease, Position, TagEntry};
+use crate::state::{ChangeId, File, Hold, HoldEnd, Item, Lease, TagEntry, VersionVector};
 
 pub(super) fn check(
     catalog: &Catalog,
@@ -33,7 +33,7 @@ pub(crate) fn check_preconditions(
             }
         };
         if !is_met {
-            return Err(LedgerError::Gone(catalog.spelled_name(id)));
+            return Err(LedgerError::Gone(catalog.original_case_name(id)));
         }
     }
     Ok(())
@@ -42,7 +42,7 @@ pub(crate) fn check_preconditions(
 pub(super) fn add(
     catalog: &mut Catalog,
     additions: Vec<Addition>,
-    as_of: &Position,
+    as_of: &VersionVector,
     change: ChangeId,
     time_ms: u64,
 ) {
@@ -70,7 +70,7 @@ fn add_to_item(
     catalog: &mut Catalog,
     id: &ItemId,
     additions: Vec<Addition>,
-    as_of: &Position,
+    as_of: &VersionVector,
     change: ChangeId,
     time_ms: u64,
 ) {
@@ -99,7 +99,7 @@ fn add_to_item(
         catalog.edit_item(&predecessor, EditScope::All, |item| *item = Item::default());
     }
     catalog.edit_item(id, EditScope::All, |item| {
-        item.note_arrival(change, time_ms);
+        item.record_arrival(change, time_ms);
         item.add_files(files, change);
         for record in records {
             item.add_record(record, as_of, change);

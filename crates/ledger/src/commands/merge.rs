@@ -1,19 +1,21 @@
 //! Merges the ledger of a joining node.
 //!
-//! The same merge rule, described at [`Facts`], applies whether the other ledger is a newer copy, an older copy, a diverged copy or
+//! The same merge rule, described at [`OrSet`], applies whether the other ledger is a newer copy, an older copy, a diverged copy or
 //! unrelated.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, EditScope};
 use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
-use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
+use crate::state::{
+    Discard, Item, LedgerContent, MergeSides, MirrorAddress, OrSet, TagHistory, VersionVector,
+};
 
 /// Maximum change number accepted from a ledger being merged. Only a corrupt ledger can exceed it, and rejecting that ledger prevents later
 /// change numbers from overflowing.
 const MAX_CHANGE_NUMBER: u64 = 1 << 62;
 
-pub(super) fn check(catalog: &Catalog, joiner: &Content) -> Result<(), LedgerError> {
+pub(super) fn check(catalog: &Catalog, joiner: &LedgerContent) -> Result<(), LedgerError> {
     if joiner.position.highest_number() > MAX_CHANGE_NUMBER {
         return Err(LedgerError::DamagedCopy);
     }
@@ -31,7 +33,7 @@ pub(super) fn check(catalog: &Catalog, joiner: &Content) -> Result<(), LedgerErr
     }
 }
 
-pub(super) fn merge(catalog: &mut Catalog, joiner: &Content) {
+pub(super) fn merge(catalog: &mut Catalog, joiner: &LedgerContent) {
     let local_position = catalog.state.content.position.clone();
     let sides = MergeSides { local: &local_position, joiner: &joiner.position };
     let mut keys_before_merge = BTreeSet::new();
@@ -56,7 +58,7 @@ pub(super) fn merge(catalog: &mut Catalog, joiner: &Content) {
         catalog.prune_tag(&id);
     }
     let content = &mut catalog.state.content;
-    merge_facts(&mut content.mirrors, &joiner.mirrors, sides);
+    merge_sets(&mut content.mirrors, &joiner.mirrors, sides);
     content.history.merge(&joiner.history, &local_position);
     content.revocations.merge(&joiner.revocations, sides);
     for change in joiner.position.last_changes() {
@@ -64,12 +66,12 @@ pub(super) fn merge(catalog: &mut Catalog, joiner: &Content) {
     }
 }
 
-fn merge_facts<K: Ord + Clone, T: Ord + Clone>(
-    local: &mut BTreeMap<K, Facts<T>>,
-    joiner: &BTreeMap<K, Facts<T>>,
+fn merge_sets<K: Ord + Clone, T: Ord + Clone>(
+    local: &mut BTreeMap<K, OrSet<T>>,
+    joiner: &BTreeMap<K, OrSet<T>>,
     sides: MergeSides<'_>,
 ) {
-    let empty_facts = Facts::default();
+    let empty_facts = OrSet::default();
     for key in all_keys(local, joiner) {
         let joiner_facts = joiner.get(&key).unwrap_or(&empty_facts);
         local.entry(key).or_default().merge(joiner_facts, sides);
@@ -85,13 +87,13 @@ fn all_keys<K: Ord + Clone, V>(local: &BTreeMap<K, V>, joiner: &BTreeMap<K, V>) 
 /// `keeping_side` independently protects an upstream version of that name from eviction. A local import hides upstream versions, so merging
 /// would silently hide the protected version.
 fn own_name_conflict<'a>(
-    importing_side: &'a Content,
-    keeping_side: &Content,
+    importing_side: &'a LedgerContent,
+    keeping_side: &LedgerContent,
 ) -> Option<&'a RepositoryId> {
     let new_own_names =
         repositories_where(importing_side, &keeping_side.position, Item::is_own_unknown_to);
     let is_kept_upstream =
-        |item: &Item, position: &Position| !item.is_own() && item.is_held_unknown_to(position);
+        |item: &Item, position: &VersionVector| !item.is_own() && item.is_held_unknown_to(position);
     let newly_kept_names =
         repositories_where(keeping_side, &importing_side.position, is_kept_upstream);
     // There is no conflict if `keeping_side` also has a local import of this name, because its upstream version is then already hidden.
@@ -102,9 +104,12 @@ fn own_name_conflict<'a>(
 
 /// Finds two different mirrors, one from each ledger, that map to the same route. This is a conflict, because a route uses only one
 /// mirror's cache keys and would not find the other mirror's files.
-fn mirror_conflict<'a>(local: &'a Content, joiner: &'a Content) -> Option<[&'a MirrorId; 2]> {
+fn mirror_conflict<'a>(
+    local: &'a LedgerContent,
+    joiner: &'a LedgerContent,
+) -> Option<[&'a MirrorId; 2]> {
     let share_route = |local_mirror: &MirrorId, joiner_mirror: &MirrorId| {
-        let overlaps = |address: &Address| {
+        let overlaps = |address: &MirrorAddress| {
             joiner.addresses(joiner_mirror).any(|other| address.overlaps(other))
         };
         local_mirror.kind == joiner_mirror.kind
@@ -123,15 +128,15 @@ fn mirror_conflict<'a>(local: &'a Content, joiner: &'a Content) -> Option<[&'a M
 }
 
 /// Whether merging the ledger `source` into the ledger `destination` would give `destination` its first files for `mirror`.
-fn brings_mirror(source: &Content, mirror: &MirrorId, destination: &Content) -> bool {
+fn brings_mirror(source: &LedgerContent, mirror: &MirrorId, destination: &LedgerContent) -> bool {
     destination.items_at(mirror).next().is_none()
         && source.items_at(mirror).any(|item| item.has_file_unknown_to(&destination.position))
 }
 
 fn repositories_where<'a>(
-    content: &'a Content,
-    other_position: &Position,
-    predicate: fn(&Item, &Position) -> bool,
+    content: &'a LedgerContent,
+    other_position: &VersionVector,
+    predicate: fn(&Item, &VersionVector) -> bool,
 ) -> BTreeSet<&'a RepositoryId> {
     let items = content.items.iter().filter(|(_, item)| predicate(item, other_position));
     items.filter_map(|(id, _)| id.repository()).collect()

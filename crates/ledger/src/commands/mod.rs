@@ -10,7 +10,7 @@ pub(crate) use add::check_preconditions;
 pub use prune::PruneObstacle;
 pub(crate) use prune::find_obstacle;
 pub(crate) use purge::{may_affect_ledger, purged_items};
-pub(crate) use report::PendingReport;
+pub(crate) use report::PendingHistoryEntry;
 
 use crate::catalog::Catalog;
 use crate::change::Command;

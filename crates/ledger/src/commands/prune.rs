@@ -2,8 +2,8 @@
 use crate::catalog::Catalog;
 use crate::change::Removal;
 use crate::error::LedgerError;
-use crate::names::{ItemId, Owner};
-use crate::state::{File, FileRole, Position};
+use crate::names::{HoldOwner, ItemId};
+use crate::state::{File, FileRole, VersionVector};
 
 /// The reason why `prune` must not remove a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum PruneObstacle {
 
 pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerError> {
     match removal.items.iter().find(|id| find_obstacle(catalog, id, &removal.as_of).is_some()) {
-        Some(id) => Err(LedgerError::Overtaken(id.to_string().into())),
+        Some(id) => Err(LedgerError::PruneConflict(id.to_string().into())),
         None => Ok(()),
     }
 }
@@ -26,7 +26,7 @@ pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerEr
 pub(crate) fn find_obstacle(
     catalog: &Catalog,
     id: &ItemId,
-    as_of: &Position,
+    as_of: &VersionVector,
 ) -> Option<PruneObstacle> {
     let item = catalog.item(id)?;
     let is_leased = |file: &File| {
@@ -35,7 +35,7 @@ pub(crate) fn find_obstacle(
     };
     if catalog.version_tags_at(id).next().is_some() {
         Some(PruneObstacle::Tag)
-    } else if item.holds().any(|hold| matches!(hold.owner, Owner::Lock(_))) {
+    } else if item.holds().any(|hold| matches!(hold.owner, HoldOwner::Lock(_))) {
         Some(PruneObstacle::Lock)
     } else {
         // This check also detects a hold that was set since `as_of`, because setting a hold marks all of the item's files as newly added.

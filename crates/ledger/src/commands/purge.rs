@@ -49,7 +49,7 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
         assign_to_key_users(catalog, &purge, &mut by_user);
         tags.extend(catalog.indexes().tags_by_key.purge_candidates(&purge).cloned());
         if let Purge::Tag(tag) = &purge {
-            catalog.state.leases.values_mut().for_each(|lease| lease.note_purged_tag(tag));
+            catalog.state.leases.values_mut().for_each(|lease| lease.record_purged_tag(tag));
         }
     }
     for (user, purges) in by_user {
@@ -96,7 +96,7 @@ pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, ch
     let stored_revocations = &mut catalog.state.content.revocations;
     stored_revocations.remove(|old_revocation| revocations.contains(old_revocation));
     stored_revocations.add(revocations, change);
-    stored_revocations.keep_newest(MAX_REVOCATIONS);
+    stored_revocations.retain_newest(MAX_REVOCATIONS);
 }
 
 /// Returns the items and leases that may contain a file matched by `purge`. A purge by tag returns all leases, because the tags of leased

@@ -7,7 +7,7 @@ use super::purge::purge;
 use crate::catalog::{Catalog, EditScope};
 use crate::change::{Expiry, HoldSelector, Removal};
 use crate::names::ItemId;
-use crate::state::{Discard, Item, Position};
+use crate::state::{Discard, Item, VersionVector};
 
 pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
     for selector in selectors {
@@ -87,7 +87,7 @@ fn should_remove_tags(catalog: &Catalog, id: &ItemId) -> bool {
         && !catalog.item(id).is_some_and(Item::is_partial_and_unheld)
 }
 
-pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) {
+pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &VersionVector) {
     for id in items {
         let is_unused = |item: &Item| !item.is_held() && !item.has_file_unknown_to(as_of);
         if catalog.item(id).is_some_and(is_unused) && !is_required_own_version(catalog, id) {

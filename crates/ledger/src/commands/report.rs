@@ -1,15 +1,15 @@
-//! [`PendingReport`]: makes the entries of the history for a command.
+//! [`PendingHistoryEntry`]: makes the entries of the history for a command.
 use std::collections::BTreeMap;
 
 use straightway_mirrors::Preset;
 
 use crate::catalog::Catalog;
-use crate::change::{Addition, Command, Note, Stamp};
+use crate::change::{Addition, ChangeStamp, Command, HistoryNote};
 use crate::names::{TagId, Text};
 use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLength, Record};
 
 /// The state captured before a command runs, which is needed to write its history entries afterwards.
-pub(crate) struct PendingReport {
+pub(crate) struct PendingHistoryEntry {
     action: HistoryAction,
     /// The items that the command affects, keyed by normalized name (see [`key_of`]).
     items: BTreeMap<String, HistoryItem>,
@@ -17,9 +17,9 @@ pub(crate) struct PendingReport {
     old_versions: BTreeMap<TagId, Text>,
 }
 
-impl PendingReport {
+impl PendingHistoryEntry {
     /// Captures the state before `command` runs. Returns `None` if the command gets no history entry.
-    pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
+    pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &ChangeStamp) -> Option<Self> {
         stamp.note.as_ref()?;
         let action = match command {
             Command::Add { additions, .. } => return Self::from_additions(catalog, additions),
@@ -34,9 +34,9 @@ impl PendingReport {
     }
 
     /// Writes the command's entries to the audit history. Call this after the command has run.
-    pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: Stamp, change: ChangeId) {
-        let Stamp { time_ms, token, client, note, .. } = stamp;
-        let Note { target, items } = note.map(|note| *note).unwrap_or_default();
+    pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: ChangeStamp, change: ChangeId) {
+        let ChangeStamp { time_ms, token, client, note, .. } = stamp;
+        let HistoryNote { target, items } = note.map(|note| *note).unwrap_or_default();
         self.restore_name_case(catalog);
         for item in items {
             self.item(item.name).tags.extend(item.tags);
@@ -109,7 +109,7 @@ impl PendingReport {
     fn restore_name_case(&mut self, catalog: &Catalog) {
         for id in &catalog.effects.edited {
             if let Some(item) = self.items.get_mut(&key_of(&id.to_string())) {
-                item.name = catalog.spelled_name(id);
+                item.name = catalog.original_case_name(id);
             }
         }
     }
@@ -129,7 +129,7 @@ impl PendingReport {
         let moves = self.old_versions.iter().filter_map(|(tag, old_version)| {
             let version = version_of(catalog, tag).filter(|version| version != old_version)?;
             Some(HistoryItem {
-                name: catalog.spelled_name(&tag.0.version(version)),
+                name: catalog.original_case_name(&tag.0.version(version)),
                 tags: [tag.1.clone()].into(),
                 from: Some(old_version.clone()),
                 keep: None,
@@ -141,7 +141,7 @@ impl PendingReport {
 
 /// Normalizes a name, so that different spellings give the same map key.
 fn key_of(name: &str) -> String {
-    let preset = name.split_once(':').and_then(|(kind, _)| straightway_mirrors::named(kind));
+    let preset = name.split_once(':').and_then(|(kind, _)| straightway_mirrors::find_preset(kind));
     if preset.is_some_and(Preset::ignores_case) {
         name.to_ascii_lowercase()
     } else {

@@ -1,30 +1,30 @@
-//! [`Content`] and [`Snapshot`]: a ledger as it is stored and sent.
+//! [`LedgerContent`] and [`Snapshot`]: a ledger as it is stored and sent.
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::discard::Revocation;
-use super::facts::Facts;
+use super::facts::OrSet;
 use super::history::History;
 use super::item::Item;
 use super::lease::Lease;
-use super::mirror::Address;
-use super::position::Position;
+use super::mirror::MirrorAddress;
+use super::position::VersionVector;
 use super::tag::TagHistory;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, TagId, Text};
 
 /// The part of a ledger's state that is [merged](crate::Command::Merge) when a node joins a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Content {
-    pub(crate) position: Position,
+pub struct LedgerContent {
+    pub(crate) position: VersionVector,
     #[serde(with = "as_pairs")]
-    pub(crate) mirrors: BTreeMap<MirrorId, Facts<Address>>,
+    pub(crate) mirrors: BTreeMap<MirrorId, OrSet<MirrorAddress>>,
     #[serde(with = "as_pairs")]
     pub(crate) items: BTreeMap<ItemId, Item>,
     #[serde(with = "as_pairs")]
     pub(crate) tags: BTreeMap<TagId, TagHistory>,
     /// Recent credential revocations, retained so that a cache that missed them can apply them later.
-    pub(crate) revocations: Facts<Revocation>,
+    pub(crate) revocations: OrSet<Revocation>,
     #[serde(default)]
     pub(crate) history: History,
 }
@@ -33,13 +33,13 @@ pub struct Content {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub(crate) id: LedgerId,
-    pub(crate) content: Content,
+    pub(crate) content: LedgerContent,
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
 }
 
-impl Content {
+impl LedgerContent {
     /// The version vector that says which changes this content includes.
-    pub fn position(&self) -> &Position {
+    pub fn position(&self) -> &VersionVector {
         &self.position
     }
 
@@ -71,8 +71,8 @@ impl Content {
         self.items.iter().filter(is_at_mirror).map(|(_, item)| item)
     }
 
-    pub(crate) fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
-        self.mirrors.get(mirror).into_iter().flat_map(Facts::values)
+    pub(crate) fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &MirrorAddress> {
+        self.mirrors.get(mirror).into_iter().flat_map(OrSet::values)
     }
 }
 

@@ -1,13 +1,13 @@
-//! A mergeable observed-remove set, [`Facts`]. Each value is labelled with the change that added it, so no tombstones are needed.
+//! A mergeable observed-remove set, [`OrSet`]. Each value is labelled with the change that added it, so no tombstones are needed.
 //!
-//! If only one ledger copy has a value, the other copy has either not seen that change or has removed the value since. Its [`Position`]
+//! If only one ledger copy has a value, the other copy has either not seen that change or has removed the value since. Its [`VersionVector`]
 //! tells the two cases apart.
 use serde::{Deserialize, Serialize};
 
-use super::position::{ChangeId, Position};
+use super::position::{ChangeId, VersionVector};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Fact<T> {
+pub(crate) struct OrSetEntry<T> {
     pub(crate) value: T,
     pub(crate) made_by: ChangeId,
 }
@@ -15,27 +15,27 @@ pub(crate) struct Fact<T> {
 /// The version vectors of the two ledgers in a merge: the `local` ledger and the incoming ledger (`joiner`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MergeSides<'a> {
-    pub(crate) local: &'a Position,
-    pub(crate) joiner: &'a Position,
+    pub(crate) local: &'a VersionVector,
+    pub(crate) joiner: &'a VersionVector,
 }
 
 /// A sorted set of values, each labelled with the change that added it. If two ledger copies replace the same value independently, a merge
 /// retains both replacements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Facts<T>(Vec<Fact<T>>);
+pub(crate) struct OrSet<T>(Vec<OrSetEntry<T>>);
 
-impl<T> Default for Facts<T> {
+impl<T> Default for OrSet<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> Facts<T> {
+impl<T> OrSet<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn facts(&self) -> &[Fact<T>] {
+    pub(crate) fn entries(&self) -> &[OrSetEntry<T>] {
         &self.0
     }
 
@@ -44,7 +44,7 @@ impl<T> Facts<T> {
     }
 
     /// Returns the values added by changes that the given ledger copy has not seen.
-    pub(crate) fn unknown_to(&self, position: &Position) -> impl Iterator<Item = &T> {
+    pub(crate) fn unknown_to(&self, position: &VersionVector) -> impl Iterator<Item = &T> {
         self.0.iter().filter(|fact| !position.has(fact.made_by)).map(|fact| &fact.value)
     }
 
@@ -56,13 +56,13 @@ impl<T> Facts<T> {
     /// added concurrently therefore survive.
     pub(crate) fn remove_known_to(
         &mut self,
-        position: &Position,
+        position: &VersionVector,
         mut is_removed: impl FnMut(&T) -> bool,
     ) {
         self.0.retain(|fact| !(position.has(fact.made_by) && is_removed(&fact.value)));
     }
 
-    pub(crate) fn keep_newest(&mut self, max_facts: usize) {
+    pub(crate) fn retain_newest(&mut self, max_facts: usize) {
         let mut changes: Vec<_> = self.0.iter().map(|fact| fact.made_by).collect();
         changes.sort_unstable();
         if let Some(newest_dropped) = changes.iter().rev().nth(max_facts) {
@@ -71,9 +71,9 @@ impl<T> Facts<T> {
     }
 }
 
-impl<T: Ord + Clone> Facts<T> {
+impl<T: Ord + Clone> OrSet<T> {
     pub(crate) fn add(&mut self, values: impl IntoIterator<Item = T>, made_by: ChangeId) {
-        self.extend(values.into_iter().map(|value| Fact { value, made_by }));
+        self.extend(values.into_iter().map(|value| OrSetEntry { value, made_by }));
     }
 
     /// Marks all values as newly added by `change`. If another copy of the ledger has concurrently removed the values, they then survive
@@ -91,7 +91,7 @@ impl<T: Ord + Clone> Facts<T> {
         self.extend(joiner.0.iter().filter(|fact| !sides.local.has(fact.made_by)).cloned());
     }
 
-    fn extend(&mut self, facts: impl Iterator<Item = Fact<T>>) {
+    fn extend(&mut self, facts: impl Iterator<Item = OrSetEntry<T>>) {
         self.0.extend(facts);
         self.0.sort();
         self.0.dedup();

@@ -9,7 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::discard::Purge;
-use super::position::{ChangeId, Position};
+use super::position::{ChangeId, VersionVector};
 use crate::names::Text;
 
 /// Maximum total size of the history in bytes.
@@ -31,7 +31,7 @@ const MAX_SMALL_ENTRY_ITEMS: usize = 32;
 #[serde(from = "StoredHistory", into = "StoredHistory")]
 pub struct History {
     /// The entries, in one queue ("lane") per action, token and size class. No queue is empty.
-    lanes: BTreeMap<LaneId, Lane>,
+    lanes: BTreeMap<HistoryQueueId, HistoryQueue>,
     dropped_until_ms: Option<u64>,
 }
 
@@ -155,7 +155,7 @@ impl History {
     }
 
     /// Adds the entries from `joiner` whose changes are not included in `local_position`.
-    pub(crate) fn merge(&mut self, joiner: &Self, local_position: &Position) {
+    pub(crate) fn merge(&mut self, joiner: &Self, local_position: &VersionVector) {
         let new_entries = joiner.unsorted().filter(|entry| !local_position.has(entry.change));
         *self = Self::from(StoredHistory {
             entries: self.unsorted().chain(new_entries).cloned().collect(),
@@ -173,7 +173,7 @@ impl History {
     }
 
     fn push(&mut self, entry: HistoryEntry) {
-        let lane = self.lanes.entry(entry.lane()).or_default();
+        let lane = self.lanes.entry(entry.queue_id()).or_default();
         let bytes = entry.bytes();
         lane.bytes += bytes;
         lane.entries.push_back((entry, bytes));
@@ -204,11 +204,11 @@ impl HistoryEntry {
         (self.order_ms, self.change, self.action)
     }
 
-    fn lane(&self) -> LaneId {
+    fn queue_id(&self) -> HistoryQueueId {
         let size_class = match self.items.len() {
-            0 => Breadth::Nothing,
-            1..=MAX_SMALL_ENTRY_ITEMS => Breadth::Few,
-            _ => Breadth::Many,
+            0 => EntrySizeClass::Nothing,
+            1..=MAX_SMALL_ENTRY_ITEMS => EntrySizeClass::Few,
+            _ => EntrySizeClass::Many,
         };
         (self.action, self.token.clone(), size_class)
     }
@@ -265,24 +265,24 @@ impl fmt::Display for HistoryTarget {
 }
 
 /// Identifies a queue of history entries by `(action, token name, size class)`.
-type LaneId = (HistoryAction, Option<Text>, Breadth);
+type HistoryQueueId = (HistoryAction, Option<Text>, EntrySizeClass);
 
 /// The size class of a history entry, based on its number of items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Breadth {
+enum EntrySizeClass {
     Nothing,
     Few,
     Many,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Lane {
+struct HistoryQueue {
     /// The entries, oldest first, each with its estimated size in bytes.
     entries: VecDeque<(HistoryEntry, usize)>,
     bytes: usize,
 }
 
-impl Lane {
+impl HistoryQueue {
     /// Ranks this queue for trimming. The highest-ranked queue loses entries first. The rank is the queue's size without its newest entry,
     /// so that a large new entry does not evict itself. On a tie, the least recently used queue ranks higher.
     fn trim_priority(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {

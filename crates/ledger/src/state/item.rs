@@ -4,29 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::record::{ArtifactRecord, RecordReason};
 
-use super::facts::{Facts, MergeSides};
+use super::facts::{MergeSides, OrSet};
 use super::file::File;
-use super::position::{ChangeId, Position};
-use crate::names::{Owner, Text};
+use super::position::{ChangeId, VersionVector};
+use crate::names::{HoldOwner, Text};
 
 /// One entry of the ledger: an artifact version, or a group of paths that are protected from eviction. It lists the files, and the *holds*
 /// that protect them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Item {
-    files: Facts<File>,
-    #[serde(skip_serializing_if = "Facts::is_empty")]
-    records: Facts<Record>,
-    #[serde(skip_serializing_if = "Facts::is_empty")]
-    holds: Facts<Hold>,
+    files: OrSet<File>,
+    #[serde(skip_serializing_if = "OrSet::is_empty")]
+    records: OrSet<Record>,
+    #[serde(skip_serializing_if = "OrSet::is_empty")]
+    holds: OrSet<Hold>,
     /// When the item was added. There is more than one value only after a merge.
-    #[serde(skip_serializing_if = "Facts::is_empty")]
-    arrivals: Facts<Moment>,
+    #[serde(skip_serializing_if = "OrSet::is_empty")]
+    arrivals: OrSet<ChangeTime>,
 }
 
 /// When a change happened. Moments are ordered by change number, regardless of the wall-clock time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Moment {
+pub struct ChangeTime {
     /// The number of the change.
     pub number: u64,
     /// The time of the change, in milliseconds since the Unix epoch.
@@ -53,7 +53,7 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Hold {
     /// The owner on whose behalf the item is protected, such as a tag or a lock file.
-    pub owner: Owner,
+    pub owner: HoldOwner,
     /// The held item's name, as the operator spelled it.
     pub name: Text,
     /// Other names that the operator used to keep this item, such as a name with a tag in place of the version.
@@ -82,7 +82,7 @@ pub enum HoldEnd {
 impl Item {
     /// Iterates over the item's files in cache key order. If a merge left several entries for a key, returns only the newest.
     pub fn files(&self) -> impl Iterator<Item = &File> {
-        let by_key = self.files.facts().chunk_by(|fact, next| fact.value.key == next.value.key);
+        let by_key = self.files.entries().chunk_by(|fact, next| fact.value.key == next.value.key);
         by_key.filter_map(|group| Some(&group.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
@@ -99,7 +99,7 @@ impl Item {
     /// Parses and returns the item's metadata records, one for each package index that lists the item.
     pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
         let by_index =
-            self.records.facts().chunk_by(|fact, next| fact.value.index == next.value.index);
+            self.records.entries().chunk_by(|fact, next| fact.value.index == next.value.index);
         by_index.filter_map(|group| {
             let newest_first = group.iter().rev().map(|fact| &fact.value.json);
             let artifacts =
@@ -112,13 +112,13 @@ impl Item {
     }
 
     /// When the item was first added. Importing or keeping it again does not update this.
-    pub fn arrival(&self) -> Option<Moment> {
+    pub fn arrival(&self) -> Option<ChangeTime> {
         self.arrivals.values().next_back().copied()
     }
 
-    pub(crate) fn note_arrival(&mut self, change: ChangeId, time_ms: u64) {
+    pub(crate) fn record_arrival(&mut self, change: ChangeId, time_ms: u64) {
         if self.arrivals.is_empty() {
-            self.arrivals.add([Moment { number: change.number, time_ms }], change);
+            self.arrivals.add([ChangeTime { number: change.number, time_ms }], change);
         }
     }
 
@@ -164,11 +164,11 @@ impl Item {
     }
 
     /// The number of the item's files, records and holds.
-    pub(crate) fn fact_count(&self) -> usize {
-        self.files.facts().len() + self.records.facts().len() + self.holds.facts().len()
+    pub(crate) fn entry_count(&self) -> usize {
+        self.files.entries().len() + self.records.entries().len() + self.holds.entries().len()
     }
 
-    pub(crate) fn has_file_unknown_to(&self, position: &Position) -> bool {
+    pub(crate) fn has_file_unknown_to(&self, position: &VersionVector) -> bool {
         self.files.unknown_to(position).next().is_some()
     }
 
@@ -182,11 +182,11 @@ impl Item {
         self.all_files().flat_map(File::keys).map(|(key, _)| key)
     }
 
-    pub(crate) fn is_own_unknown_to(&self, position: &Position) -> bool {
+    pub(crate) fn is_own_unknown_to(&self, position: &VersionVector) -> bool {
         self.records.unknown_to(position).any(|record| record.is_own)
     }
 
-    pub(crate) fn is_held_unknown_to(&self, position: &Position) -> bool {
+    pub(crate) fn is_held_unknown_to(&self, position: &VersionVector) -> bool {
         self.holds.unknown_to(position).next().is_some()
     }
 
@@ -207,7 +207,12 @@ impl Item {
 
     /// Adds `record`. It replaces each record that has the same package index and already existed at the ledger position `as_of`. The old
     /// and new JSON are not merged here, because members on different releases would produce different results.
-    pub(crate) fn add_record(&mut self, mut record: Record, as_of: &Position, change: ChangeId) {
+    pub(crate) fn add_record(
+        &mut self,
+        mut record: Record,
+        as_of: &VersionVector,
+        change: ChangeId,
+    ) {
         record.number = change.number;
         self.records.remove_known_to(as_of, |old_record| {
             let is_replaced = old_record.index == record.index;
@@ -220,13 +225,13 @@ impl Item {
         self.records.add([record], change);
     }
 
-    /// Adds `holds` (protections from eviction). A new hold replaces the earlier holds of the same owner. A hold owned by `Owner::Exact`
+    /// Adds `holds` (protections from eviction). A new hold replaces the earlier holds of the same owner. A hold owned by `HoldOwner::Exact`
     /// replaces all earlier holds. The item's content is also marked as newly added by `change`, so that it survives a merge with a ledger
     /// that removed it concurrently.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
         self.holds.remove(|old_hold| {
             let replaces =
-                |hold: &&mut Hold| hold.owner == Owner::Exact || hold.owner == old_hold.owner;
+                |hold: &&mut Hold| hold.owner == HoldOwner::Exact || hold.owner == old_hold.owner;
             let Some(successor) = holds.iter_mut().find(replaces) else { return false };
             successor.typed_names.extend(old_hold.typed_names.iter().cloned());
             true
@@ -262,7 +267,7 @@ impl Item {
     /// Removes purged files, so that they are neither protected nor refetched. `FileRole` ranks the files by how essential they are. If all
     /// of this item's highest-ranked files are purged, the remaining files lose their protection from eviction too.
     pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
-        let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
+        let highest_role = |files: &OrSet<File>| files.values().map(|file| file.role).max();
         let old_highest_role = highest_role(&self.files);
         self.files.remove(is_purged);
         if highest_role(&self.files) != old_highest_role {

@@ -64,7 +64,7 @@ impl Lease {
     }
 
     /// Whether the lease already covers `file`, so that adding it again would protect nothing more.
-    pub fn has(&self, file: &File) -> bool {
+    pub fn covers(&self, file: &File) -> bool {
         self.files.get(&file.key).is_some_and(|leased_file| {
             (file.blob.is_none() || leased_file.blob == file.blob)
                 && leased_file.bytes >= file.bytes
@@ -73,11 +73,11 @@ impl Lease {
     }
 
     /// Whether `rm` has asked to delete `file`, and this lease is deferring the deletion.
-    pub fn withholds(&self, file: &File) -> bool {
+    pub fn defers_deletion_of(&self, file: &File) -> bool {
         self.withheld.contains(&Discard::Stem(file.key.clone()))
     }
 
-    pub(crate) fn note_purged_tag(&mut self, tag: &Text) {
+    pub(crate) fn record_purged_tag(&mut self, tag: &Text) {
         self.purged_tags.insert(tag.clone());
         if self.purged_tags.len() > MAX_PURGED_TAGS {
             self.purged_tags.clear();

@@ -8,7 +8,7 @@ const MAX_FORMER_PATHS: usize = 8;
 
 /// A route's client-facing path and its origin. The ledger recognizes a reconfigured route as long as one of the two is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RouteEnds {
+pub struct RouteEndpoints {
     /// The route's path on the node, including the host if the route has one.
     pub path: Text,
     /// The URL of the service.
@@ -30,9 +30,9 @@ pub struct RouteKeys {
 
 /// A route of a mirror, as the ledger remembers it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Address {
+pub struct MirrorAddress {
     /// The path and the origin that the route had.
-    pub ends: RouteEnds,
+    pub ends: RouteEndpoints,
     /// The path used in the route's cache keys (see [`RouteKeys::path`]). `None` if written by an older release, which did not record it.
     pub key_path: Option<Text>,
     /// The route's earlier paths, as in [`RouteKeys::former_paths`].
@@ -40,7 +40,7 @@ pub struct Address {
     pub former_paths: Vec<Text>,
 }
 
-impl Address {
+impl MirrorAddress {
     /// Whether the two addresses share an origin or a path, and so may describe the same route.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.ends.origin == other.ends.origin || self.ends.path == other.ends.path
@@ -57,12 +57,12 @@ impl Address {
 }
 
 /// A mirror's cache key prefix and the addresses of its routes.
-type Mirror<'a> = (&'a Text, Vec<&'a Address>);
+type Mirror<'a> = (&'a Text, Vec<&'a MirrorAddress>);
 
 /// Chooses the [`RouteKeys`] for each route. Each origin gets a distinct key prefix, and each route a distinct key path. Otherwise routes
 /// could serve each other's responses.
-pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
-    let mut assignments: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
+pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEndpoints]) -> Vec<RouteKeys> {
+    let mut assignments: Vec<(Option<&Text>, Option<&MirrorAddress>)> = Vec::new();
     for route in routes {
         let (root, predecessor) = inherited_keys(mirrors, route, routes);
         let is_shared = routes.iter().zip(&assignments).any(|(other, (assigned_root, _))| {
@@ -74,30 +74,32 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
             (root, predecessor)
         });
     }
-    let keys_of =
-        |(route, (root, predecessor)): (&RouteEnds, &(Option<&Text>, Option<&Address>))| {
-            let is_root_taken = routes.iter().zip(&assignments).any(|(other_route, (root, _))| {
-                *root == Some(&route.origin) && other_route.origin != route.origin
-            });
-            let is_path_taken = assignments
-                .iter()
-                .filter_map(|(_, address)| *address)
-                .any(|address| address.key_path.as_ref() == Some(&route.path));
-            let new_root = if is_root_taken {
-                route.origin.replacen("://", "://mirror@", 1).into()
-            } else {
-                route.origin.clone()
-            };
-            let new_path =
-                if is_path_taken { format!("{}#", route.path).into() } else { route.path.clone() };
-            RouteKeys {
-                root: root.cloned().unwrap_or(new_root),
-                path: predecessor.and_then(|address| address.key_path.clone()).unwrap_or(new_path),
-                former_paths: predecessor
-                    .map(|address| address.former_paths_after_move(&route.path))
-                    .unwrap_or_default(),
-            }
+    let keys_of = |(route, (root, predecessor)): (
+        &RouteEndpoints,
+        &(Option<&Text>, Option<&MirrorAddress>),
+    )| {
+        let is_root_taken = routes.iter().zip(&assignments).any(|(other_route, (root, _))| {
+            *root == Some(&route.origin) && other_route.origin != route.origin
+        });
+        let is_path_taken = assignments
+            .iter()
+            .filter_map(|(_, address)| *address)
+            .any(|address| address.key_path.as_ref() == Some(&route.path));
+        let new_root = if is_root_taken {
+            route.origin.replacen("://", "://mirror@", 1).into()
+        } else {
+            route.origin.clone()
         };
+        let new_path =
+            if is_path_taken { format!("{}#", route.path).into() } else { route.path.clone() };
+        RouteKeys {
+            root: root.cloned().unwrap_or(new_root),
+            path: predecessor.and_then(|address| address.key_path.clone()).unwrap_or(new_path),
+            former_paths: predecessor
+                .map(|address| address.former_paths_after_move(&route.path))
+                .unwrap_or_default(),
+        }
+    };
     routes.iter().zip(&assignments).map(keys_of).collect()
 }
 
@@ -105,29 +107,31 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
 /// by path.
 fn inherited_keys<'a>(
     mirrors: &[Mirror<'a>],
-    route: &RouteEnds,
-    routes: &[RouteEnds],
-) -> (Option<&'a Text>, Option<&'a Address>) {
+    route: &RouteEndpoints,
+    routes: &[RouteEndpoints],
+) -> (Option<&'a Text>, Option<&'a MirrorAddress>) {
     let addresses = || {
         mirrors
             .iter()
             .flat_map(|(root, addresses)| addresses.iter().map(move |address| (*root, *address)))
     };
     // After a ledger merge, several mirrors may match one route. Prefer the mirror whose key prefix equals the route's origin.
-    let find = |predicate: &dyn Fn(&RouteEnds) -> bool| {
+    let find = |predicate: &dyn Fn(&RouteEndpoints) -> bool| {
         addresses()
             .filter(|(_, address)| predicate(&address.ends))
             .min_by_key(|(root, _)| **root != route.origin)
     };
-    let is_removed_route = |ends: &RouteEnds| ends.origin == route.origin && !routes.contains(ends);
-    let is_new_route =
-        |other: &&RouteEnds| other.origin == route.origin && find(&|ends| ends == *other).is_none();
+    let is_removed_route =
+        |ends: &RouteEndpoints| ends.origin == route.origin && !routes.contains(ends);
+    let is_new_route = |other: &&RouteEndpoints| {
+        other.origin == route.origin && find(&|ends| ends == *other).is_none()
+    };
     let is_renamed = addresses().filter(|(_, address)| is_removed_route(&address.ends)).count()
         == 1
         && routes.iter().filter(is_new_route).count() == 1;
     let origin_match = find(&|ends| ends.origin == route.origin);
     let is_origin_unused =
-        |ends: &RouteEnds| routes.iter().all(|other| other.origin != ends.origin);
+        |ends: &RouteEndpoints| routes.iter().all(|other| other.origin != ends.origin);
     let predecessor = find(&|ends| ends == route)
         .or_else(|| find(&is_removed_route).filter(|_| is_renamed))
         .or_else(|| find(&|ends| ends.path == route.path && is_origin_unused(ends)));

@@ -1,4 +1,4 @@
-//! [`Position`]: the changes that a copy of a ledger has.
+//! [`VersionVector`]: the changes that a copy of a ledger has.
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -16,9 +16,9 @@ pub(crate) struct ChangeId {
 
 /// A version vector. It holds the last applied change for this ledger's ID, and for every ledger that it branched from or merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position(BTreeMap<LedgerId, u64>);
+pub struct VersionVector(BTreeMap<LedgerId, u64>);
 
-impl Position {
+impl VersionVector {
     /// Whether this version vector includes every change in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         other.last_changes().all(|change| self.has(change))

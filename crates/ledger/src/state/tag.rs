@@ -3,9 +3,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::facts::{Fact, MergeSides};
-use super::item::Moment;
-use super::position::{ChangeId, Position};
+use super::facts::{MergeSides, OrSetEntry};
+use super::item::ChangeTime;
+use super::position::{ChangeId, VersionVector};
 use crate::names::Text;
 
 /// One entry in the history of a branch or tag: a version that it has pointed to.
@@ -25,7 +25,7 @@ pub struct TagEntry {
 
 /// The versions that a branch or tag has pointed to, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TagHistory(Vec<Fact<TagEntry>>);
+pub(crate) struct TagHistory(Vec<OrSetEntry<TagEntry>>);
 
 impl TagHistory {
     pub(crate) fn is_empty(&self) -> bool {
@@ -37,21 +37,21 @@ impl TagHistory {
     }
 
     /// Returns each version that the tag has pointed to and when it was set, oldest first. Empty if the tag has never moved.
-    pub(crate) fn moves(&self) -> impl Iterator<Item = (&Text, Moment)> {
+    pub(crate) fn moves(&self) -> impl Iterator<Item = (&Text, ChangeTime)> {
         let moves = self.0.iter().filter(|fact| self.0.len() > 1 && fact.value.signature.is_none());
-        moves.map(|Fact { value, made_by }| {
-            (&value.version, Moment { number: made_by.number, time_ms: value.time_ms })
+        moves.map(|OrSetEntry { value, made_by }| {
+            (&value.version, ChangeTime { number: made_by.number, time_ms: value.time_ms })
         })
     }
 
     /// Whether the given ledger copy has seen every entry in this tag history.
-    pub(crate) fn is_known_to(&self, position: &Position) -> bool {
+    pub(crate) fn is_known_to(&self, position: &VersionVector) -> bool {
         self.0.iter().all(|fact| position.has(fact.made_by))
     }
 
     /// Appends `entries`, retaining only the newest entry for each version.
     pub(crate) fn extend(&mut self, entries: Vec<TagEntry>, change: ChangeId) {
-        self.0.extend(entries.into_iter().map(|value| Fact { value, made_by: change }));
+        self.0.extend(entries.into_iter().map(|value| OrSetEntry { value, made_by: change }));
         let mut seen_versions = BTreeSet::new();
         self.0.reverse();
         self.0.retain(|fact| seen_versions.insert(fact.value.version.clone()));

@@ -1,7 +1,7 @@
 //! One command is one change.
 use straightway_ledger::{
-    Action, Addition, Change, Command, Expiry, File, LeaseId, LeasePhase, Ledger, LedgerError,
-    LedgerId, Purge, Record, Stamp,
+    Action, Addition, Change, ChangeStamp, Command, Expiry, File, LeaseId, LeasePhase, Ledger,
+    LedgerError, LedgerId, Purge, Record,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
@@ -194,7 +194,7 @@ fn a_tag_follows_the_order_of_the_commits_and_not_the_clock() {
 fn the_number_of_leases_is_limited() {
     let mut ledger = Ledger::new(LedgerId(1));
     let begin = Change {
-        stamp: Stamp::default(),
+        stamp: ChangeStamp::default(),
         action: Action::BeginLease(LeasePhase::Storing, Vec::new()),
     };
     assert_eq!((0..2000).filter(|_| ledger.apply(begin.clone()).is_ok()).count(), 1024);

@@ -1,7 +1,7 @@
 //! What the history tells, and what it drops.
 use straightway_ledger::{
-    Action, Change, Command, Expiry, HistoryAction, HistoryEntry, HistoryItem, HistoryTarget,
-    HoldSelector, Ledger, LedgerId, Note, Owner, Purge, Record, Removal, Stamp,
+    Action, Change, ChangeStamp, Command, Expiry, HistoryAction, HistoryEntry, HistoryItem,
+    HistoryNote, HistoryTarget, HoldOwner, HoldSelector, Ledger, LedgerId, Purge, Record, Removal,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
@@ -16,8 +16,9 @@ fn lines(ledger: &Ledger) -> Vec<String> {
     ledger.history().entries().iter().map(line).collect()
 }
 
-fn run(ledger: &mut Ledger, note: Note, command: Command) {
-    let stamp = Stamp { time_ms: ledger.number(), ..Stamp::default() }.with_note(note);
+fn run(ledger: &mut Ledger, note: HistoryNote, command: Command) {
+    let stamp = ChangeStamp { time_ms: ledger.last_change_number(), ..ChangeStamp::default() }
+        .with_note(note);
     ledger.apply(Change { stamp, action: Action::Commit(None, command) }).expect("a change");
 }
 
@@ -27,7 +28,7 @@ fn remove_pulled(ledger: &mut Ledger, count: usize) {
         name: format!("pypi:{number}{}", "x".repeat(1000)).into(),
         ..HistoryItem::default()
     };
-    let note = Note { items: (0..count).map(pulled).collect(), ..Note::default() };
+    let note = HistoryNote { items: (0..count).map(pulled).collect(), ..HistoryNote::default() };
     run(ledger, note, Command::Remove(Removal::default()));
 }
 
@@ -37,7 +38,7 @@ fn each_command_is_told_in_the_order_of_the_ledger_whatever_the_clock_says() {
     site.time_ms = 1000;
     site.add(item("m@1", &["a"]).imported().kept().on_main());
     site.time_ms = 0;
-    site.add(item("m@2", &["b"]).held(Owner::Exact, Some(1)).on_main());
+    site.add(item("m@2", &["b"]).held(HoldOwner::Exact, Some(1)).on_main());
     site.add(item("n@1", &["c"]).kept());
     for _ in 0..2 {
         site.run(Command::Release(vec![HoldSelector::Item(id("m@1"))]));
@@ -87,11 +88,15 @@ fn a_model_has_the_capitals_of_its_hold_or_record() {
 #[test]
 fn two_spellings_are_one_version_only_if_the_service_ignores_case() {
     let mut ledger = Ledger::new(LedgerId(1));
-    run(&mut ledger, Note::default(), adding([item("m@1", &["a"]).kept()]));
+    run(&mut ledger, HistoryNote::default(), adding([item("m@1", &["a"]).kept()]));
     let stored = ["huggingface:M@1", "npm:A@1", "npm:a@1"]
         .map(|name| HistoryItem { name: name.into(), ..HistoryItem::default() });
     let removal = Removal { items: vec![id("m@1")], ..Removal::default() };
-    run(&mut ledger, Note { items: stored.into(), ..Note::default() }, Command::Remove(removal));
+    run(
+        &mut ledger,
+        HistoryNote { items: stored.into(), ..HistoryNote::default() },
+        Command::Remove(removal),
+    );
     assert_eq!(lines(&ledger), ["kept m@1", "removed M@1 npm:A@1 npm:a@1"]);
 }
 
@@ -102,7 +107,10 @@ fn floods_displace_their_earlier_entries_and_no_rare_removal() {
     assert_eq!(ledger.history().dropped_until_ms(), None);
     let purge = Purge::Key("k".repeat(4000).into());
     for _ in 0..1100 {
-        let note = Note { target: Some(HistoryTarget::Purge(purge.clone())), ..Note::default() };
+        let note = HistoryNote {
+            target: Some(HistoryTarget::Purge(purge.clone())),
+            ..HistoryNote::default()
+        };
         run(&mut ledger, note, purging(Purge::Key("k".into())));
     }
     for _ in 0..5 {
@@ -111,7 +119,7 @@ fn floods_displace_their_earlier_entries_and_no_rare_removal() {
     let entries = ledger.history().entries();
     assert_eq!((entries[0].number(), entries[0].action), (1, HistoryAction::Removed));
     let last = entries.last().expect("an entry");
-    assert_eq!(last.number(), ledger.number());
+    assert_eq!(last.number(), ledger.last_change_number());
     assert!(last.omitted_items > 0 && last.items.len() + last.omitted_items == 1100);
     assert!(ledger.history().dropped_until_ms().is_some());
     assert!(ledger.snapshot().clone().into_stream().len() <= 4 << 20);

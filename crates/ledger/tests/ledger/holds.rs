@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use straightway_ledger::{
-    Action, Command, ExpiryWatch, HoldSelector, LEASE_TIME, LeasePhase, Owner,
+    Action, Command, ExpiryTracker, HoldOwner, HoldSelector, LEASE_TTL, LeasePhase,
 };
 
 use crate::kit::{DAY_MS, Options as _, Site, adding, id, item, lock, texts};
@@ -19,7 +19,7 @@ fn held_twice() -> Site {
 
 #[test]
 fn the_longest_hold_counts_and_a_command_changes_only_its_own() {
-    let keep = |holds: &[(Owner, u64)]| {
+    let keep = |holds: &[(HoldOwner, u64)]| {
         adding(
             holds.iter().map(|(owner, days)| item("m@1", &["x"]).held(owner.clone(), Some(*days))),
         )
@@ -30,13 +30,13 @@ fn the_longest_hold_counts_and_a_command_changes_only_its_own() {
         ("the same owner again", keep(&[(lock("a"), 1)]), Some(90)),
         (
             "the same text as another kind of owner",
-            keep(&[(Owner::Name("a".into()), 1)]),
+            keep(&[(HoldOwner::Name("a".into()), 1)]),
             Some(NEVER),
         ),
-        ("the exact version", keep(&[(Owner::Exact, 1)]), Some(1)),
+        ("the exact version", keep(&[(HoldOwner::Exact, 1)]), Some(1)),
         (
             "a tag and the exact version at once",
-            keep(&[(lock("c"), 5), (Owner::Exact, 1)]),
+            keep(&[(lock("c"), 5), (HoldOwner::Exact, 1)]),
             Some(5),
         ),
         ("no hold at all", adding([item("m@1", &["x"]).imported()]), Some(NEVER)),
@@ -68,7 +68,7 @@ fn only_an_imported_version_outlasts_its_last_hold() {
         [
             item("m@1", &["a", "b"]).imported().on_main().held(lock("a"), None),
             item("m@2", &["b", "c"]).on_main().held(lock("a"), None),
-            item("/path", &["c"]).held(Owner::Exact, None),
+            item("/path", &["c"]).held(HoldOwner::Exact, None),
         ],
     );
     let effects = site.run(Command::Release(
@@ -84,7 +84,7 @@ type Looks = [(u64, u64)];
 
 /// Ends what is due at each look.
 fn watch(site: &mut Site, looks: &Looks) {
-    let mut watch = ExpiryWatch::default();
+    let mut watch = ExpiryTracker::default();
     for (running_minutes, day) in looks {
         let due = watch.due(site, day * DAY_MS, Duration::from_mins(*running_minutes));
         site.run(Command::Expire(due));
@@ -130,7 +130,7 @@ fn what_is_renewed_before_its_end_is_logged_does_not_end() {
     let model = item("m@1", &["x"]).held(lock("a"), Some(1));
     let mut site = Site::with(1, [model.clone()]);
     let lease = site.lease(&item("n@1", &["y"]));
-    let mut watch = ExpiryWatch::default();
+    let mut watch = ExpiryTracker::default();
     watch.due(&site, 2 * DAY_MS, Duration::ZERO);
     let due = watch.due(&site, 2 * DAY_MS, Duration::from_hours(1));
     assert_eq!(due.len(), 2);
@@ -145,9 +145,9 @@ fn what_is_renewed_before_its_end_is_logged_does_not_end() {
 fn a_silent_lease_ends_by_running_time_alone() {
     let mut site = Site::new(1);
     site.lease(&item("m@1", &["x"]));
-    let mut watch = ExpiryWatch::default();
+    let mut watch = ExpiryTracker::default();
     assert_eq!(watch.due(&site, 0, Duration::ZERO), []);
-    assert_eq!(watch.due(&site, u64::MAX, LEASE_TIME / 2), []);
-    let effects = site.run(Command::Expire(watch.due(&site, 0, LEASE_TIME)));
+    assert_eq!(watch.due(&site, u64::MAX, LEASE_TTL / 2), []);
+    let effects = site.run(Command::Expire(watch.due(&site, 0, LEASE_TTL)));
     assert_eq!(texts(&effects.unprotected), ["#x", "m@1/x"]);
 }

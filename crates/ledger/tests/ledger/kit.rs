@@ -3,9 +3,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use straightway_ledger::{
-    Action, Addition, Change, Command, Discard, Effects, File, FileRole, HoldEnd, ItemId, LeaseId,
-    LeasePhase, Ledger, LedgerError, LedgerId, MirrorId, NewHold, NewTag, Note, Owner, Position,
-    Precondition, Purge, Record, Removal, RepositoryId, Stamp, Text,
+    Action, Addition, Change, ChangeStamp, Command, Discard, Effects, File, FileRole, HistoryNote,
+    HoldEnd, HoldOwner, ItemId, LeaseId, LeasePhase, Ledger, LedgerError, LedgerId, MirrorId,
+    NewHold, NewTag, Precondition, Purge, Record, Removal, RepositoryId, Text, VersionVector,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
@@ -41,13 +41,14 @@ impl Site {
 
     /// Applies a change as it would come out of a log, and checks what holds for every change.
     pub(crate) fn act(&mut self, action: Action) -> Result<Effects, LedgerError> {
-        let stamp = Stamp { time_ms: self.time_ms, ..Stamp::default() }.with_note(Note::default());
+        let stamp = ChangeStamp { time_ms: self.time_ms, ..ChangeStamp::default() }
+            .with_note(HistoryNote::default());
         let change = Change { stamp, action };
         let before = self.ledger.clone();
         let outcome = self.ledger.apply(through_json(&change));
         match &outcome {
             Ok(effects) => {
-                assert!(effects.number > before.number());
+                assert!(effects.number > before.last_change_number());
                 self.protected.retain(|key, _| !effects.unprotected.contains(key));
                 self.protected.extend(effects.protected.clone());
                 assert!(
@@ -140,7 +141,7 @@ impl Deref for Site {
 pub(crate) fn adding(additions: impl IntoIterator<Item = Addition>) -> Command {
     Command::Add {
         additions: additions.into_iter().collect(),
-        as_of: Position::default(),
+        as_of: VersionVector::default(),
         addresses: Vec::new(),
         preconditions: Vec::new(),
     }
@@ -150,7 +151,7 @@ pub(crate) fn adding(additions: impl IntoIterator<Item = Addition>) -> Command {
 pub(crate) fn renewing(addition: Addition, preconditions: Vec<Precondition>) -> Command {
     Command::Add {
         additions: vec![addition],
-        as_of: Position::default(),
+        as_of: VersionVector::default(),
         addresses: Vec::new(),
         preconditions,
     }
@@ -200,8 +201,8 @@ pub(crate) fn freed(effects: &Effects) -> Vec<&str> {
     texts(keys)
 }
 
-pub(crate) fn lock(name: &str) -> Owner {
-    Owner::Lock(name.into())
+pub(crate) fn lock(name: &str) -> HoldOwner {
+    HoldOwner::Lock(name.into())
 }
 
 pub(crate) fn texts<'a>(texts: impl IntoIterator<Item = &'a Text>) -> Vec<&'a str> {
@@ -210,12 +211,12 @@ pub(crate) fn texts<'a>(texts: impl IntoIterator<Item = &'a Text>) -> Vec<&'a st
 
 /// The options of the command that makes an addition.
 pub(crate) trait Options: Sized {
-    fn held(self, owner: Owner, days: Option<u64>) -> Self;
+    fn held(self, owner: HoldOwner, days: Option<u64>) -> Self;
     fn recorded(self, reason: RecordReason, is_own: bool) -> Self;
     fn on_main(self) -> Self;
 
     fn kept(self) -> Self {
-        self.held(Owner::Bundle("bundle".into()), None)
+        self.held(HoldOwner::Bundle("bundle".into()), None)
     }
 
     fn imported(self) -> Self {
@@ -228,10 +229,10 @@ pub(crate) trait Options: Sized {
 }
 
 impl Options for Addition {
-    fn held(self, owner: Owner, days: Option<u64>) -> Self {
+    fn held(self, owner: HoldOwner, days: Option<u64>) -> Self {
         let name = self.item.to_string().into();
         let typed_names =
-            if let Owner::Name(typed) = &owner { [typed.clone()].into() } else { [].into() };
+            if let HoldOwner::Name(typed) = &owner { [typed.clone()].into() } else { [].into() };
         Self {
             hold: Some(NewHold {
                 owner,

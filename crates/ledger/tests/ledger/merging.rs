@@ -87,7 +87,7 @@ fn two_copies_of_one_cache_file_each_keep_what_they_have_added() {
     cluster.merge(&joiner).expect("a merge");
     assert_eq!(cluster.main_of("m"), ["cluster", "joiner", "1"]);
     assert!(cluster.has("new@1") && !cluster.has("old@1"));
-    assert_eq!(cluster.act(Action::Branch(LedgerId(3))), Err(LedgerError::KnownId));
+    assert_eq!(cluster.act(Action::Branch(LedgerId(3))), Err(LedgerError::DuplicateId));
 }
 
 #[test]

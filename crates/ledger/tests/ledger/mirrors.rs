@@ -1,20 +1,24 @@
 //! An edit of a route's path or origin loses no mirror.
-use straightway_ledger::{Address, Command, RepositoryId, RouteEnds, RouteKeys};
+use straightway_ledger::{Command, MirrorAddress, RepositoryId, RouteEndpoints, RouteKeys};
 
 use crate::kit::{Options as _, Site, item, mirror};
 
 /// The root of the kit's items, and so the first origin of their mirror.
 const HUB: &str = "hub/";
 
-pub(crate) fn address(path: &str, origin: &str) -> Address {
-    Address { ends: ends(path, origin), key_path: Some(path.into()), former_paths: Vec::new() }
+pub(crate) fn address(path: &str, origin: &str) -> MirrorAddress {
+    MirrorAddress {
+        ends: ends(path, origin),
+        key_path: Some(path.into()),
+        former_paths: Vec::new(),
+    }
 }
 
-fn ends(path: &str, origin: &str) -> RouteEnds {
-    RouteEnds { path: path.into(), origin: origin.into() }
+fn ends(path: &str, origin: &str) -> RouteEndpoints {
+    RouteEndpoints { path: path.into(), origin: origin.into() }
 }
 
-fn site_at(addresses: Vec<Address>) -> Site {
+fn site_at(addresses: Vec<MirrorAddress>) -> Site {
     let mut site = Site::with(1, [item("m@1", &["a"]).kept()]);
     site.run(Command::SetAddresses(mirror(HUB), addresses));
     site
@@ -68,7 +72,8 @@ fn a_route_remembers_the_paths_between_its_first_and_its_present_one() {
             former_paths.iter().map(|former| &**former).eq(expected.iter().copied()),
             "{path}: {former_paths:?}"
         );
-        let address = Address { ends: ends(path, HUB), key_path: Some(key_path), former_paths };
+        let address =
+            MirrorAddress { ends: ends(path, HUB), key_path: Some(key_path), former_paths };
         site.run(Command::SetAddresses(mirror(HUB), vec![address]));
     }
 }

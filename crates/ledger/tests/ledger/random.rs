@@ -1,8 +1,8 @@
 //! Properties of merging, on ledgers with random histories. [`Site`] checks each change on the way.
 use proptest::prelude::*;
 use straightway_ledger::{
-    Action, Addition, Command, File, HistoryEntry, Hold, HoldSelector, Item, ItemId, Owner,
-    Position, Precondition, Purge, Removal, TagEntry,
+    Action, Addition, Command, File, HistoryEntry, Hold, HoldOwner, HoldSelector, Item, ItemId,
+    Precondition, Purge, Removal, TagEntry, VersionVector,
 };
 
 use crate::kit::{
@@ -16,8 +16,8 @@ fn version_name() -> impl Strategy<Value = String> {
         .prop_map(|(model, number)| format!("{model}@{number}"))
 }
 
-fn owner() -> impl Strategy<Value = Owner> {
-    prop::sample::select(vec![Owner::Exact, lock("a"), lock("b")])
+fn owner() -> impl Strategy<Value = HoldOwner> {
+    prop::sample::select(vec![HoldOwner::Exact, lock("a"), lock("b")])
 }
 
 /// Only the model `n` is an own one, so that no merge is refused.
@@ -47,7 +47,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => (version_name(), owner()).prop_map(|(name, owner)| Command::Release(vec![HoldSelector::One(id(&name), owner)])),
         2 => version_name().prop_map(|name| Command::Remove(Removal { items: vec![id(&name)], ..Removal::default() })),
         1 => purged_keys.prop_map(|key| purging(Purge::Key(key.into()))),
-        1 => version_name().prop_map(|name| Command::Forget { items: vec![id(&name)], as_of: Position::default() }),
+        1 => version_name().prop_map(|name| Command::Forget { items: vec![id(&name)], as_of: VersionVector::default() }),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! Bytes are freed by reference, in the ledger's order.
 use straightway_ledger::{
-    Action, Addition, Command, Discard, HoldSelector, MirrorId, Owner, Removal, RepositoryId,
+    Action, Addition, Command, Discard, HoldOwner, HoldSelector, MirrorId, Removal, RepositoryId,
 };
 use straightway_mirrors::record::RecordReason;
 
@@ -125,7 +125,7 @@ fn a_repository_goes_with_all_its_versions_and_no_other_one() {
 
 #[test]
 fn a_tag_and_its_hold_can_go_while_the_version_stays() {
-    let by_tag = Owner::Name("m:main".into());
+    let by_tag = HoldOwner::Name("m:main".into());
     let mut site = Site::with(
         1,
         [item("m@1", &["a"]).kept(), item("m@1", &["a"]).on_main().held(by_tag.clone(), None)],

@@ -1,5 +1,5 @@
 //! A stored ledger is read as it was written.
-use straightway_ledger::{Action, Change, Ledger, LedgerId, Stamp};
+use straightway_ledger::{Action, Change, ChangeStamp, Ledger, LedgerId};
 
 use crate::kit::{Options as _, adding, item};
 
@@ -10,7 +10,7 @@ fn change(models: std::ops::Range<usize>) -> Change {
         let blobs = blobs.each_ref().map(String::as_str);
         item(&format!("m{number}@1"), &blobs).kept().on_main()
     });
-    Change { stamp: Stamp::default(), action: Action::Commit(None, adding(additions)) }
+    Change { stamp: ChangeStamp::default(), action: Action::Commit(None, adding(additions)) }
 }
 
 fn ledger_of(models: usize) -> Ledger {

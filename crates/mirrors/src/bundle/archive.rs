@@ -50,7 +50,7 @@ pub enum EntryStep {
 /// Finds the files of a tar stream.
 #[derive(Debug, Default)]
 pub struct EntryReader {
-    expected: Expected,
+    expected: ExpectedInput,
     /// The number of padding bytes after the previous entry, up to the next block boundary.
     padding_len: usize,
     header_count: usize,
@@ -60,7 +60,7 @@ pub struct EntryReader {
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-enum Expected {
+enum ExpectedInput {
     #[default]
     Header,
     Extension(EntryType, usize),
@@ -71,8 +71,8 @@ impl EntryReader {
     /// Returns the number of bytes to pass to the next call of [`Self::feed`].
     pub fn wanted(&self) -> usize {
         match self.expected {
-            Expected::Extension(_, len) => len,
-            Expected::Header | Expected::LastBlock => self.padding_len + BLOCK_BYTES,
+            ExpectedInput::Extension(_, len) => len,
+            ExpectedInput::Header | ExpectedInput::LastBlock => self.padding_len + BLOCK_BYTES,
         }
     }
 
@@ -80,27 +80,27 @@ impl EntryReader {
     pub fn feed(&mut self, bytes: &[u8]) -> Result<EntryStep, BundleError> {
         if bytes.len() != self.wanted() {
             let is_first_header =
-                self.header_count == 0 && matches!(self.expected, Expected::Header);
+                self.header_count == 0 && matches!(self.expected, ExpectedInput::Header);
             return Err(if is_first_header {
                 BundleError::Archive("it is too short")
             } else {
-                BundleError::Cut
+                BundleError::Truncated
             });
         }
         let block = &bytes[std::mem::take(&mut self.padding_len)..];
         let is_zero_block = || block.iter().all(|byte| *byte == 0);
         match std::mem::take(&mut self.expected) {
-            Expected::Extension(kind, len) => {
+            ExpectedInput::Extension(kind, len) => {
                 self.padding_len = padding(len as u64).len();
                 self.read_extended_header(kind, block).map(|()| EntryStep::More)
             }
-            Expected::LastBlock if is_zero_block() => Ok(EntryStep::End),
-            Expected::LastBlock => Err(BundleError::Archive("a header is empty")),
-            Expected::Header if is_zero_block() => {
-                self.expected = Expected::LastBlock;
+            ExpectedInput::LastBlock if is_zero_block() => Ok(EntryStep::End),
+            ExpectedInput::LastBlock => Err(BundleError::Archive("a header is empty")),
+            ExpectedInput::Header if is_zero_block() => {
+                self.expected = ExpectedInput::LastBlock;
                 Ok(EntryStep::More)
             }
-            Expected::Header => self.begin(Header::from_byte_slice(block)),
+            ExpectedInput::Header => self.begin(Header::from_byte_slice(block)),
         }
     }
 
@@ -123,7 +123,7 @@ impl EntryReader {
         if matches!(kind, EntryType::XHeader | EntryType::XGlobalHeader | EntryType::GNULongName) {
             let len = usize::try_from(declared_len).ok().filter(|len| *len <= MAX_EXTENSION_BYTES);
             let len = len.ok_or(BundleError::Archive("an extended header is too long"))?;
-            self.expected = Expected::Extension(kind, len);
+            self.expected = ExpectedInput::Extension(kind, len);
             return Ok(EntryStep::More);
         }
         let path = self.next_path.take().unwrap_or_else(|| header.path_bytes().into_owned());

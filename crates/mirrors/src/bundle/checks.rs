@@ -3,7 +3,9 @@ use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;
 use super::error::{BundleError, truncate_for_message};
-use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_safe_relative_path};
+use crate::record::{
+    ArtifactRecord, ArtifactShape, MAX_ALIASES, is_safe_path, is_safe_relative_path,
+};
 
 /// Maximum number of branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
@@ -16,7 +18,7 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     let rules = record.kind.rules();
     let repository = &*record.repository;
     require(
-        rules.is_repository(repository) && is_path(repository),
+        rules.is_repository(repository) && is_safe_path(repository),
         "the name of a repository",
         repository,
     )?;
@@ -50,7 +52,11 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         ));
     }
     for alias in &record.aliases {
-        require(rules.is_repository(alias) && is_path(alias), "the name of a repository", alias)?;
+        require(
+            rules.is_repository(alias) && is_safe_path(alias),
+            "the name of a repository",
+            alias,
+        )?;
     }
     // Reject signatures and referrers on a model or package, because they can only come from an image's manifests.
     let mut attachments = record.signatures.keys().chain(record.referrers.keys());
@@ -59,7 +65,7 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     })?;
     let mut seen_names = BTreeSet::new();
     record.files.iter().try_for_each(|file| {
-        let is_valid = is_path(&file.name)
+        let is_valid = is_safe_path(&file.name)
             && file.size <= MAX_ENTRY_BYTES
             && seen_names.insert(&file.name)
             && file.path.as_deref().is_none_or(is_safe_relative_path)

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::blob::BundleBlob;
 use crate::digest::Digest;
-use crate::record::{ArtifactRecord, RecordKind, is_path, is_safe_relative_path};
+use crate::record::{ArtifactRecord, RecordKind, is_safe_path, is_safe_relative_path};
 
 /// The media type of an [`EarlierList`].
 pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+json";
@@ -72,7 +72,7 @@ impl EarlierFile {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        is_path(&self.artifact)
+        is_safe_path(&self.artifact)
             && is_safe_relative_path(&self.path)
             && self.digest.parse::<Digest>().is_ok()
     }

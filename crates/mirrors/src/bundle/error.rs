@@ -14,7 +14,7 @@ pub enum BundleError {
     Archive(&'static str),
     /// The bundle ends too early.
     #[error("the bundle is cut off; copy it again")]
-    Cut,
+    Truncated,
     /// An archive entry is not allowed. Contains the entry's path and the reason.
     #[error("the entry {0:?} of the bundle {1}")]
     Entry(String, &'static str),

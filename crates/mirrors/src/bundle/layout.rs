@@ -323,7 +323,7 @@ impl LayoutReader {
             };
             check(&artifact)?;
             if artifact.kind.shape() == ArtifactShape::Model {
-                spend_on_folders(&mut budget, &artifact)?;
+                charge_folders(&mut budget, &artifact)?;
             }
             artifacts.push(artifact);
         }
@@ -339,7 +339,7 @@ impl LayoutReader {
                 Some(_) => {}
             }
         }
-        let artifacts = attach_referrers(artifacts, |files| spend(&mut budget, files))?;
+        let artifacts = attach_referrers(artifacts, |files| charge_files(&mut budget, files))?;
         let mut earlier_files = self.earlier_files()?;
         let mut reused_blobs = Vec::new();
         blobs.retain(|blob| {
@@ -428,16 +428,19 @@ impl LayoutReader {
         titles: &[String],
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
-        let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
+        let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Truncated) };
         let (index, _) =
             self.documents_by_digest.get(&config.hex).ok_or_else(|| missing_blob_error(config))?;
         let bytes = &self.documents[*index].1;
         let document_name = format!("the blob {}", config.digest_text());
         // Charge at least one file per 256 bytes of configuration, because the configuration is parsed again for every manifest that refers
         // to it.
-        spend(budget, layers.len().max(bytes.len() / 256))?;
+        charge_files(budget, layers.len().max(bytes.len() / 256))?;
         let mut artifact: ArtifactRecord = parse(&document_name, bytes)?;
-        spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
+        charge_files(
+            budget,
+            artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len(),
+        )?;
         if artifact.kind.shape() == ArtifactShape::Image {
             return Err(BundleError::malformed(
                 &document_name,
@@ -504,11 +507,14 @@ impl LayoutReader {
         while let Some(manifest) = pending_manifests.pop() {
             let Some(parts) = self.parts(&manifest)? else { continue };
             if add_file("manifests", &manifest, Some(parts.media_type)).is_some() {
-                spend(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
+                charge_files(budget, 1 + parts.manifests.len() + parts.blobs.len())?;
                 pending_manifests.extend(parts.manifests.iter().rev().cloned());
                 if let Some(referrer) = &parts.referrer {
                     // Charge the budget for the referrer's size, because its annotations are copied into every record that includes it.
-                    spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
+                    charge_files(
+                        budget,
+                        usize::try_from(manifest.len / 256).unwrap_or(usize::MAX),
+                    )?;
                     image.referrers.insert(manifest.digest_text(), referrer.clone());
                 }
                 // Any manifest without child manifests counts as a platform. This includes an empty index, such as a referrer with only
@@ -526,7 +532,7 @@ impl LayoutReader {
     }
 }
 
-fn spend(budget: &mut usize, file_count: usize) -> Result<(), BundleError> {
+fn charge_files(budget: &mut usize, file_count: usize) -> Result<(), BundleError> {
     *budget = budget
         .checked_sub(file_count)
         .ok_or(BundleError::Limit("more than 200,000 files and folders"))?;
@@ -535,11 +541,11 @@ fn spend(budget: &mut usize, file_count: usize) -> Result<(), BundleError> {
 
 /// Subtracts a model's folders from `budget`, the number of files and folders that the bundle may still contain. Folders count because each
 /// becomes an entry in the model's file listing, and one path can contain hundreds of them.
-fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
+fn charge_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
     let mut seen = BTreeSet::new();
     let folders = model.files.iter().flat_map(RecordedFile::folders);
     let mut unique_folders = folders.filter(|folder| seen.insert(*folder));
-    unique_folders.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
+    unique_folders.try_for_each(|folder| charge_files(budget, 1 + folder.len() / 256))
 }
 
 fn missing_blob_error(blob: &BundleBlob) -> BundleError {

@@ -21,4 +21,4 @@ pub use earlier::{EarlierFile, ReusedBlob};
 pub use error::BundleError;
 pub use layout::{BundleContents, ImageParts, ImportMode, MAX_DOCUMENT_BYTES, check_marker};
 pub use reader::{BundleReader, BundleStep};
-pub use writer::{LayoutWriter, LeftOut};
+pub use writer::{AbsentBlobs, LayoutWriter};

@@ -61,7 +61,7 @@ impl BundleReader {
     pub fn feed(&mut self, bytes: Vec<u8>) -> Result<BundleStep, BundleError> {
         if let Some((name, len)) = self.next_document.take() {
             if bytes.len() != len {
-                return Err(BundleError::Cut);
+                return Err(BundleError::Truncated);
             }
             match (&mut self.phase, name) {
                 (ReadPhase::Documents(layout), EntryName::Blob(hex)) => layout.add(&hex, bytes)?,

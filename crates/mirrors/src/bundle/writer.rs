@@ -35,7 +35,7 @@ pub struct LayoutWriter {
 
 /// The digests of the blobs that an image refers to but the bundle does not contain.
 #[derive(Debug, Default)]
-pub struct LeftOut {
+pub struct AbsentBlobs {
     /// All blobs that the bundle lacks.
     pub absent: Vec<String>,
     /// The subset of `absent` that only unselected platforms of the image need.
@@ -93,7 +93,7 @@ impl LayoutWriter {
         name: String,
         media_type: &str,
         root: &BundleBlob,
-        left_out: &LeftOut,
+        left_out: &AbsentBlobs,
     ) {
         let lists = [
             (ABSENT_ANNOTATION, left_out.absent.join(",")),

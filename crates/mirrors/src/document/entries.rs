@@ -45,7 +45,7 @@ impl EntryScanner {
                 continue;
             }
             self.buffer.push(*byte);
-            if self.depth == 1 && self.holds_large_file() {
+            if self.depth == 1 && self.is_large_file_entry() {
                 out.append(&mut self.buffer);
             } else if self.depth == 1 || self.buffer.len() > MAX_ENTRY_BYTES {
                 self.flush(out);
@@ -69,7 +69,7 @@ impl EntryScanner {
         self.is_escaped = self.is_in_string && byte == b'\\' && !self.is_escaped;
     }
 
-    fn holds_large_file(&self) -> bool {
+    fn is_large_file_entry(&self) -> bool {
         serde_json::from_slice(&self.buffer)
             .is_ok_and(|SizedEntry { size }| size > self.max_file_size)
     }

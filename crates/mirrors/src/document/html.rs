@@ -6,7 +6,7 @@ use std::ops::Range;
 const MAX_TAG_BYTES: usize = 16 * 1024;
 
 /// A piece of an HTML page: a tag, or the text between tags.
-pub(crate) enum HtmlPiece<'a> {
+pub(crate) enum HtmlToken<'a> {
     /// A whole tag, with its angle brackets.
     Tag(&'a [u8]),
     Text(&'a [u8]),
@@ -24,12 +24,12 @@ pub(crate) struct HtmlScanner {
 }
 
 impl HtmlScanner {
-    pub(crate) fn push(&mut self, mut bytes: &[u8], mut on_piece: impl FnMut(HtmlPiece<'_>)) {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], mut on_piece: impl FnMut(HtmlToken<'_>)) {
         while !bytes.is_empty() {
             if self.buffer.is_empty() {
                 let (text, rest) =
                     bytes.split_at(memchr::memchr(b'<', bytes).unwrap_or(bytes.len()));
-                on_piece(HtmlPiece::Text(text));
+                on_piece(HtmlToken::Text(text));
                 bytes = rest;
             }
             let max_len = bytes.len().min(MAX_TAG_BYTES - self.buffer.len());
@@ -38,9 +38,9 @@ impl HtmlScanner {
             self.buffer.extend_from_slice(tag_bytes);
             if end.is_some() || self.buffer.len() == MAX_TAG_BYTES {
                 on_piece(if end.is_some() {
-                    HtmlPiece::Tag(&self.buffer)
+                    HtmlToken::Tag(&self.buffer)
                 } else {
-                    HtmlPiece::Text(&self.buffer)
+                    HtmlToken::Text(&self.buffer)
                 });
                 self.buffer.clear();
                 self.quote = None;

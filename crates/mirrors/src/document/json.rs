@@ -119,7 +119,7 @@ impl JsonScanner {
         self.is_escaped = byte == b'\\' && !self.is_escaped;
         self.buffer.push(byte);
         self.state = match self.state {
-            State::InName if ends_string && self.holds_name() => State::BeforeColon,
+            State::InName if ends_string && self.buffer_matches_name() => State::BeforeColon,
             State::InValue if ends_string => {
                 let link = serde_json::from_slice::<String>(&self.buffer).ok();
                 if let Some(new_link) = link.and_then(|link| map(&link)) {
@@ -137,7 +137,7 @@ impl JsonScanner {
         }
     }
 
-    fn holds_name(&self) -> bool {
+    fn buffer_matches_name(&self) -> bool {
         self.buffer[1..self.buffer.len() - 1] == *self.member_name.as_bytes()
     }
 }

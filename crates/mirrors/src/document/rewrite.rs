@@ -2,7 +2,7 @@
 use std::fmt;
 
 use super::entries::EntryScanner;
-use super::html::{self, HtmlPiece, HtmlScanner};
+use super::html::{self, HtmlScanner, HtmlToken};
 use super::json::{JsonScanner, MemberEdit};
 
 /// How a document is rewritten. The first string in each variant is the name of the JSON fields to change.
@@ -22,7 +22,7 @@ pub enum Rewrite {
 
 impl Rewrite {
     /// Whether the rewritten document contains absolute URLs of this node, and so depends on the scheme and host that the client used.
-    pub fn names_node(self) -> bool {
+    pub fn emits_absolute_urls(self) -> bool {
         matches!(self, Self::Urls(_) | Self::Fixed(..))
     }
 }
@@ -67,7 +67,7 @@ impl Rewriter {
     /// Exempts large files from rewriting. In a JSON file listing, entries whose `size` field exceeds `max_file_size` stay unchanged. Has
     /// no effect if `max_file_size` is `None`.
     #[must_use]
-    pub fn sparing_above(self, max_file_size: Option<u64>) -> Self {
+    pub fn skip_files_above(self, max_file_size: Option<u64>) -> Self {
         let syntax = match (self.syntax, max_file_size) {
             (Syntax::Json(scanner), Some(max_file_size)) => {
                 Syntax::List(EntryScanner::new(scanner, max_file_size))
@@ -83,8 +83,8 @@ impl Rewriter {
             Syntax::Json(json_scanner) => json_scanner.push(bytes, &self.map_link, out),
             Syntax::List(entry_scanner) => entry_scanner.push(bytes, out),
             Syntax::Html(html_scanner) => html_scanner.push(bytes, |piece| match piece {
-                HtmlPiece::Tag(tag) => html::map_attribute(tag, "href", &self.map_link, out),
-                HtmlPiece::Text(text) => out.extend_from_slice(text),
+                HtmlToken::Tag(tag) => html::map_attribute(tag, "href", &self.map_link, out),
+                HtmlToken::Text(text) => out.extend_from_slice(text),
             }),
         }
     }

@@ -1,4 +1,4 @@
-//! [`ListSearch`]: reads the pages of a list of files, and answers one request as the hub would.
+//! [`ListingScanner`]: reads the pages of a list of files, and answers one request as the hub would.
 use std::collections::HashMap;
 use std::fmt;
 
@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::raw::lfs_pointer;
-use super::request::{ENTRY_NOT_FOUND, ERROR_CODE_HEADER, HubQuestion, HubRequest};
+use super::request::{ENTRY_NOT_FOUND, ERROR_CODE_HEADER, HubQuery, HubRequest};
 use crate::digest::{Algorithm, Digest};
 use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::percent_decode;
 
 /// The name to which [`HIDE_XET`](crate::HIDE_XET) renames the `xetHash` field, so that clients ignore it.
-const HIDDEN_HASH: &str = "unusedHash";
+const HIDDEN_XET_HASH_FIELD: &str = "unusedHash";
 const MAX_PAGES: usize = 100;
 /// Maximum total size in bytes of a file listing's pages. The generated response has the same limit.
 const MAX_LIST_BYTES: usize = 8 << 20;
@@ -34,7 +34,7 @@ pub enum ListError {
 
 /// Answers a hub request by scanning a commit's file listing page by page. Only the entries needed for the response are retained.
 #[derive(Debug)]
-pub struct ListSearch<'a> {
+pub struct ListingScanner<'a> {
     request: &'a HubRequest,
     commit: &'a str,
     /// The decoded path of the file or folder that is asked for.
@@ -60,7 +60,7 @@ pub(crate) struct ListEntry {
     size: u64,
     pub(crate) path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    lfs: Option<LargeFile>,
+    lfs: Option<LfsMetadata>,
     /// The file's hash in Xet, the hub's protocol for large files. Clients see it only if the file is too large for a plain download,
     /// because Python's `HfFileSystem` cannot fetch such a file without the hash.
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,7 @@ pub(crate) struct ListEntry {
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-struct LargeFile {
+struct LfsMetadata {
     oid: String,
     size: u64,
     pointer_size: u64,
@@ -95,7 +95,7 @@ impl ListedFile {
     ///
     /// # Errors
     /// Fails if `page` is not a JSON array of entries.
-    pub fn all_in(page: &[u8]) -> Result<Vec<Self>, ListError> {
+    pub fn parse_page(page: &[u8]) -> Result<Vec<Self>, ListError> {
         let entries: Vec<ListEntry> =
             serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
         let to_listed_file =
@@ -104,15 +104,15 @@ impl ListedFile {
     }
 }
 
-impl<'a> ListSearch<'a> {
+impl<'a> ListingScanner<'a> {
     /// Maximum size in bytes of one listing page. The hub sends 1,000 entries of about 300 bytes per page.
     pub const MAX_PAGE_BYTES: usize = 4 << 20;
 
     /// Starts a search that answers `request`. `commit` is the commit that the request's revision resolves to.
     pub fn new(request: &'a HubRequest, commit: &'a str) -> Self {
         let path = match &request.question {
-            HubQuestion::File(path) => percent_decode(path).into_owned(),
-            HubQuestion::Tree { folder, .. } => folder.clone(),
+            HubQuery::File(path) => percent_decode(path).into_owned(),
+            HubQuery::Tree { folder, .. } => folder.clone(),
             _ => String::new(),
         };
         Self {
@@ -130,8 +130,8 @@ impl<'a> ListSearch<'a> {
     }
 
     /// Supplies the repository metadata that cannot be derived from the file listing. Call this before feeding the first page.
-    pub fn describe(&mut self, description: Option<&ServiceEntry>) {
-        let (HubQuestion::Info { .. }, Some(description)) = (&self.request.question, description)
+    pub fn set_description(&mut self, description: Option<&ServiceEntry>) {
+        let (HubQuery::Info { .. }, Some(description)) = (&self.request.question, description)
         else {
             return;
         };
@@ -144,7 +144,7 @@ impl<'a> ListSearch<'a> {
     }
 
     /// The maximum allowed size of the next page, in bytes.
-    pub fn room(&self) -> usize {
+    pub fn max_next_page_bytes(&self) -> usize {
         let remaining = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
         if self.page_count < MAX_PAGES { remaining.min(Self::MAX_PAGE_BYTES) } else { 0 }
     }
@@ -152,10 +152,10 @@ impl<'a> ListSearch<'a> {
     /// Scans the next page of the file listing.
     ///
     /// # Errors
-    /// Fails if the page is malformed or larger than [`Self::room`], or if the response grows too large. Do not call [`Self::finish`] after
+    /// Fails if the page is malformed or larger than [`Self::max_next_page_bytes`], or if the response grows too large. Do not call [`Self::finish`] after
     /// an error, because files may have been missed.
     pub fn feed(&mut self, page: &[u8]) -> Result<(), ListError> {
-        if page.len() > self.room() {
+        if page.len() > self.max_next_page_bytes() {
             return Err(ListError::TooLong);
         }
         self.page_count += 1;
@@ -172,8 +172,8 @@ impl<'a> ListSearch<'a> {
     /// Whether the answer may depend on the entry with this path.
     pub(crate) fn wants(&self, path: &str) -> bool {
         match &self.request.question {
-            HubQuestion::File(_) => path == self.path,
-            HubQuestion::Paths(paths) => paths.contains(path),
+            HubQuery::File(_) => path == self.path,
+            HubQuery::Paths(paths) => paths.contains(path),
             _ => true,
         }
     }
@@ -185,17 +185,15 @@ impl<'a> ListSearch<'a> {
 
     fn process_entry(&mut self, entry: ListEntry) -> serde_json::Result<()> {
         let entry_json = match &self.request.question {
-            HubQuestion::File(_) if entry.is_file() && entry.path == self.path => {
+            HubQuery::File(_) if entry.is_file() && entry.path == self.path => {
                 self.file = Some(entry);
                 return Ok(());
             }
-            HubQuestion::Info { has_blobs } if entry.is_file() => {
+            HubQuery::Info { has_blobs } if entry.is_file() => {
                 entry.to_sibling_json(self.siblings.remove(&entry.path), *has_blobs)
             }
-            HubQuestion::Paths(paths) if paths.contains(&entry.path) => {
-                serde_json::to_string(&entry)?
-            }
-            HubQuestion::Tree { is_recursive, .. } => {
+            HubQuery::Paths(paths) if paths.contains(&entry.path) => serde_json::to_string(&entry)?,
+            HubQuery::Tree { is_recursive, .. } => {
                 let Some(relative_path) = strip_folder(&entry.path, &self.path) else {
                     return Ok(());
                 };
@@ -217,13 +215,13 @@ impl<'a> ListSearch<'a> {
         let commit = json!(self.commit);
         let matches_json = self.matches_json.get(1..).unwrap_or_default();
         let mut response = match (&self.request.question, &self.file) {
-            (HubQuestion::File(_), Some(file)) => file.head_response(),
-            (HubQuestion::File(_), None) => not_found_response(),
-            (HubQuestion::Tree { .. }, _) if !self.has_folder => not_found_response(),
-            (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => {
+            (HubQuery::File(_), Some(file)) => file.head_response(),
+            (HubQuery::File(_), None) => not_found_response(),
+            (HubQuery::Tree { .. }, _) if !self.has_folder => not_found_response(),
+            (HubQuery::Tree { .. } | HubQuery::Paths(_), _) => {
                 json_response(format!("[{matches_json}]"))
             }
-            (HubQuestion::Info { .. }, _) => {
+            (HubQuery::Info { .. }, _) => {
                 let mut fields = self.description;
                 fields.entry("id").or_insert(json!(self.request.repository.name));
                 fields.insert("sha".into(), commit);
@@ -231,7 +229,7 @@ impl<'a> ListSearch<'a> {
                 unclosed_json.pop();
                 json_response(format!(r#"{unclosed_json},"siblings":[{matches_json}]}}"#))
             }
-            (HubQuestion::Refs, _) => {
+            (HubQuery::Refs, _) => {
                 let name = HubRequest::MAIN;
                 let main_branch = json!({ "name": name, "ref": format!("refs/heads/{name}"), "targetCommit": commit });
                 let refs = json!({ "branches": [main_branch], "tags": [], "converts": [], "pullRequests": [] });
@@ -244,7 +242,7 @@ impl<'a> ListSearch<'a> {
 }
 
 /// Deserializes one listing entry at a time, so that a whole page of parsed entries is never in memory.
-impl<'de> Visitor<'de> for &mut ListSearch<'_> {
+impl<'de> Visitor<'de> for &mut ListingScanner<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -280,7 +278,7 @@ impl ListEntry {
         if digest.algorithm() == Algorithm::Sha256 {
             let (pointer, pointer_oid) = lfs_pointer(&oid, size);
             entry.oid = pointer_oid;
-            entry.lfs = Some(LargeFile {
+            entry.lfs = Some(LfsMetadata {
                 oid,
                 size,
                 pointer_size: pointer.len() as u64,
@@ -299,7 +297,7 @@ impl ListEntry {
         let derived_fields = derived.fields();
         let mut fields = self.fields();
         fields.retain(|name, value| derived_fields.get(name) != Some(&*value));
-        if let Some(hash) = fields.remove(HIDDEN_HASH) {
+        if let Some(hash) = fields.remove(HIDDEN_XET_HASH_FIELD) {
             fields.insert("xetHash".into(), hash);
         }
         fields
@@ -329,7 +327,7 @@ impl ListEntry {
         {
             self.xet_hash = hub_hash.or_else(|| Some(lfs.oid.clone()));
         } else if let Some(hash) = hub_hash {
-            self.others.insert(HIDDEN_HASH.into(), hash.into());
+            self.others.insert(HIDDEN_XET_HASH_FIELD.into(), hash.into());
         }
         self
     }
@@ -364,7 +362,7 @@ impl ListEntry {
         if has_blobs {
             sibling["size"] = json!(self.size);
             sibling["blobId"] = json!(self.oid);
-            if let Some(LargeFile { oid, size, pointer_size, .. }) = &self.lfs {
+            if let Some(LfsMetadata { oid, size, pointer_size, .. }) = &self.lfs {
                 sibling["lfs"] =
                     json!({ "sha256": oid, "size": size, "pointerSize": pointer_size });
             }

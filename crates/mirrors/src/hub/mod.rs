@@ -5,7 +5,7 @@ mod request;
 mod sorted;
 
 pub(crate) use list::ListEntry;
-pub use list::{ListError, ListSearch, ListedFile};
-pub use raw::{file_of_raw, raw_pointer};
-pub use request::{HubQuestion, HubRepository, HubRequest};
+pub use list::{ListError, ListedFile, ListingScanner};
+pub use raw::{raw_pointer, raw_to_resolve_path};
+pub use request::{HubQuery, HubRepository, HubRequest};
 pub use sorted::SortedFiles;

@@ -7,7 +7,7 @@ use crate::hub_path::{COMMIT_HEADER, is_repository, revision_of_file, split_kind
 use crate::preset::{header, is_hex};
 
 /// Converts `[datasets/][OWNER/]NAME/raw/REVISION/FILE` to the corresponding `resolve/` path.
-pub fn file_of_raw(path: &str) -> Option<String> {
+pub fn raw_to_resolve_path(path: &str) -> Option<String> {
     if !path.contains("/raw/") || revision_of_file(path).is_some() {
         return None;
     }
@@ -73,7 +73,7 @@ mod tests {
             ("org/m/raw/main/", None),
             ("org/m/raw/main", None),
         ] {
-            assert_eq!(file_of_raw(path).as_deref(), file, "{path}");
+            assert_eq!(raw_to_resolve_path(path).as_deref(), file, "{path}");
         }
     }
 }

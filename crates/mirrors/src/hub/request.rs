@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
 use crate::hub_path::{COMMIT_HEADER, is_repository};
-use crate::preset::{Place, Preset, header, is_hex, no_store_response, percent_decode};
+use crate::preset::{Preset, UpstreamLocation, header, is_hex, no_store_response, percent_decode};
 
 pub(super) const ERROR_CODE_HEADER: &str = "x-error-code";
 /// The `x-error-code` value for a missing file or folder in an accessible repository.
@@ -28,12 +28,12 @@ pub struct HubRequest {
     /// A commit, a branch or a tag, percent-encoded.
     pub revision: String,
     /// What the request asks for.
-    pub question: HubQuestion,
+    pub question: HubQuery,
 }
 
 /// What a [`HubRequest`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HubQuestion {
+pub enum HubQuery {
     /// The file with this percent-encoded path.
     File(String),
     /// The repository's metadata.
@@ -62,7 +62,7 @@ impl HubRequest {
 
     /// Parses the path and query in `location`. Returns `None` if a file listing cannot answer the request. The caller must have checked
     /// that `preset` treats the request as cacheable or as a read-only `POST`.
-    pub fn of(preset: &dyn Preset, location: &Place) -> Option<Self> {
+    pub fn of(preset: &dyn Preset, location: &UpstreamLocation) -> Option<Self> {
         if !preset.is_hub() {
             return None;
         }
@@ -85,7 +85,7 @@ impl HubRequest {
                     parse_api_request(rest, location.query.as_deref().unwrap_or_default())?
                 }
                 ["resolve", revision, file @ ..] if !file.is_empty() => {
-                    (*revision, HubQuestion::File(file.join("/")))
+                    (*revision, HubQuery::File(file.join("/")))
                 }
                 _ => return None,
             };
@@ -96,9 +96,9 @@ impl HubRequest {
     }
 
     /// Converts a repository's `/auth-check` path into a request for that repository's metadata. Returns `None` for other paths.
-    pub fn of_auth_check(preset: &dyn Preset, path: &str) -> Option<Self> {
+    pub fn from_auth_check(preset: &dyn Preset, path: &str) -> Option<Self> {
         let path = path.strip_suffix("/auth-check")?;
-        let request = Self::of(preset, &Place::from_path(path, None))?;
+        let request = Self::of(preset, &UpstreamLocation::from_path(path, None))?;
         (request.repository.api_path() == path).then_some(request)
     }
 
@@ -110,7 +110,7 @@ impl HubRequest {
     /// Reinterprets a metadata request for `A/B`. That normally means the owner `A` and the repository `B`. Old repositories have no owner,
     /// so `A` may itself be the repository. Returns the request for the repository `A`, and the leftover segment `B`.
     pub fn without_owner(&self) -> Option<(Self, &str)> {
-        let HubQuestion::Info { .. } = self.question else { return None };
+        let HubQuery::Info { .. } = self.question else { return None };
         let (name, leftover_segment) = self.repository.name.split_once('/')?;
         let repository = HubRepository { kind: self.repository.kind, name: name.to_owned() };
         Some((Self { repository, ..self.clone() }, leftover_segment))
@@ -123,7 +123,7 @@ impl HubRequest {
         struct Sent<T> {
             paths: T,
         }
-        let HubQuestion::Paths(_) = self.question else { return None };
+        let HubQuery::Paths(_) = self.question else { return None };
         let paths = if body.trim_ascii_start().starts_with(b"{") {
             let single_path = |_| serde_json::from_slice(body).map(|Sent { paths }| [paths].into());
             serde_json::from_slice(body).map(|Sent { paths }| paths).or_else(single_path).ok()?
@@ -131,7 +131,7 @@ impl HubRequest {
             let values = parameters(str::from_utf8(body).ok()?, "paths");
             values.map(|path| percent_decode(&path.replace('+', " ")).into_owned()).collect()
         };
-        Some(Self { question: HubQuestion::Paths(paths), ..self })
+        Some(Self { question: HubQuery::Paths(paths), ..self })
     }
 
     /// The revision, if it is a commit.
@@ -169,21 +169,21 @@ impl HubRequest {
 }
 
 /// Parses the API path segments after the repository name into the revision and the kind of request.
-fn parse_api_request<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion)> {
+fn parse_api_request<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuery)> {
     let is_set = |name| {
         parameters(query, name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     };
-    let info = HubQuestion::Info { has_blobs: is_set("blobs") };
+    let info = HubQuery::Info { has_blobs: is_set("blobs") };
     Some(match segments {
         [] => (HubRequest::MAIN, info),
         ["revision", revision] => (*revision, info),
-        ["refs"] => (HubRequest::MAIN, HubQuestion::Refs),
-        ["paths-info", revision] => (*revision, HubQuestion::Paths(BTreeSet::new())),
+        ["refs"] => (HubRequest::MAIN, HubQuery::Refs),
+        ["paths-info", revision] => (*revision, HubQuery::Paths(BTreeSet::new())),
         // Leave requests with a pagination `cursor` to the hub, because only the hub can interpret the cursor.
         ["tree", rest @ ..] if parameters(query, "cursor").next().is_none() => {
             let (revision, folder) = rest.split_first().unwrap_or((&HubRequest::MAIN, &[]));
             let folder = percent_decode(&folder.join("/")).trim_matches('/').to_owned();
-            (*revision, HubQuestion::Tree { folder, is_recursive: is_set("recursive") })
+            (*revision, HubQuery::Tree { folder, is_recursive: is_set("recursive") })
         }
         _ => return None,
     })
@@ -200,7 +200,7 @@ impl HubRepository {
     }
 
     /// Parses a repository name of the form `[KIND/][OWNER/]NAME`. Without a kind such as `datasets`, the repository is a model.
-    pub fn named(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         let mut prefixed_kinds = KINDS[1..].iter();
         let kind_and_name = prefixed_kinds
             .find_map(|kind| Some((*kind, name.strip_prefix(kind)?.strip_prefix('/')?)));
@@ -208,7 +208,7 @@ impl HubRepository {
         Self { kind, name: name.to_owned() }
     }
 
-    /// Returns `[datasets/][OWNER/]NAME`, the format that [`Self::named`] parses.
+    /// Returns `[datasets/][OWNER/]NAME`, the format that [`Self::from_name`] parses.
     pub fn full_name(&self) -> String {
         if self.kind == KINDS[0] {
             self.name.clone()

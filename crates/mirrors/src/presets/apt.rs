@@ -1,10 +1,12 @@
 //! The preset for Debian package repositories. apt itself verifies packages against the signed index.
 use crate::digest::{Algorithm, Digest};
-use crate::lookup::{Entry, Search, search_beginning, search_lines};
-use crate::preset::{About, Place, Preset, file_name, is_hex, parent, percent_decode};
-use crate::resource::{Class, Resource};
-use crate::subject::Subject;
-use crate::ties::{IndexMember, NodeDuty, PathTies};
+use crate::lookup::{IndexEntry, Search, search_file_prefix, search_lines};
+use crate::preset::{
+    Preset, PresetInfo, UpstreamLocation, file_name, is_hex, parent, percent_decode,
+};
+use crate::resource::{FreshnessClass, Resource};
+use crate::subject::RequestedArtifact;
+use crate::ties::{IndexRelations, IndexedFile, PathAction};
 
 /// File extensions of binary and source packages.
 const PACKAGE_EXTENSIONS: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
@@ -12,20 +14,20 @@ const PACKAGE_EXTENSIONS: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
 const INDEX_PREFIXES: [&str; 6] =
     ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
 const COMPRESSION_SUFFIXES: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
-/// The name of the [`PathTies`] group that associates package files with the indexes that may list them. All packages share one group,
+/// The name of the [`IndexRelations`] group that associates package files with the indexes that may list them. All packages share one group,
 /// because a package's path does not say which suites list it.
 const POOL_FAMILY: &str = "";
 /// Maximum folder depth between a `Release` file and a file that it lists.
 const MAX_DEPTH: usize = 4;
-const MAX_MEMBERS: usize = 4096;
+const MAX_INDEXED_FILES: usize = 4096;
 const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Apt;
 
 impl Preset for Apt {
-    fn about(&self) -> &'static About {
-        const { &About::registry("apt", "/apt/", "`apt-cache policy` prints it") }
+    fn about(&self) -> &'static PresetInfo {
+        const { &PresetInfo::registry("apt", "/apt/", "`apt-cache policy` prints it") }
     }
 
     fn client_setting(&self, url: &str) -> String {
@@ -36,14 +38,18 @@ impl Preset for Apt {
         format!("in /etc/apt/auth.conf.d/straightway.conf: machine {url} login team password TOKEN")
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let file = Some(file_name(&path)).filter(|file| is_package_file(file))?;
         let (package, rest) = file.split_once('_')?;
         let delimiters =
             ["_", ".orig", ".debian.", ".tar.", ".diff."].into_iter().chain(PACKAGE_EXTENSIONS);
         let version_end = delimiters.filter_map(|delimiter| rest.find(delimiter)).min()?;
-        Some(Subject::for_repository(package).with_version(&rest[..version_end]).with_file(file))
+        Some(
+            RequestedArtifact::for_repository(package)
+                .with_version(&rest[..version_end])
+                .with_file(file),
+        )
     }
 
     fn is_of_service(&self, path: &str) -> bool {
@@ -82,7 +88,7 @@ impl Preset for Apt {
         let is_package = is_source
             || (is_in_pool || has_version)
                 && PACKAGE_EXTENSIONS.iter().any(|suffix| name.ends_with(suffix));
-        Some(if is_package { Resource::package() } else { Resource::changing_file() })
+        Some(if is_package { Resource::package() } else { Resource::mutable_file() })
     }
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
@@ -104,29 +110,29 @@ impl Preset for Apt {
         stem.filter(is_list).map(with_suffixes).unwrap_or_default()
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
-        if self.classify(path, "")?.class == Class::Immutable {
-            return (!path.contains("/by-hash/")).then(|| PathTies::file(POOL_FAMILY));
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
+        if self.classify(path, "")?.class == FreshnessClass::Immutable {
+            return (!path.contains("/by-hash/")).then(|| IndexRelations::file(POOL_FAMILY));
         }
         let family = |folder: &str| format!("/{folder}");
         let name = file_name(path);
         if is_release(name) {
             let described_families =
                 vec![POOL_FAMILY.to_owned(), family(parent(path)), path.to_owned()];
-            return Some(PathTies {
+            return Some(IndexRelations {
                 describes: described_families,
-                duty: Some(NodeDuty::RenewMembers),
-                ..PathTies::default()
+                duty: Some(PathAction::RefreshIndexedFiles),
+                ..IndexRelations::default()
             });
         }
         if name == "Release.gpg" {
-            return Some(PathTies::file(path.trim_end_matches(".gpg")));
+            return Some(IndexRelations::file(path.trim_end_matches(".gpg")));
         }
         let folders = std::iter::successors(Some(parent(path)), |folder| {
             folder.strip_suffix('/').map(parent)
         });
         let lists_packages = matches!(name.split('.').next(), Some("Packages" | "Sources"));
-        Some(PathTies {
+        Some(IndexRelations {
             describes: lists_packages.then(|| POOL_FAMILY.to_owned()).into_iter().collect(),
             belongs_to: folders.take(MAX_DEPTH + 1).map(family).collect(),
             duty: None,
@@ -135,21 +141,22 @@ impl Preset for Apt {
 
     fn search_in(&self, index_path: &str, path: &str, _node_path: &str) -> Option<Box<dyn Search>> {
         let name = file_name(index_path);
-        if self.classify(path, "")?.class == Class::Immutable {
+        if self.classify(path, "")?.class == FreshnessClass::Immutable {
             let is_searchable = matches!(name, "Packages" | "Packages.gz");
-            return is_searchable
-                .then(|| search_beginning(name != "Packages", search_packages(index_path, path)));
+            return is_searchable.then(|| {
+                search_file_prefix(name != "Packages", search_packages(index_path, path))
+            });
         }
         let member =
             path.strip_prefix(parent(index_path)).filter(|member| *member != "Release.gpg")?;
         let member = percent_decode(member).into_owned();
         Some(search_lines(move |line| {
             let (digest, _) = parse_release_line(line).filter(|(_, name)| *name == member)?;
-            Some(Entry::new(None, Some(digest)))
+            Some(IndexEntry::new(None, Some(digest)))
         }))
     }
 
-    fn members(&self, path: &str, index: &[u8]) -> Vec<IndexMember> {
+    fn members(&self, path: &str, index: &[u8]) -> Vec<IndexedFile> {
         let is_safe_name = |name: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(&byte);
             name.len() <= MAX_NAME_BYTES && name.bytes().all(is_allowed) && !name.contains("..")
@@ -158,12 +165,12 @@ impl Preset for Apt {
         let members = lines.filter(|(_, name)| is_safe_name(name) && !is_release(file_name(name)));
         let members = members.map(|(digest, name)| {
             let path = format!("{}{name}", parent(path));
-            IndexMember {
+            IndexedFile {
                 by_hash: format!("{}by-hash/SHA256/{}", parent(&path), digest.hex()),
                 path,
             }
         });
-        members.take(MAX_MEMBERS).collect()
+        members.take(MAX_INDEXED_FILES).collect()
     }
 }
 
@@ -203,7 +210,7 @@ fn search_packages(index_path: &str, path: &str) -> Box<dyn Search> {
         } else if let Some(hex) = field_value(b"SHA256:") {
             digest = Digest::from_hex(Algorithm::Sha256, hex);
         }
-        (filename_matches && digest.is_some()).then(|| Entry::new(None, digest.take()))
+        (filename_matches && digest.is_some()).then(|| IndexEntry::new(None, digest.take()))
     })
 }
 

@@ -1,9 +1,11 @@
 //! The preset for conda channels. Package digests are not verified, because the index that lists them is too large to search for each
 //! package.
-use crate::preset::{About, Place, Preset, file_name, is_hex, parent, percent_decode};
+use crate::preset::{
+    Preset, PresetInfo, UpstreamLocation, file_name, is_hex, parent, percent_decode,
+};
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::PathTies;
+use crate::subject::RequestedArtifact;
+use crate::ties::IndexRelations;
 
 /// File name suffixes of conda's index formats, in the order in which clients try them.
 const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
@@ -12,20 +14,26 @@ const INDEX_SUFFIXES: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz
 pub(super) struct Conda;
 
 impl Preset for Conda {
-    fn about(&self) -> &'static About {
-        const { &About::registry("conda", "/conda/", "`conda config --show channel_alias` prints it") }
+    fn about(&self) -> &'static PresetInfo {
+        const {
+            &PresetInfo::registry(
+                "conda",
+                "/conda/",
+                "`conda config --show channel_alias` prints it",
+            )
+        }
     }
 
     fn client_setting(&self, url: &str) -> String {
         format!("CONDA_CHANNEL_ALIAS={url} MAMBA_CHANNEL_ALIAS={url}")
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
         let name = file_name(path);
         if [".conda", ".tar.bz2"].iter().any(|suffix| name.ends_with(suffix)) {
-            return Some(PathTies::file(parent(path)));
+            return Some(IndexRelations::file(parent(path)));
         }
-        name.contains("repodata").then(|| PathTies::index(parent(path)))
+        name.contains("repodata").then(|| IndexRelations::index(parent(path)))
     }
 
     fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
@@ -51,7 +59,7 @@ impl Preset for Conda {
             .collect()
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
@@ -64,8 +72,9 @@ impl Preset for Conda {
             ["t", _, channel @ ..] | channel => channel,
         };
         let channel = channel.split(|segment| *segment == "label").next()?;
-        let subject =
-            Subject::for_repository([channel, &[package]].concat().join("/").to_ascii_lowercase());
+        let subject = RequestedArtifact::for_repository(
+            [channel, &[package]].concat().join("/").to_ascii_lowercase(),
+        );
         Some(subject.with_version(version).with_file(format!("{platform}/{file}")))
     }
 
@@ -97,7 +106,7 @@ impl Preset for Conda {
             (_, "conda") => Resource::package(),
             (stem, "bz2") if stem.rsplit('.').next() == Some("tar") => Resource::package(),
             (_, "json") => Resource::index(None),
-            _ => Resource::changing_file(),
+            _ => Resource::mutable_file(),
         })
     }
 }

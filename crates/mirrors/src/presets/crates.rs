@@ -5,11 +5,11 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, Search, search_document, search_lines};
-use crate::preset::{About, Place, Preset, percent_decode};
+use crate::lookup::{IndexEntry, IndexLookup, Search, search_document, search_lines};
+use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::{NodeDuty, PathTies};
+use crate::subject::RequestedArtifact;
+use crate::ties::{IndexRelations, PathAction};
 
 const CONFIG: &str = "config.json";
 /// The mirror-relative path prefix for crate downloads. Cargo appends `/NAME/VERSION/download`.
@@ -37,9 +37,9 @@ struct Release {
 }
 
 impl Preset for Crates {
-    fn about(&self) -> &'static About {
+    fn about(&self) -> &'static PresetInfo {
         const {
-            &About::registry(
+            &PresetInfo::registry(
                 "crates",
                 "/crates/",
                 "it follows sparse+ in .cargo/config.toml, or for the default registry in the chapter Registry Index of the Cargo Book",
@@ -57,10 +57,10 @@ impl Preset for Crates {
         "cargo sends none with this setting, so list its machines in allow_clients".to_owned()
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
-        let subject_for = |name| self.repository_named(name).map(Subject::for_repository);
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
+        let subject_for = |name| self.repository_named(name).map(RequestedArtifact::for_repository);
         if let Some((name, version)) = parse_download_path(&location.path) {
-            let subject = Subject::for_repository(self.repository_named(&name)?);
+            let subject = RequestedArtifact::for_repository(self.repository_named(&name)?);
             return Some(
                 subject.with_file(format!("{name}-{version}.crate")).with_version(version),
             );
@@ -73,10 +73,10 @@ impl Preset for Crates {
     }
 
     fn repository_named(&self, input: &str) -> Option<String> {
-        is_name(input).then(|| input.to_ascii_lowercase())
+        is_valid_name(input).then(|| input.to_ascii_lowercase())
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         // Registries treat `-` and `_` in a crate name as equal, so access rules must check both spellings.
         let name = self.subject(location).map(|subject| subject.repository);
         name.into_iter().flat_map(|name| [name.replace('_', "-"), name.replace('-', "_")]).collect()
@@ -92,12 +92,12 @@ impl Preset for Crates {
         } else if parse_download_path(path).is_some() {
             Some(Resource { is_located_by_index: true, ..Resource::package() })
         } else {
-            let name = path.rsplit('/').next().filter(|name| is_name(name))?;
+            let name = path.rsplit('/').next().filter(|name| is_valid_name(name))?;
             (path == index_path(name)).then(|| Resource::index(None))
         }
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
         let Some((name, version)) = parse_download_path(path) else { return Vec::new() };
         let index = index_path(&name);
         let checksum_search = search_index(version.clone());
@@ -105,15 +105,15 @@ impl Preset for Crates {
             let Config { dl: template, needs_login } = serde_json::from_slice(bytes).ok()?;
             let template =
                 Some(template).filter(|template| template.len() <= MAX_TEMPLATE_BYTES)?;
-            Some(Entry {
+            Some(IndexEntry {
                 link: Some(build_download_url(&template, &name, &version, entry.digest.as_ref()?)),
                 digest: None,
                 needs_login: needs_login == Some(true),
             })
         });
         vec![
-            Lookup { path: index, resource: Resource::index(None), search: checksum_search },
-            Lookup {
+            IndexLookup { path: index, resource: Resource::index(None), search: checksum_search },
+            IndexLookup {
                 path: CONFIG.to_owned(),
                 resource: Resource::index(None),
                 search: link_search,
@@ -121,13 +121,14 @@ impl Preset for Crates {
         ]
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
         Some(match parse_download_path(path) {
-            Some((name, _)) => PathTies::file(index_path(&name)),
-            None if path == CONFIG => {
-                PathTies { duty: Some(NodeDuty::StateLogin), ..PathTies::default() }
-            }
-            None => PathTies::index(path),
+            Some((name, _)) => IndexRelations::file(index_path(&name)),
+            None if path == CONFIG => IndexRelations {
+                duty: Some(PathAction::AdvertiseAuth),
+                ..IndexRelations::default()
+            },
+            None => IndexRelations::index(path),
         })
     }
 
@@ -155,7 +156,7 @@ fn search_index(version: String) -> Box<dyn Search> {
         memchr::memmem::find(line, version.as_bytes())?;
         let release: Release = serde_json::from_slice(line).ok()?;
         let digest = Digest::from_hex(Algorithm::Sha256, &release.cksum);
-        (release.vers == version).then(|| Entry::new(None, digest))
+        (release.vers == version).then(|| IndexEntry::new(None, digest))
     })
 }
 
@@ -167,10 +168,10 @@ fn parse_download_path(path: &str) -> Option<(String, String)> {
     let is_version = version.len() <= MAX_WORD_BYTES
         && version.starts_with(|first: char| first.is_ascii_digit())
         && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte));
-    (is_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
+    (is_valid_name(name) && is_version).then(|| (name.to_owned(), version.into_owned()))
 }
 
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     (1..=MAX_WORD_BYTES).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }

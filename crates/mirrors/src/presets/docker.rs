@@ -9,11 +9,11 @@ use serde_json::json;
 
 use crate::digest::{Algorithm, Digest};
 use crate::preset::{
-    About, Client, Origin, Place, Preset, Service, file_name, header, parse_host, percent_decode,
-    with_trailing_slash,
+    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, file_name, header,
+    parse_host, percent_decode, with_trailing_slash,
 };
-use crate::resource::{Class, Form, Resource};
-use crate::subject::Subject;
+use crate::resource::{FreshnessClass, Resource, StorageForm};
+use crate::subject::RequestedArtifact;
 
 const HUB: &str = "registry-1.docker.io";
 /// The host names that refer to Docker Hub.
@@ -29,12 +29,12 @@ const ANONYMOUS: &str = "anonymous";
 pub(super) struct Docker;
 
 impl Preset for Docker {
-    fn about(&self) -> &'static About {
-        &About {
+    fn about(&self) -> &'static PresetInfo {
+        &PresetInfo {
             name: "docker",
             path: "/v2/",
             has_fixed_path: true,
-            service: Service::Public {
+            service: UpstreamService::Public {
                 origin: "https://registry-1.docker.io",
                 hosts: &["ghcr.io", "quay.io", "registry.k8s.io", OLLAMA],
             },
@@ -63,7 +63,7 @@ impl Preset for Docker {
         "/v2/"
     }
 
-    fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> Place {
+    fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> UpstreamLocation {
         let (namespaces, other_parameters): (Vec<_>, Vec<_>) = query
             .into_iter()
             .flat_map(|query| query.split('&'))
@@ -80,7 +80,7 @@ impl Preset for Docker {
         let is_official = host.is_none()
             && origin.host == HUB
             && parse_endpoint(&path).is_some_and(|(name, ..)| !name.contains('/'));
-        Place {
+        UpstreamLocation {
             host,
             path: if is_official { format!("library/{path}") } else { path },
             query: (!other_parameters.is_empty()).then(|| other_parameters.join("&")),
@@ -92,11 +92,12 @@ impl Preset for Docker {
         path: &str,
         query: Option<&str>,
         origin: Origin<'_>,
-    ) -> Option<Place> {
+    ) -> Option<UpstreamLocation> {
         // A first segment that looks like a host may be an owner name with a dot. That is impossible on Docker Hub, whose owner names have
         // no dots.
         let may_be_name = origin.host != HUB && namespace(query).is_none();
-        let location = Place { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
+        let location =
+            UpstreamLocation { host: None, path: path.to_owned(), query: query.map(str::to_owned) };
         (may_be_name && parse_endpoint(path).is_some()).then_some(location)
     }
 
@@ -109,7 +110,7 @@ impl Preset for Docker {
         format!("{target}{separator}ns={host}")
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         // The origin may be a mirror of Docker Hub, which resolves `NAME` to `library/NAME`.
         let name = parse_endpoint(&location.path)
             .map(|(name, ..)| name)
@@ -139,14 +140,14 @@ impl Preset for Docker {
         let digest = parse_digest(&percent_decode(reference));
         let resource = match (action, digest) {
             ("blobs" | "manifests", digest @ Some(_)) => {
-                Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) }
+                Resource { digest, ..Resource::new(FreshnessClass::Immutable, StorageForm::Blob) }
             }
-            ("manifests", None) => Resource::new(Class::Revalidate, Form::Blob),
+            ("manifests", None) => Resource::new(FreshnessClass::Revalidate, StorageForm::Blob),
             ("tags" | "referrers", _) => Resource::index(None),
             _ => return None,
         };
         Some(Resource {
-            accept: if action == "manifests" { ACCEPT_MANIFESTS } else { Resource::ANY },
+            accept: if action == "manifests" { ACCEPT_MANIFESTS } else { Resource::ACCEPT_ANY },
             scope: Some(format!("repository:{name}:pull")),
             ..resource
         })
@@ -157,11 +158,11 @@ impl Preset for Docker {
         parse_endpoint(path).map(|(name, ..)| &path[..=name.len()])
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let (name, action, reference) = parse_endpoint(&location.path)?;
         let subject = match &location.host {
-            Some(host) => Subject::for_repository(format!("{host}/{name}")),
-            None => Subject::for_repository(name),
+            Some(host) => RequestedArtifact::for_repository(format!("{host}/{name}")),
+            None => RequestedArtifact::for_repository(name),
         };
         Some(match action {
             "manifests" => subject.with_version(percent_decode(reference)),

@@ -1,8 +1,8 @@
 //! Release assets and source archives of GitHub. An asset can be replaced, so none is immutable.
-use crate::hub_path::is_name;
-use crate::preset::{About, Place, Preset, Service, percent_decode};
+use crate::hub_path::is_valid_name;
+use crate::preset::{Preset, PresetInfo, UpstreamLocation, UpstreamService, percent_decode};
 use crate::resource::Resource;
-use crate::subject::Subject;
+use crate::subject::RequestedArtifact;
 
 /// Top-level GitHub paths that must not be parsed as an owner name, because files of any repository can be reached through them.
 const NON_OWNER_SEGMENTS: [&str; 7] =
@@ -12,12 +12,12 @@ const NON_OWNER_SEGMENTS: [&str; 7] =
 pub(super) struct GitHub;
 
 impl Preset for GitHub {
-    fn about(&self) -> &'static About {
-        &About {
+    fn about(&self) -> &'static PresetInfo {
+        &PresetInfo {
             name: "github",
             path: "/github/",
             has_fixed_path: false,
-            service: Service::Public { origin: "https://github.com", hosts: &[] },
+            service: UpstreamService::Public { origin: "https://github.com", hosts: &[] },
             has_large_files: false,
             kept_headers: &[],
         }
@@ -39,13 +39,14 @@ impl Preset for GitHub {
             .collect()
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let [owner, name, ref rest @ ..] = path.split('/').collect::<Vec<_>>()[..] else {
             return None;
         };
         let name = format!("{owner}/{}", name.strip_suffix(".git").unwrap_or(name));
-        let subject = Subject::for_repository(self.repository_named(&name)?.to_ascii_lowercase());
+        let subject =
+            RequestedArtifact::for_repository(self.repository_named(&name)?.to_ascii_lowercase());
         Some(match rest {
             ["releases", "download", tag @ .., file] if !tag.is_empty() => {
                 subject.with_version(tag.join("/")).with_file(*file)
@@ -69,7 +70,9 @@ impl Preset for GitHub {
     fn repository_named(&self, input: &str) -> Option<String> {
         let segments: Vec<_> = input.split('/').collect();
         let is_name = segments.len() <= 2
-            && segments.iter().all(|segment| is_name(segment) && !matches!(*segment, "." | ".."))
+            && segments
+                .iter()
+                .all(|segment| is_valid_name(segment) && !matches!(*segment, "." | ".."))
             && !NON_OWNER_SEGMENTS
                 .iter()
                 .any(|reserved| segments[0].eq_ignore_ascii_case(reserved));
@@ -84,7 +87,7 @@ impl Preset for GitHub {
         match path.split('/').collect::<Vec<_>>()[..] {
             [_, _, "releases", "download", _, _, ..]
             | [_, _, "releases", "latest", "download", _]
-            | [_, _, "archive", _, ..] => Some(Resource::changing_file()),
+            | [_, _, "archive", _, ..] => Some(Resource::mutable_file()),
             _ => None,
         }
     }

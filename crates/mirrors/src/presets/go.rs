@@ -1,7 +1,7 @@
 //! The preset for Go module proxies, including the checksum database that they proxy. The `go` command verifies the unpacked files itself.
-use crate::preset::{About, Place, Preset, percent_decode};
+use crate::preset::{Preset, PresetInfo, UpstreamLocation, percent_decode};
 use crate::resource::Resource;
-use crate::subject::Subject;
+use crate::subject::RequestedArtifact;
 
 /// Maximum number of parent paths that are tried as the module containing a package.
 const MAX_PARENTS: usize = 16;
@@ -10,8 +10,8 @@ const MAX_PARENTS: usize = 16;
 pub(super) struct Go;
 
 impl Preset for Go {
-    fn about(&self) -> &'static About {
-        const { &About::registry("go", "/go/", "it is the first URL that `go env GOPROXY` prints") }
+    fn about(&self) -> &'static PresetInfo {
+        const { &PresetInfo::registry("go", "/go/", "it is the first URL that `go env GOPROXY` prints") }
     }
 
     fn client_setting(&self, url: &str) -> String {
@@ -28,11 +28,11 @@ impl Preset for Go {
         true
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = unescape_module_path(&percent_decode(&location.path));
         let parse_latest = || Some((path.strip_suffix("/@latest")?, ""));
         let (module, name) = path.split_once("/@v/").or_else(parse_latest)?;
-        let subject = Subject::for_repository(self.repository_named(module)?);
+        let subject = RequestedArtifact::for_repository(self.repository_named(module)?);
         Some(match name.rsplit_once('.') {
             Some((version, "zip")) => subject.with_version(version).with_file(name),
             Some((version, _)) => subject.with_version(version),
@@ -76,7 +76,7 @@ impl Preset for Go {
             Some((version, "info" | "mod" | "zip")) if is_canonical(version) => {
                 Some(Resource::package())
             }
-            Some((_, "info" | "mod" | "zip")) => Some(Resource::changing_file()),
+            Some((_, "info" | "mod" | "zip")) => Some(Resource::mutable_file()),
             _ => (name == "list").then(|| Resource::index(None)),
         }
     }

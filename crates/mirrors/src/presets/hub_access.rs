@@ -15,7 +15,7 @@ const GENERAL_ENDPOINTS: &str = "agent-harnesses collections daily_papers datase
 
 /// Returns the repositories that the hub might resolve `path` to, for checking against access rules. For example, `a/tree/main` may refer
 /// to `a` or to `a/tree`.
-pub(super) fn other_repositories(path: &str) -> Vec<String> {
+pub(super) fn candidate_repositories(path: &str) -> Vec<String> {
     let Some((kind, rest, _)) = split_kind(path.strip_prefix("models/").unwrap_or(path)) else {
         return Vec::new();
     };

@@ -4,18 +4,18 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::json;
 
 use crate::digest::{Algorithm, Digest};
-use crate::hub::file_of_raw;
+use crate::hub::raw_to_resolve_path;
 use crate::hub_path::{
-    COMMIT_HEADER, COMMIT_QUERY, is_name, is_repository, parse_api_path, pin_to_commit,
+    COMMIT_HEADER, COMMIT_QUERY, is_repository, is_valid_name, parse_api_path, pin_to_commit,
     revision_of_file, split_kind,
 };
 use crate::lfs::LfsObject;
 use crate::preset::{
-    About, Client, Origin, Place, Preset, Service, header, is_hex, no_store_response,
-    percent_decode,
+    Client, Origin, Preset, PresetInfo, UpstreamLocation, UpstreamService, header, is_hex,
+    no_store_response, percent_decode,
 };
-use crate::resource::{Class, Form, Resource};
-use crate::subject::Subject;
+use crate::resource::{FreshnessClass, Resource, StorageForm};
+use crate::subject::RequestedArtifact;
 use crate::xet::{HIDE_XET, XET_FOLDER};
 
 /// Repository API endpoints that must not be cached as repository metadata. Old repositories have no owner, so without this list
@@ -41,12 +41,12 @@ const HUB_ERROR_MESSAGE: HeaderValue = HeaderValue::from_static(
 pub(super) struct HuggingFace;
 
 impl Preset for HuggingFace {
-    fn about(&self) -> &'static About {
-        &About {
+    fn about(&self) -> &'static PresetInfo {
+        &PresetInfo {
             name: "huggingface",
             path: "/huggingface/",
             has_fixed_path: false,
-            service: Service::Public { origin: "https://huggingface.co", hosts: &[] },
+            service: UpstreamService::Public { origin: "https://huggingface.co", hosts: &[] },
             has_large_files: true,
             kept_headers: &[
                 COMMIT_HEADER,
@@ -67,17 +67,17 @@ impl Preset for HuggingFace {
         "HF_TOKEN=$TOKEN".to_owned()
     }
 
-    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> UpstreamLocation {
         // Drop the query from file downloads. `?download=true` changes only how browsers treat the file, not its content.
-        Place::from_path(path, query.filter(|_| revision_of_file(path).is_none()))
+        UpstreamLocation::from_path(path, query.filter(|_| revision_of_file(path).is_none()))
     }
 
     fn repository<'a>(&self, path: &'a str) -> Option<&'a str> {
         revision_of_file(path).and(path.find("/resolve/")).map(|end| &path[..=end])
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
-        super::hub_access::other_repositories(&location.path)
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
+        super::hub_access::candidate_repositories(&location.path)
     }
 
     fn is_of_service(&self, path: &str) -> bool {
@@ -102,38 +102,45 @@ impl Preset for HuggingFace {
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
         if let Some(revision) = revision_of_file(path) {
-            let class = if is_hex(revision, 40) { Class::Immutable } else { Class::Revalidate };
-            return Some(Resource::new(class, Form::Blob));
+            let class = if is_hex(revision, 40) {
+                FreshnessClass::Immutable
+            } else {
+                FreshnessClass::Revalidate
+            };
+            return Some(Resource::new(class, StorageForm::Blob));
         }
         if let Some((_, object)) = LfsObject::of(path) {
             let digest = Digest::from_hex(Algorithm::Sha256, &object.oid);
-            return Some(Resource { digest, ..Resource::new(Class::Immutable, Form::Blob) });
+            return Some(Resource {
+                digest,
+                ..Resource::new(FreshnessClass::Immutable, StorageForm::Blob)
+            });
         }
         let (may_lack_owner, rest) = parse_api_path(path)?;
         // Cache only endpoints that describe repository content. Cacheable requests may use the operator's login from `credentials_file`,
         // so caching other endpoints would expose tokens or settings to every client.
         let is_listing = match rest[..] {
             [owner, name, "revision" | "tree" | "commits", _, ..] | [owner, name, "refs"] => {
-                is_name(owner) && is_name(name) && !is_token_endpoint(name)
+                is_valid_name(owner) && is_valid_name(name) && !is_token_endpoint(name)
             }
             [owner, name] | [owner, name, "tree"] => {
-                is_name(owner)
-                    && is_name(name)
+                is_valid_name(owner)
+                    && is_valid_name(name)
                     && !(may_lack_owner && is_uncacheable_endpoint(name))
             }
             _ if !may_lack_owner => false,
-            [name] => is_name(name),
+            [name] => is_valid_name(name),
             // Check that `revision` is not an uncacheable endpoint. `a/tree/settings` could also mean the settings of the repository
             // `a/tree`.
             [name, "revision" | "tree", revision, ..] => {
-                is_name(name) && !is_uncacheable_endpoint(&percent_decode(revision))
+                is_valid_name(name) && !is_uncacheable_endpoint(&percent_decode(revision))
             }
             _ => false,
         };
         is_listing.then(|| Resource::index(Some(HIDE_XET)))
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let (kind, rest, is_api) = split_kind(&location.path)?;
         let mut segments = rest.splitn(5, '/');
         let [first, second, third, fourth] = [(); 4].map(|()| segments.next());
@@ -160,8 +167,9 @@ impl Preset for HuggingFace {
             percent_decode(rest[..name_end].strip_suffix(".git").unwrap_or(&rest[..name_end]));
         let mut repository = [kind, &name].concat();
         repository.make_ascii_lowercase();
-        let subject =
-            Some(repository).filter(|name| is_repository(name)).map(Subject::for_repository)?;
+        let subject = Some(repository)
+            .filter(|name| is_repository(name))
+            .map(RequestedArtifact::for_repository)?;
         let (action, revision) = if has_owner { (third, fourth) } else { (second, third) };
         let (Some(action), Some(revision)) = (action, revision) else { return Some(subject) };
         let file = rest.get(name_end + action.len() + revision.len() + "///".len()..);
@@ -194,18 +202,20 @@ impl Preset for HuggingFace {
 
     fn is_query(&self, path: &str) -> bool {
         parse_api_path(path).is_some_and(|(may_lack_owner, rest)| match rest[..] {
-            [owner, name, "paths-info", _] => is_name(owner) && is_name(name),
+            [owner, name, "paths-info", _] => is_valid_name(owner) && is_valid_name(name),
             // Accept only `main` or a commit as the revision, because `a/paths-info/X` could also mean the endpoint `X` of the repository
             // `a/paths-info`.
             [name, "paths-info", revision] => {
-                may_lack_owner && is_name(name) && (revision == "main" || is_hex(revision, 40))
+                may_lack_owner
+                    && is_valid_name(name)
+                    && (revision == "main" || is_hex(revision, 40))
             }
             _ => false,
         })
     }
 
     fn described_path(&self, path: &str) -> Option<String> {
-        if let Some(file) = file_of_raw(path) {
+        if let Some(file) = raw_to_resolve_path(path) {
             return Some(file);
         }
         if let Some((repository, rest)) = path.split_once(".git/")

@@ -4,11 +4,13 @@ use http::HeaderMap;
 use sha2::Digest as _;
 
 use crate::digest::{Algorithm, Digest};
-use crate::lookup::{Entry, Lookup, search_document};
-use crate::preset::{About, Place, Preset, file_name, header, parent, percent_decode};
+use crate::lookup::{IndexEntry, IndexLookup, search_document};
+use crate::preset::{
+    Preset, PresetInfo, UpstreamLocation, file_name, header, parent, percent_decode,
+};
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::{NodeDuty, PathTies};
+use crate::subject::RequestedArtifact;
+use crate::ties::{IndexRelations, PathAction};
 
 /// The extensions of checksum and signature files, which have no checksum files of their own.
 const SIDECAR_EXTENSIONS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
@@ -18,11 +20,11 @@ const METADATA: &str = "maven-metadata.xml";
 pub(super) struct Maven;
 
 impl Preset for Maven {
-    fn about(&self) -> &'static About {
+    fn about(&self) -> &'static PresetInfo {
         const {
-            &About {
+            &PresetInfo {
                 kept_headers: &["x-checksum-sha1", "x-checksum-md5"],
-                ..About::registry(
+                ..PresetInfo::registry(
                     "maven",
                     "/maven/",
                     "`mvn dependency:list-repositories` prints it in a project",
@@ -41,12 +43,12 @@ impl Preset for Maven {
         "in the <servers> of settings.xml: <server><id>straightway</id><username>team</username><password>${env.TOKEN}</password></server>".to_owned()
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;
         let (folder, version) =
             folder.rsplit_once('/').filter(|(_, version)| !version.is_empty())?;
-        let subject = Subject::for_repository(coordinates(folder)?).with_version(version);
+        let subject = RequestedArtifact::for_repository(coordinates(folder)?).with_version(version);
         let (_, extension) = name.rsplit_once('.')?;
         Some(if SIDECAR_EXTENSIONS.contains(&extension) {
             subject
@@ -70,7 +72,7 @@ impl Preset for Maven {
         "maven:GROUP:ARTIFACT or maven:GROUP:ARTIFACT:VERSION".into()
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         // The path does not show whether `maven-metadata.xml` belongs to an artifact or a group, so treat its folder as a possible
         // artifact.
         let path = percent_decode(&location.path);
@@ -91,12 +93,12 @@ impl Preset for Maven {
         if file_name(path) == METADATA {
             return Some(Resource::index(None));
         }
-        file_name(path).contains('.').then(|| {
-            if is_released(path) { Resource::package() } else { Resource::changing_file() }
-        })
+        file_name(path)
+            .contains('.')
+            .then(|| if is_released(path) { Resource::package() } else { Resource::mutable_file() })
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
         // Look up `.sha1` files only for releases. If a file can change, its checksum file may describe a different version.
         if !is_released(path)
             || path
@@ -110,24 +112,24 @@ impl Preset for Maven {
             // Try every word, because a `.sha1` file may have the file name before or after the digest.
             let mut words = std::str::from_utf8(bytes).ok()?.split_whitespace();
             let digest = words.find_map(|word| Digest::from_hex(Algorithm::UploadedSha1, word));
-            Some(Entry::new(None, digest))
+            Some(IndexEntry::new(None, digest))
         });
-        vec![Lookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]
+        vec![IndexLookup { path: format!("{path}.sha1"), resource: Resource::package(), search }]
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
         if is_released(path) {
             return None;
         }
         let Some((main_file, extension)) =
             path.rsplit_once('.').filter(|(_, extension)| SIDECAR_EXTENSIONS.contains(extension))
         else {
-            return Some(PathTies::index(path));
+            return Some(IndexRelations::index(path));
         };
         let is_computed = file_name(main_file) == METADATA && extension != "asc";
-        Some(PathTies {
-            duty: is_computed.then_some(NodeDuty::ComputeChecksum),
-            ..PathTies::file(main_file)
+        Some(IndexRelations {
+            duty: is_computed.then_some(PathAction::ComputeChecksum),
+            ..IndexRelations::file(main_file)
         })
     }
 

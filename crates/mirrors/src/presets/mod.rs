@@ -30,6 +30,6 @@ pub static PRESETS: [&dyn Preset; 10] = [
 ];
 
 /// Finds a preset by name, ignoring case.
-pub fn named(name: &str) -> Option<&'static dyn Preset> {
+pub fn find_preset(name: &str) -> Option<&'static dyn Preset> {
     PRESETS.into_iter().find(|preset| preset.about().name.eq_ignore_ascii_case(name))
 }

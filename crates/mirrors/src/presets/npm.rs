@@ -4,13 +4,14 @@ use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
-use crate::lookup::{Entry, Lookup, Search, search_around, search_document};
+use crate::lookup::{IndexEntry, IndexLookup, Search, search_around, search_document};
 use crate::preset::{
-    About, Origin, Place, Preset, file_name, forbidden, is_hex, no_store_response, percent_decode,
+    Origin, Preset, PresetInfo, UpstreamLocation, file_name, forbidden, is_hex, no_store_response,
+    percent_decode,
 };
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::PathTies;
+use crate::subject::RequestedArtifact;
+use crate::ties::IndexRelations;
 
 const DIST: &[u8] = b"\"dist\"";
 const ACCEPT_FULL: &str = "application/json";
@@ -35,8 +36,8 @@ struct Dist {
 }
 
 impl Preset for Npm {
-    fn about(&self) -> &'static About {
-        const { &About::registry("npm", "/npm/", "`npm config get registry` prints it") }
+    fn about(&self) -> &'static PresetInfo {
+        const { &PresetInfo::registry("npm", "/npm/", "`npm config get registry` prints it") }
     }
 
     fn client_setting(&self, url: &str) -> String {
@@ -48,15 +49,15 @@ impl Preset for Npm {
         format!("in .npmrc: {schemeless_url}/:_authToken=${{TOKEN}}")
     }
 
-    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
+    fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> UpstreamLocation {
         // Bypass the cache for `?write=true` by using the empty path, which is never cached. Commands such as `npm deprecate` upload the
         // document again, so it must be current and not rewritten.
         let is_for_write =
             query.is_some_and(|query| query.split('&').any(|parameter| parameter == "write=true"));
-        Place::from_path(if is_for_write { "" } else { path }, query)
+        UpstreamLocation::from_path(if is_for_write { "" } else { path }, query)
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         // Also check the package at the start of the path, which is where a registry looks. `subject` reads a tarball's package from the
         // end of the path, so the two may differ.
         let path = percent_decode(&location.path);
@@ -107,17 +108,19 @@ impl Preset for Npm {
         })
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         if let Some((name, version)) = parse_tarball_path(&path) {
             return Some(
-                Subject::for_repository(name).with_version(version).with_file(file_name(&path)),
+                RequestedArtifact::for_repository(name)
+                    .with_version(version)
+                    .with_file(file_name(&path)),
             );
         }
         if let Some(rest) = path.strip_prefix("download/").filter(|_| is_named_by_hash(&path)) {
             let version = rest.rsplit('/').nth(1)?;
             return Some(
-                Subject::for_repository(package_of(rest))
+                RequestedArtifact::for_repository(package_of(rest))
                     .with_version(version)
                     .with_file(file_name(rest)),
             );
@@ -127,7 +130,7 @@ impl Preset for Npm {
         let version = package_path[package.len()..].strip_prefix('/');
         let is_version = |segment: &&str| segment.starts_with(|first: char| first.is_ascii_digit());
         let version = version.filter(is_version).map(str::to_owned);
-        Some(Subject { version, ..Subject::for_repository(package) })
+        Some(RequestedArtifact { version, ..RequestedArtifact::for_repository(package) })
     }
 
     fn repository_named(&self, input: &str) -> Option<String> {
@@ -143,7 +146,7 @@ impl Preset for Npm {
         }
     }
 
-    fn lookups(&self, path: &str, _node_path: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, _node_path: &str) -> Vec<IndexLookup> {
         let Some((name, version)) = parse_tarball_path(&percent_decode(path)) else {
             return Vec::new();
         };
@@ -152,13 +155,13 @@ impl Preset for Npm {
             Some(serde_json::from_slice::<Version>(bytes).ok()?.dist.into())
         });
         vec![
-            Lookup {
+            IndexLookup {
                 path: format!("{package}/{version}"),
                 resource: document_resource(ACCEPT_FULL),
                 search: version_search,
             },
             // Fall back to the whole package's metadata, because some registries have no per-version document.
-            Lookup {
+            IndexLookup {
                 path: package,
                 resource: document_resource(ACCEPT_ABBREVIATED),
                 search: search_package(&name, &version),
@@ -175,10 +178,10 @@ impl Preset for Npm {
         (path.starts_with('@') && !path.contains("/-/")).then(|| path.replacen('/', "%2f", 1))
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
         match parse_tarball_path(path) {
-            Some((name, _)) => Some(PathTies::file(name)),
-            None => (!is_named_by_hash(path)).then(|| PathTies::index(package_of(path))),
+            Some((name, _)) => Some(IndexRelations::file(name)),
+            None => (!is_named_by_hash(path)).then(|| IndexRelations::index(package_of(path))),
         }
     }
 
@@ -229,7 +232,7 @@ fn search_package(name: &str, version: &str) -> Box<dyn Search> {
     })
 }
 
-impl From<Dist> for Entry {
+impl From<Dist> for IndexEntry {
     fn from(dist: Dist) -> Self {
         let mut hashes = dist.integrity.as_deref().unwrap_or_default().split_whitespace();
         let digest = hashes

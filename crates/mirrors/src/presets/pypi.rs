@@ -4,14 +4,15 @@ use serde_json::Value;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::document::elements::JsonElements;
-use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
-use crate::lookup::{Entry, Lookup, Search};
+use crate::document::html::{HtmlScanner, HtmlToken, attribute};
+use crate::lookup::{IndexEntry, IndexLookup, Search};
 use crate::preset::{
-    About, Origin, Place, Preset, file_name, parent, percent_decode, with_trailing_slash,
+    Origin, Preset, PresetInfo, UpstreamLocation, file_name, parent, percent_decode,
+    with_trailing_slash,
 };
 use crate::resource::Resource;
-use crate::subject::Subject;
-use crate::ties::PathTies;
+use crate::subject::RequestedArtifact;
+use crate::ties::IndexRelations;
 
 const HTML: &str = "text/html";
 const JSON_TYPES: [&str; 2] =
@@ -23,7 +24,7 @@ const ARCHIVE_EXTENSIONS: [&str; 7] =
     [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The suffix appended to an archive's file name to get its metadata file (PEP 658).
 const METADATA_SUFFIX: &str = ".metadata";
-/// The [`PathTies`] group name for pip's `--find-links` pages. A group associates index pages with the files that they may list. Every file
+/// The [`IndexRelations`] group name for pip's `--find-links` pages. A group associates index pages with the files that they may list. Every file
 /// is in this group, because these pages may link to any project.
 const ANY_PROJECT: &str = "";
 
@@ -31,11 +32,11 @@ const ANY_PROJECT: &str = "";
 pub(super) struct PyPi;
 
 impl Preset for PyPi {
-    fn about(&self) -> &'static About {
+    fn about(&self) -> &'static PresetInfo {
         const {
-            &About {
+            &PresetInfo {
                 kept_headers: &["x-pypi-last-serial"],
-                ..About::registry(
+                ..PresetInfo::registry(
                     "pypi",
                     "/pypi/",
                     "`pip download --help` prints it at --index-url",
@@ -59,14 +60,16 @@ impl Preset for PyPi {
         with_trailing_slash(split_index_path(origin_path).map_or(origin_path, |(parent, _)| parent))
     }
 
-    fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> Place {
+    fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> UpstreamLocation {
         match path.strip_prefix("simple/").zip(split_index_path(origin.path)) {
-            Some((rest, (_, folder))) => Place::from_path(&format!("{folder}/{rest}"), query),
-            None => Place::from_path(path, query),
+            Some((rest, (_, folder))) => {
+                UpstreamLocation::from_path(&format!("{folder}/{rest}"), query)
+            }
+            None => UpstreamLocation::from_path(path, query),
         }
     }
 
-    fn other_repositories(&self, location: &Place) -> Vec<String> {
+    fn other_repositories(&self, location: &UpstreamLocation) -> Vec<String> {
         let path = percent_decode(&location.path);
         let mut names = candidate_projects(file_name(&path));
         if let [.., "simple" | "+simple", folder, _] = path.split('/').collect::<Vec<_>>()[..] {
@@ -106,18 +109,18 @@ impl Preset for PyPi {
         }
     }
 
-    fn subject(&self, location: &Place) -> Option<Subject> {
+    fn subject(&self, location: &UpstreamLocation) -> Option<RequestedArtifact> {
         let path = percent_decode(&location.path);
         let name = file_name(&path);
         if let Some((project, version)) = parse_archive_name(name.trim_end_matches(METADATA_SUFFIX))
         {
             let file = (!name.ends_with(METADATA_SUFFIX)).then(|| name.to_owned());
-            return Some(Subject {
+            return Some(RequestedArtifact {
                 file,
-                ..Subject::for_repository(project).with_version(version)
+                ..RequestedArtifact::for_repository(project).with_version(version)
             });
         }
-        let project = |name| normalize_name(name).map(Subject::for_repository);
+        let project = |name| normalize_name(name).map(RequestedArtifact::for_repository);
         let mut segments: Vec<_> = path.split('/').collect();
         // Treat `FOLDER/index.html` as `FOLDER/`, because a static file server returns the same page for both.
         if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
@@ -162,15 +165,19 @@ impl Preset for PyPi {
         accept.is_empty() || accept.contains("*/*") || accept.contains(syntax)
     }
 
-    fn lookups(&self, path: &str, node_path: &str) -> Vec<Lookup> {
+    fn lookups(&self, path: &str, node_path: &str) -> Vec<IndexLookup> {
         let projects = candidate_projects(&percent_decode(file_name(path)));
         // Try `PROJECT/` after `simple/PROJECT/`, because some indexes serve project pages at their root.
         let pages = ["simple/", ""]
             .into_iter()
             .flat_map(|folder| projects.iter().map(move |project| format!("{folder}{project}/")));
-        let search = || Box::new(InPage::new(node_path));
+        let search = || Box::new(ProjectPageSearch::new(node_path));
         pages
-            .map(|path| Lookup { path, resource: page_resource(ACCEPT_JSON), search: search() })
+            .map(|path| IndexLookup {
+                path,
+                resource: page_resource(ACCEPT_JSON),
+                search: search(),
+            })
             .collect()
     }
 
@@ -190,21 +197,21 @@ impl Preset for PyPi {
         !file_name(raw_path).contains('+') && self.identity(raw_path).is_none()
     }
 
-    fn ties(&self, path: &str) -> Option<PathTies> {
+    fn ties(&self, path: &str) -> Option<IndexRelations> {
         let name = file_name(path);
         if is_link_page(name) {
-            return Some(PathTies::index(ANY_PROJECT));
+            return Some(IndexRelations::index(ANY_PROJECT));
         }
         let family = |folder: &str| {
             normalize_name(file_name(folder.trim_end_matches('/'))).unwrap_or_default()
         };
         if !is_archive(name.trim_end_matches(METADATA_SUFFIX)) {
-            return (name != "json").then(|| PathTies::index(family(path)));
+            return (name != "json").then(|| IndexRelations::index(family(path)));
         }
         let mut belongs_to = candidate_projects(&percent_decode(name));
         // Also associate the file with its folder, because a directory listing can serve as a page for pip's `--find-links`.
         belongs_to.extend([family(parent(path)), ANY_PROJECT.to_owned()]);
-        Some(PathTies { belongs_to, ..PathTies::default() })
+        Some(IndexRelations { belongs_to, ..IndexRelations::default() })
     }
 
     fn search_in(
@@ -213,7 +220,7 @@ impl Preset for PyPi {
         _path: &str,
         node_path: &str,
     ) -> Option<Box<dyn Search>> {
-        Some(Box::new(InPage::new(node_path)))
+        Some(Box::new(ProjectPageSearch::new(node_path)))
     }
 }
 
@@ -288,14 +295,14 @@ fn normalize_name(name: &str) -> Option<String> {
 }
 
 /// Finds a file's link and digest in a project page whose links have already been rewritten to point to the node.
-struct InPage {
+struct ProjectPageSearch {
     target: WantedFile,
     /// The JSON or HTML scanner, chosen by the page's first non-whitespace byte. `None` until that byte arrives.
-    scanner: Option<Syntax>,
-    result: Option<Entry>,
+    scanner: Option<PageScanner>,
+    result: Option<IndexEntry>,
 }
 
-enum Syntax {
+enum PageScanner {
     Html(HtmlScanner),
     Json(JsonElements),
 }
@@ -307,7 +314,7 @@ struct WantedFile {
     is_metadata: bool,
 }
 
-impl InPage {
+impl ProjectPageSearch {
     fn new(target: &str) -> Self {
         let path = percent_decode(target);
         let archive_path = path.trim_end_matches(METADATA_SUFFIX).to_owned();
@@ -325,7 +332,7 @@ impl WantedFile {
         (percent_decode(path) == self.archive_path).then(|| format!("{path}{suffix}{query}"))
     }
 
-    fn find_in_tag(&self, tag: &[u8]) -> Option<Entry> {
+    fn find_in_tag(&self, tag: &[u8]) -> Option<IndexEntry> {
         let href = attribute(tag, "href")?;
         let link = self.link(&href)?;
         let hash = if self.is_metadata {
@@ -337,10 +344,10 @@ impl WantedFile {
         let digest = hash.and_then(|hash| {
             hash.split('&').find_map(|parameter| parameter.replacen('=', ":", 1).parse().ok())
         });
-        Some(Entry::new(Some(link), digest))
+        Some(IndexEntry::new(Some(link), digest))
     }
 
-    fn find_in_element(&self, element: &[u8]) -> Option<Entry> {
+    fn find_in_element(&self, element: &[u8]) -> Option<IndexEntry> {
         // Skip most elements without parsing them, by first searching for the end of the file name. Use only the trailing characters that
         // are never escaped in URLs or JSON.
         let is_never_escaped =
@@ -357,26 +364,26 @@ impl WantedFile {
         let digest = ["sha256", "sha512", "sha1"]
             .into_iter()
             .find_map(|name| format!("{name}:{}", hashes?.get(name)?.as_str()?).parse().ok());
-        Some(Entry::new(Some(link), digest))
+        Some(IndexEntry::new(Some(link), digest))
     }
 }
 
-impl Search for InPage {
+impl Search for ProjectPageSearch {
     fn feed(&mut self, bytes: &[u8]) {
         let Self { target, scanner, result } = self;
         if let (None, Some(first_byte)) = (&scanner, bytes.trim_ascii_start().first()) {
             *scanner = Some(match first_byte {
-                b'{' => Syntax::Json(JsonElements::default()),
-                _ => Syntax::Html(HtmlScanner::default()),
+                b'{' => PageScanner::Json(JsonElements::default()),
+                _ => PageScanner::Html(HtmlScanner::default()),
             });
         }
         match scanner.as_mut().filter(|_| result.is_none()) {
-            Some(Syntax::Html(html_scanner)) => html_scanner.push(bytes, |piece| {
-                if let (HtmlPiece::Tag(tag), None) = (piece, &result) {
+            Some(PageScanner::Html(html_scanner)) => html_scanner.push(bytes, |piece| {
+                if let (HtmlToken::Tag(tag), None) = (piece, &result) {
                     *result = target.find_in_tag(tag);
                 }
             }),
-            Some(Syntax::Json(elements)) => elements.push(bytes, |element| {
+            Some(PageScanner::Json(elements)) => elements.push(bytes, |element| {
                 if result.is_none() {
                     *result = target.find_in_element(element);
                 }
@@ -385,7 +392,7 @@ impl Search for InPage {
         }
     }
 
-    fn finish(self: Box<Self>, entry: &mut Entry) -> bool {
-        entry.add(self.result)
+    fn finish(self: Box<Self>, entry: &mut IndexEntry) -> bool {
+        entry.merge(self.result)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::names::{is_path, is_safe_relative_path};
+use super::names::{is_safe_path, is_safe_relative_path};
 use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::kind::RecordKind;
@@ -183,7 +183,7 @@ impl ArtifactRecord {
     }
 
     /// Returns the mirror-relative paths at which `file` may be cached: its recorded download path, if any, then the path that imports use.
-    pub fn places_of(&self, file: &RecordedFile) -> Vec<String> {
+    pub fn candidate_paths(&self, file: &RecordedFile) -> Vec<String> {
         file.path.iter().cloned().chain([self.path_of(file)]).collect()
     }
 
@@ -265,7 +265,7 @@ impl ArtifactRecord {
     pub fn add_aliases(&mut self, names: impl IntoIterator<Item = String>) {
         for name in names {
             if self.aliases.len() < MAX_ALIASES
-                && is_path(&name)
+                && is_safe_path(&name)
                 && !name.eq_ignore_ascii_case(&self.repository)
             {
                 self.aliases.insert(name);

@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
-use super::names::{encode_segment, encoded_path, is_lower_hex, is_path};
+use super::names::{encode_segment, encoded_path, is_lower_hex, is_safe_path};
 use super::rules::{KindRules, PackagePage};
 use crate::digest::Algorithm;
 use crate::entry::fields_of;
-use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
+use crate::hub::{HubRepository, HubRequest, ListEntry, ListingScanner};
 use crate::hub_path::{COMMIT_HEADER, is_repository};
 use crate::preset::is_hex;
 
@@ -26,7 +26,7 @@ impl KindRules for ModelRules {
     }
 
     fn is_tag(&self, tag: &str) -> bool {
-        is_path(tag) && !is_hex(tag, 40)
+        is_safe_path(tag) && !is_hex(tag, 40)
     }
 
     fn may_have(&self, _record: &ArtifactRecord, file: &RecordedFile) -> bool {
@@ -84,11 +84,11 @@ impl KindRules for ModelRules {
     }
 
     fn list_path(&self, model: &ArtifactRecord) -> Option<String> {
-        Some(HubRepository::named(&model.repository).list_path(&model.version))
+        Some(HubRepository::from_name(&model.repository).list_path(&model.version))
     }
 
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
-        let mut paths = HubRepository::named(repository).pointer_paths(&encode_segment(tag));
+        let mut paths = HubRepository::from_name(repository).pointer_paths(&encode_segment(tag));
         paths.retain(|path| !path.ends_with("/refs"));
         // Leave `/revision/HEAD` out of the paths for `main`, because `HEAD` is recorded as a separate tag.
         paths.retain(|path| tag == HubRequest::HEAD || !path.ends_with("/revision/HEAD"));
@@ -102,13 +102,13 @@ impl KindRules for ModelRules {
 
 /// Builds the hub API response to `request` from the recorded `model`, assuming that the requested revision points to the model's commit.
 /// Files larger than `xet_threshold` bytes are offered over Xet, the hub's protocol for large files.
-pub fn hub_answer(
+pub fn hub_response(
     model: &ArtifactRecord,
     request: &HubRequest,
     xet_threshold: Option<u64>,
 ) -> Response<String> {
-    let mut search = ListSearch::new(request, &model.version);
-    search.describe(model.description.as_ref());
+    let mut search = ListingScanner::new(request, &model.version);
+    search.set_description(model.description.as_ref());
     for folder in model.files.iter().flat_map(RecordedFile::folders).collect::<BTreeSet<_>>() {
         if search.wants(folder) {
             search.add(ListEntry::folder(folder).with_recorded_fields(model.folders.get(folder)));

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
-use crate::hub::{HubQuestion, HubRepository, HubRequest, ListEntry, ListSearch};
-use crate::preset::Place;
-use crate::presets::named;
+use crate::hub::{HubQuery, HubRepository, HubRequest, ListEntry, ListingScanner};
+use crate::preset::UpstreamLocation;
+use crate::presets::find_preset;
 
 /// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
@@ -49,27 +49,28 @@ pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
 /// `expand` queries contribute additional fields.
 pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)]) {
     let mut pages: Vec<_> =
-        pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();
+        pages.iter().filter(|(_, page)| page.len() <= ListingScanner::MAX_PAGE_BYTES).collect();
     // Sort the pages that were requested by commit hash last, so that their fields override the others. A page that was requested by branch
     // name may describe an earlier commit.
     pages.sort_by_key(|(path, _)| path.contains(&model.version));
     let mut description = JsonFields::new();
     let mut listing_pages = Vec::new();
     for (target, page) in pages {
-        let location = Place::from_path(target.split('?').next().unwrap_or_default(), None);
-        match named("huggingface")
+        let location =
+            UpstreamLocation::from_path(target.split('?').next().unwrap_or_default(), None);
+        match find_preset("huggingface")
             .and_then(|hub| HubRequest::of(hub, &location))
             .map(|request| request.question)
         {
-            Some(HubQuestion::Info { .. }) => {
+            Some(HubQuery::Info { .. }) => {
                 description.extend(fields_of(description_in(page, &model.version).as_ref()));
             }
-            Some(HubQuestion::Tree { .. }) => listing_pages.push(page.as_slice()),
+            Some(HubQuery::Tree { .. }) => listing_pages.push(page.as_slice()),
             _ => {}
         }
     }
     let id = description.get("id").and_then(Value::as_str);
-    model.add_aliases(id.and_then(|id| HubRepository::named(&model.repository).name_for(id)));
+    model.add_aliases(id.and_then(|id| HubRepository::from_name(&model.repository).name_for(id)));
     if !description.is_empty() {
         model.description = Some(ServiceEntry::for_record(description, MAX_ENTRY_BYTES));
     }

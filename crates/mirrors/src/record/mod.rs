@@ -25,12 +25,12 @@ pub use crate::kind::{ArtifactShape, RecordKind};
 pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordedFile, Referrer};
 pub use card::{CardError, card_description};
-pub use hub::hub_answer;
+pub use hub::hub_response;
 pub use hub_entries::description_in;
-pub use names::{encoded_path, is_path};
+pub use names::{encoded_path, is_safe_path};
 pub(crate) use names::{is_lower_hex, is_safe_relative_path};
 pub use page_choice::{StoredPage, choose_pages};
-pub use rules::{KindRules, PackagePage, PageEdit};
+pub use rules::{KindRules, PackagePage, PageMergeMode};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 
 impl RecordKind {
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn each_kind_has_the_name_of_a_preset() {
         for kind in RecordKind::ALL {
-            assert!(crate::presets::named(kind.name()).is_some(), "{kind:?}");
+            assert!(crate::presets::find_preset(kind.name()).is_some(), "{kind:?}");
         }
     }
 }

@@ -21,22 +21,22 @@ pub(super) fn encode_segment(text: &str) -> String {
 
 /// Whether `folder` is empty or a safe relative path that ends with a slash. The prefix `-/` is rejected, because it would select a host
 /// other than the mirror's origin.
-pub(super) fn is_folder(folder: &str) -> bool {
+pub(super) fn is_safe_folder(folder: &str) -> bool {
     let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()
         || folder.bytes().all(is_safe_byte)
-            && percent_decode(folder).strip_suffix('/').is_some_and(is_path)
+            && percent_decode(folder).strip_suffix('/').is_some_and(is_safe_path)
             && !percent_decode(folder).starts_with("-/")
 }
 
 /// Whether `path` is a valid percent-encoded relative path that cannot escape the mirror's path.
 pub(crate) fn is_safe_relative_path(path: &str) -> bool {
     let is_safe_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~:@!=,".contains(&byte);
-    path.bytes().all(is_safe_byte) && is_path(&percent_decode(path))
+    path.bytes().all(is_safe_byte) && is_safe_path(&percent_decode(path))
 }
 
 /// Whether the percent-decoded `path` is a safe relative path: not too long, and without control characters or empty, `.` or `..` segments.
-pub fn is_path(path: &str) -> bool {
+pub fn is_safe_path(path: &str) -> bool {
     path.len() <= MAX_NAME_BYTES
         && !path.contains(char::is_control)
         && path.split('/').all(|segment| !segment.is_empty())

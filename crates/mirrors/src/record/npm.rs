@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_word};
-use super::rules::{KindRules, PackagePage, PageEdit, ok_response};
+use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::digest::Algorithm;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
-use crate::preset::{Place, file_name, percent_decode};
-use crate::presets::named;
+use crate::preset::{UpstreamLocation, file_name, percent_decode};
+use crate::presets::find_preset;
 
 /// Maximum size in bytes of a `readme` field that is copied into a version's record. Larger readmes are dropped, because they would
 /// dominate the size of the stored records, and the tarball contains them anyway.
@@ -68,8 +68,8 @@ impl KindRules for NpmRules {
 
     fn may_have(&self, version: &ArtifactRecord, file: &RecordedFile) -> bool {
         let belongs_to_version = |path| {
-            let subject =
-                named("npm").and_then(|preset| preset.subject(&Place::from_path(path, None)));
+            let subject = find_preset("npm")
+                .and_then(|preset| preset.subject(&UpstreamLocation::from_path(path, None)));
             subject.is_some_and(|subject| {
                 subject.repository == version.repository
                     && subject.version.as_ref() == Some(&version.version)
@@ -214,11 +214,11 @@ impl PackagePage for PackageDocument {
         file: &RecordedFile,
         link: String,
         tags: &[&str],
-        edit: PageEdit,
+        edit: PageMergeMode,
     ) -> bool {
         let version_number = &version.version;
         let mut has_moved_tag = false;
-        for tag in tags.iter().filter(|_| edit == PageEdit::Overrule) {
+        for tag in tags.iter().filter(|_| edit == PageMergeMode::Override) {
             has_moved_tag |= self.advance_tag(tag, version_number);
         }
         if let Some(description) = version.description.as_ref().filter(|_| !self.is_read)
@@ -235,7 +235,7 @@ impl PackagePage for PackageDocument {
         if self
             .versions
             .get(version_number)
-            .is_some_and(|entry| edit == PageEdit::Complete || entry.tarball == link)
+            .is_some_and(|entry| edit == PageMergeMode::AddMissing || entry.tarball == link)
         {
             return has_moved_tag;
         }

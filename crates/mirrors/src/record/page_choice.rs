@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{ArtifactRecord, RecordKind, RecordedFile};
-use crate::hub::{HubQuestion, HubRequest};
-use crate::preset::Place;
-use crate::presets::named;
+use crate::hub::{HubQuery, HubRequest};
+use crate::preset::UpstreamLocation;
+use crate::presets::find_preset;
 
 /// One cached representation of a package page, file listing or repository metadata document.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct StoredPage {
 
 /// What a cached page describes. Pages with the same topic are alternative sources for the same part of an artifact record.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum PageTopic {
     ModelDescription,
     ModelList,
     NpmVersion,
@@ -35,34 +35,44 @@ impl StoredPage {
         rest.split('"').nth(1)
     }
 
-    fn topic(&self, kind: RecordKind) -> Option<Topic> {
+    fn topic(&self, kind: RecordKind) -> Option<PageTopic> {
         let path = self.path.split('?').next()?;
         match kind {
             RecordKind::HuggingFace => {
-                match HubRequest::of(named(kind.name())?, &Place::from_path(path, None))?.question {
-                    HubQuestion::Info { .. } => Some(Topic::ModelDescription),
-                    HubQuestion::Tree { .. } => Some(Topic::ModelList),
+                match HubRequest::of(
+                    find_preset(kind.name())?,
+                    &UpstreamLocation::from_path(path, None),
+                )?
+                .question
+                {
+                    HubQuery::Info { .. } => Some(PageTopic::ModelDescription),
+                    HubQuery::Tree { .. } => Some(PageTopic::ModelList),
                     _ => None,
                 }
             }
-            RecordKind::Npm => Some(Topic::NpmVersion),
-            RecordKind::PyPi => Some(Topic::PythonIndex(path.trim_end_matches('/').to_owned())),
+            RecordKind::Npm => Some(PageTopic::NpmVersion),
+            RecordKind::PyPi => Some(PageTopic::PythonIndex(path.trim_end_matches('/').to_owned())),
             RecordKind::Docker => None,
         }
     }
 
-    fn describes(&self, topic: &Topic, version: &str, files: &[(String, RecordedFile)]) -> bool {
+    fn describes(
+        &self,
+        topic: &PageTopic,
+        version: &str,
+        files: &[(String, RecordedFile)],
+    ) -> bool {
         let text = String::from_utf8_lossy(&self.bytes);
         match topic {
             // Always accept a public description, even of another commit, so that one fetched with credentials never replaces it. The model
             // can still be downloaded if this leaves it without a description.
-            Topic::ModelDescription => self.is_anonymous || text.contains(version),
+            PageTopic::ModelDescription => self.is_anonymous || text.contains(version),
             // The public listing of a gated model is unusable, because its digests are masked with asterisks.
-            Topic::ModelList => !text.contains("\"********"),
-            Topic::NpmVersion => {
+            PageTopic::ModelList => !text.contains("\"********"),
+            PageTopic::NpmVersion => {
                 text.contains("\"dist\"") && text.contains(&format!("\"{version}\""))
             }
-            Topic::PythonIndex(_) => files.iter().any(|(_, file)| text.contains(&file.name)),
+            PageTopic::PythonIndex(_) => files.iter().any(|(_, file)| text.contains(&file.name)),
         }
     }
 }
@@ -93,7 +103,7 @@ pub fn choose_pages(
         });
         if best_rank.is_some_and(|(_, is_anonymous)| is_anonymous) {
             chosen_pages.extend(pages);
-        } else if topic == Topic::ModelList {
+        } else if topic == PageTopic::ModelList {
             // Take one copy of each page of the commit's standard listing (`expand=false`). These pages do not overlap, so no file's entry
             // combines several private responses.
             let standard_pages = pages.filter(|page| {

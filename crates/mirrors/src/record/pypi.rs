@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
-use super::names::{encoded_path, is_folder, is_package_tag, is_word};
-use super::pypi_head::PageHead;
+use super::names::{encoded_path, is_package_tag, is_safe_folder, is_word};
+use super::pypi_head::ProjectMetadata;
 use super::pypi_link::{PageLink, escape_html, without_query};
-use super::rules::{KindRules, PackagePage, PageEdit, ok_response};
+use super::rules::{KindRules, PackagePage, PageMergeMode, ok_response};
 use crate::digest::Algorithm;
-use crate::document::html::{HtmlPiece, HtmlScanner};
+use crate::document::html::{HtmlScanner, HtmlToken};
 use crate::entry::{JsonFields, ServiceEntry};
-use crate::preset::{Place, file_name, parent, percent_decode};
-use crate::presets::named;
+use crate::preset::{UpstreamLocation, file_name, parent, percent_decode};
+use crate::presets::find_preset;
 
 const MAIN_INDEX: &str = "simple/";
 
@@ -27,15 +27,15 @@ struct ProjectPage {
     index_path: String,
     /// The links, by the name of the file.
     links: BTreeMap<String, PageLink>,
-    head: PageHead,
-    head_source: HeadSource,
+    head: ProjectMetadata,
+    head_source: MetadataSource,
     /// The upstream page's `versions` list. If `None`, the list is derived from the linked file names.
     versions: Option<Vec<Value>>,
 }
 
 /// The source of a page's project-level metadata. If there are several sources, the one that sorts highest wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum HeadSource {
+enum MetadataSource {
     None,
     /// The metadata comes from an artifact record. Holds the file's upload time, so that the newest upload takes precedence.
     Record(Option<String>),
@@ -60,7 +60,7 @@ impl KindRules for PypiRules {
     }
 
     fn may_have(&self, release: &ArtifactRecord, file: &RecordedFile) -> bool {
-        let ties = named("pypi")
+        let ties = find_preset("pypi")
             .and_then(|preset| preset.ties(&release.path_of(file)))
             .unwrap_or_default();
         // `belongs_to` lists the projects that the file may belong to, followed by two entries that are not projects: the file's folder and
@@ -71,7 +71,10 @@ impl KindRules for PypiRules {
             && !file.name.contains('/')
             && !file.name.ends_with(".metadata")
             && file.path.as_deref().is_none_or(|path| percent_decode(file_name(path)) == file.name)
-            && [&file.folder, &release.index].into_iter().flatten().all(|folder| is_folder(folder))
+            && [&file.folder, &release.index]
+                .into_iter()
+                .flatten()
+                .all(|folder| is_safe_folder(folder))
     }
 
     fn path_of(&self, _release: &ArtifactRecord, file: &RecordedFile) -> String {
@@ -196,7 +199,7 @@ fn index_of(release: &ArtifactRecord) -> &str {
 fn folder_of(path: &str) -> Option<String> {
     let host_and_path = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
     let folder = parent(host_and_path.map_or(path, |(_, rest)| rest));
-    is_folder(folder).then(|| folder.to_owned())
+    is_safe_folder(folder).then(|| folder.to_owned())
 }
 
 impl ProjectPage {
@@ -206,12 +209,12 @@ impl ProjectPage {
         let index_path = Some(parent(folder))
             .filter(|other_index| *other_index != "+simple/")
             .unwrap_or(MAIN_INDEX);
-        is_folder(index_path).then(|| Self {
+        is_safe_folder(index_path).then(|| Self {
             project: project.to_owned(),
             index_path: index_path.to_owned(),
             links: BTreeMap::new(),
-            head: PageHead::default(),
-            head_source: HeadSource::None,
+            head: ProjectMetadata::default(),
+            head_source: MetadataSource::None,
             versions: None,
         })
     }
@@ -248,8 +251,9 @@ impl ProjectPage {
             // API version 1.1 requires a size for every file, so declare 1.0 if any size is missing.
             meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
         }
-        let version =
-            |name: &String| named("pypi")?.subject(&Place::from_path(name, None))?.version;
+        let version = |name: &String| {
+            find_preset("pypi")?.subject(&UpstreamLocation::from_path(name, None))?.version
+        };
         let versions = self.versions.clone().unwrap_or_else(|| {
             let linked_versions: BTreeSet<_> = self.links.keys().filter_map(version).collect();
             linked_versions.into_iter().map(Value::from).collect()
@@ -278,14 +282,14 @@ impl PackagePage for ProjectPage {
             self.versions = versions;
         } else {
             HtmlScanner::default().push(page, |piece| {
-                let HtmlPiece::Tag(tag) = piece else { return };
+                let HtmlToken::Tag(tag) = piece else { return };
                 match PageLink::from_tag(tag) {
                     Some(link) => self.add_link(link),
                     None => self.head.read_tag(tag),
                 }
             });
         }
-        self.head_source = HeadSource::Service;
+        self.head_source = MetadataSource::Service;
         true
     }
 
@@ -295,19 +299,19 @@ impl PackagePage for ProjectPage {
         file: &RecordedFile,
         url: String,
         _tags: &[&str],
-        edit: PageEdit,
+        edit: PageMergeMode,
     ) -> bool {
         let existing_link = self.links.get(&file.name);
         let is_current = |link: &PageLink| {
             link.leads_to(&url)
                 && link.allows_sha256(&file.digest.hex())
-                && (file.yanked.is_none() || link.reason_of_yank().is_some())
+                && (file.yanked.is_none() || link.yank_reason().is_some())
         };
-        if existing_link.is_some_and(|link| edit == PageEdit::Complete || is_current(link)) {
+        if existing_link.is_some_and(|link| edit == PageMergeMode::AddMissing || is_current(link)) {
             return false;
         }
         let yank_reason =
-            existing_link.and_then(PageLink::reason_of_yank).or_else(|| file.yanked.clone());
+            existing_link.and_then(PageLink::yank_reason).or_else(|| file.yanked.clone());
         self.links.insert(
             file.name.clone(),
             PageLink::for_file(&RecordedFile { yanked: yank_reason, ..file.clone() }, url),
@@ -318,9 +322,9 @@ impl PackagePage for ProjectPage {
         {
             versions.push(version);
         }
-        let source = HeadSource::Record(file.upload_time.clone());
+        let source = MetadataSource::Record(file.upload_time.clone());
         if source >= self.head_source && (release.description.is_some() || release.meta.is_some()) {
-            self.head = PageHead::from_record(release);
+            self.head = ProjectMetadata::from_record(release);
             self.head_source = source;
         }
         true

@@ -1,4 +1,4 @@
-//! [`PageHead`]: the project-level metadata of a Python project page.
+//! [`ProjectMetadata`]: the project-level metadata of a Python project page.
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
@@ -20,13 +20,13 @@ const META_TAG_JSON_FIELDS: [(&str, &[&str], bool); 4] = [
 
 /// The project-level metadata of a PyPI page, in JSON and HTML form. A missing form is derived from the other form.
 #[derive(Default)]
-pub(super) struct PageHead {
+pub(super) struct ProjectMetadata {
     pub(super) json_fields: JsonFields,
     /// Maps each `<meta>` tag name to the list of its `content` values.
     meta_tags: JsonFields,
 }
 
-impl PageHead {
+impl ProjectMetadata {
     pub(super) fn from_record(release: &ArtifactRecord) -> Self {
         Self {
             json_fields: fields_of(release.description.as_ref()),

@@ -80,7 +80,7 @@ impl PageLink {
         file.requires_python = string_field(&json, "requires-python").map(str::to_owned);
         file.upload_time =
             string_field(&json, "upload-time").map(str::to_owned).or(file.upload_time.take());
-        file.yanked = self.reason_of_yank();
+        file.yanked = self.yank_reason();
         if self.json_entry.is_some() {
             let dedicated_fields = recorded_fields(file);
             json.retain(|name, value| match (name.as_str(), value) {
@@ -126,7 +126,7 @@ impl PageLink {
             .is_none_or(|hex| *hex == sha256)
     }
 
-    pub(super) fn reason_of_yank(&self) -> Option<String> {
+    pub(super) fn yank_reason(&self) -> Option<String> {
         match self.json().remove("yanked")? {
             Value::String(reason) => Some(reason),
             Value::Bool(true) => Some(String::new()),

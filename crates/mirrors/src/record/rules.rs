@@ -57,11 +57,11 @@ pub trait KindRules: Sync {
 
 /// How an artifact record is merged into a package's index page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PageEdit {
+pub enum PageMergeMode {
     /// The page is fresh from upstream, so the record only adds missing entries.
-    Complete,
+    AddMissing,
     /// Upstream is unreachable, so the record's links and tags override the page's.
-    Overrule,
+    Override,
 }
 
 /// A package's index page, which lists its versions and files: a PyPI project page or an npm package document.
@@ -80,7 +80,7 @@ pub trait PackagePage: Send {
         file: &RecordedFile,
         link: String,
         tags: &[&str],
-        edit: PageEdit,
+        edit: PageMergeMode,
     ) -> bool;
 
     /// Removes the files whose link `should_retain` rejects. `should_retain` is not called for a removed file's companions, such as its

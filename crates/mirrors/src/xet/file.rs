@@ -2,7 +2,7 @@
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LINK};
 use http::{HeaderMap, Response};
 
-use super::layout::TermLayout;
+use super::layout::XetTermLayout;
 use super::request::TOKEN_QUERY;
 use crate::document::Rewrite;
 use crate::hub::HubRequest;
@@ -10,7 +10,7 @@ use crate::hub_path::{pin_to_commit, revision_of_file};
 use crate::preset::{Client, header, is_hex};
 
 /// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.
-pub const XET_FROM: u64 = 50_000_000_000;
+pub const XET_THRESHOLD_BYTES: u64 = 50_000_000_000;
 /// Renames the `xetHash` fields in a file listing, so that clients download over plain HTTP instead of the Xet protocol. The node normally
 /// disables Xet in its response to a file's `HEAD` request, but a client that sees `xetHash` skips that request.
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
@@ -24,7 +24,7 @@ pub struct XetFile {
     /// The file's `ETag`.
     pub tag: String,
     /// How the file is split into Xet terms, the ranges that a client downloads separately.
-    pub layout: TermLayout,
+    pub layout: XetTermLayout,
     /// The hub's Xet hash for the file, or else the hex digest from the `ETag`.
     hash: String,
 }
@@ -33,7 +33,7 @@ impl XetFile {
     /// Reads a file's size, hash and commit from its response headers. Returns `None` if the strong `ETag` or the hash is missing, or the
     /// size is unknown or unsupported.
     pub fn of(path: &str, headers: &HeaderMap) -> Option<Self> {
-        let layout = TermLayout::of(length(headers)?)?;
+        let layout = XetTermLayout::of(length(headers)?)?;
         let etag = header(headers, ETAG.as_str()).filter(|etag| etag.starts_with('"'))?;
         let hashes = [header(headers, XET_HASH_HEADER), Some(etag.trim_matches('"'))];
         let hash = hashes.into_iter().flatten().find(|hash| is_hex(hash, 64))?.to_owned();

@@ -1,4 +1,4 @@
-//! [`TermLayout`]: splits a file into Xet terms (separately downloaded ranges) and chunks, based only on its length.
+//! [`XetTermLayout`]: splits a file into Xet terms (separately downloaded ranges) and chunks, based only on its length.
 use std::iter::once;
 use std::ops::Range;
 
@@ -17,12 +17,12 @@ const MAX_FILE_BYTES: u64 = 4 << 40;
 /// How a file is split into Xet terms, the ranges that a client downloads separately. Each term is served as one xorb (Xet's chunk
 /// container) of uncompressed chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TermLayout {
+pub struct XetTermLayout {
     file_bytes: u64,
     term_bytes: u64,
 }
 
-impl TermLayout {
+impl XetTermLayout {
     /// Computes the layout for a file of `file_bytes` bytes. Returns `None` if the file is empty or larger than 4 TiB.
     pub fn of(file_bytes: u64) -> Option<Self> {
         let term_bytes =

@@ -7,6 +7,6 @@ mod file;
 mod layout;
 mod request;
 
-pub use file::{HIDE_XET, XET_FROM, XetFile, announce_xet};
-pub use layout::{TermLayout, XET_CHUNK_BYTES, chunk_header};
+pub use file::{HIDE_XET, XET_THRESHOLD_BYTES, XetFile, announce_xet};
+pub use layout::{XET_CHUNK_BYTES, XetTermLayout, chunk_header};
 pub use request::{XET_FOLDER, XetRequest, XetRevision};

@@ -3,7 +3,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::hub::HubRepository;
-use crate::hub_path::{is_name, parse_api_path, pin_to_commit, revision_of_file};
+use crate::hub_path::{is_valid_name, parse_api_path, pin_to_commit, revision_of_file};
 use crate::preset::is_hex;
 
 /// The mirror-relative path of the node's Xet endpoints.
@@ -77,11 +77,11 @@ struct ListedFile {
     path: String,
     #[serde(alias = "unusedHash")]
     xet_hash: Option<String>,
-    lfs: Option<LargeFile>,
+    lfs: Option<LfsReference>,
 }
 
 #[derive(Deserialize)]
-struct LargeFile {
+struct LfsReference {
     oid: String,
 }
 
@@ -91,7 +91,7 @@ impl XetRevision {
         let (may_lack_owner, rest) = parse_api_path(path)?;
         let [repository @ .., "xet-read-token", name] = &rest[..] else { return None };
         let is_repository = match repository {
-            [_, name] => is_name(name),
+            [_, name] => is_valid_name(name),
             _ => may_lack_owner && repository.len() == 1,
         };
         let repository = HubRepository::new(path.split('/').nth(1)?, repository.join("/"))?;

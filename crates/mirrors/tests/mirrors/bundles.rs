@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, END_OF_ARCHIVE, EarlierFile,
-    EntryName, EntryReader, EntryStep, ImageParts, ImportMode, LayoutWriter, LeftOut, padding,
+    AbsentBlobs, BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, END_OF_ARCHIVE,
+    EarlierFile, EntryName, EntryReader, EntryStep, ImageParts, ImportMode, LayoutWriter, padding,
 };
 use straightway_mirrors::record::{
-    ArtifactRecord, PackagePage, PageEdit, RecordKind, RecordedFile, hub_answer,
+    ArtifactRecord, PackagePage, PageMergeMode, RecordKind, RecordedFile, hub_response,
 };
-use straightway_mirrors::{Algorithm, Digest, HubQuestion, HubRepository, HubRequest};
+use straightway_mirrors::{Algorithm, Digest, HubQuery, HubRepository, HubRequest};
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
@@ -209,7 +209,7 @@ fn an_image_needs_a_full_name_and_one_of_its_platforms() {
         let mut layout = LayoutWriter::default();
         let root = layout.add_document(index.to_string().into());
         layout.add_document(if has_platform { manifest.clone().into() } else { Vec::new() });
-        layout.add_image(name.to_owned(), "a", &root, &LeftOut::default());
+        layout.add_image(name.to_owned(), "a", &root, &AbsentBlobs::default());
         layout.finish().map(|contents| contents.artifacts[0].clone())
     };
     let found = image("host:5000/team/app:3", true).unwrap();
@@ -231,7 +231,7 @@ fn an_image_has_a_full_name_for_containerd_and_keeps_its_own() {
     {
         let mut layout = LayoutWriter::default();
         let root = layout.add_document(manifest_about(None));
-        layout.add_image(format!("{name}:1"), "a", &root, &LeftOut::default());
+        layout.add_image(format!("{name}:1"), "a", &root, &AbsentBlobs::default());
         let contents = layout.finish().unwrap();
         let annotation = format!(r#""io.containerd.image.name":"{start}{name}:1""#);
         assert!(String::from_utf8_lossy(&contents.head()).contains(&annotation), "{name}");
@@ -312,20 +312,26 @@ fn an_update_has_the_files_that_a_partial_bundle_lacks_and_earlier_programs_refu
 #[test]
 fn a_long_list_has_all_files_and_folders() {
     let files = (0..1500).map(|number| (format!("data/{number}"), Vec::new())).collect();
-    let question = HubQuestion::Tree { folder: String::new(), is_recursive: true };
+    let question = HubQuery::Tree { folder: String::new(), is_recursive: true };
     let request = HubRequest {
-        repository: HubRepository::named("org/model"),
+        repository: HubRepository::from_name("org/model"),
         revision: "main".into(),
         question,
     };
-    let list = hub_answer(&model(&files), &request, None);
+    let list = hub_response(&model(&files), &request, None);
     assert_eq!(serde_json::from_str::<Vec<Value>>(list.body()).unwrap().len(), 1501);
 }
 
 fn add(page: &mut dyn PackagePage, base: &str, record: &ArtifactRecord) -> bool {
     let file = &record.files[0];
     let tags: Vec<_> = record.tags.iter().map(String::as_str).collect();
-    page.add(record, file, format!("{base}{}", record.path_of(file)), &tags, PageEdit::Overrule)
+    page.add(
+        record,
+        file,
+        format!("{base}{}", record.path_of(file)),
+        &tags,
+        PageMergeMode::Override,
+    )
 }
 
 fn json_of(page: &dyn PackagePage) -> Value {
@@ -397,7 +403,7 @@ fn a_version_has_at_most_64_tags() {
     });
     let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [] });
     let root = layout.add_document(manifest.to_string().into());
-    layout.add_image("a/b:1".into(), "a", &root, &LeftOut::default());
+    layout.add_image("a/b:1".into(), "a", &root, &AbsentBlobs::default());
     assert!(layout.finish().unwrap_err().to_string().contains("more than 64 tags"));
 }
 

@@ -2,10 +2,10 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::record::{
-    ArtifactRecord, CardError, PageEdit, RecordKind, RecordedFile, ServiceEntry, card_description,
-    hub_answer,
+    ArtifactRecord, CardError, PageMergeMode, RecordKind, RecordedFile, ServiceEntry,
+    card_description, hub_response,
 };
-use straightway_mirrors::{Algorithm, Digest, HubRequest, Place, named};
+use straightway_mirrors::{Algorithm, Digest, HubRequest, UpstreamLocation, find_preset};
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 const WHEEL: &str = "a-1-py3-none-any.whl";
@@ -35,7 +35,7 @@ fn page_with(records: &[ArtifactRecord], last: Option<&str>, accept: &str) -> St
             &record.files[0],
             record.files[0].name.clone(),
             &["next"],
-            PageEdit::Overrule,
+            PageMergeMode::Override,
         );
     }
     page.write(accept).unwrap().into_body()
@@ -125,11 +125,12 @@ fn a_model_keeps_its_description_and_its_list() {
     let mut model = record(RecordKind::HuggingFace, COMMIT, "d/f", &[]);
     model.extend(&record(RecordKind::HuggingFace, COMMIT, "d/f", &pages));
     let ask = |path: &str, xet_from| {
-        let place = Place { host: None, path: path.into(), query: Some("recursive=1".into()) };
+        let place =
+            UpstreamLocation { host: None, path: path.into(), query: Some("recursive=1".into()) };
         parsed(
-            hub_answer(
+            hub_response(
                 &model,
-                &HubRequest::of(named("huggingface").unwrap(), &place).unwrap(),
+                &HubRequest::of(find_preset("huggingface").unwrap(), &place).unwrap(),
                 xet_from,
             )
             .body(),

@@ -79,7 +79,7 @@ fn huggingface_caches_files_and_listings() {
     assert!(matches!(listing.rewrite(), Some(Rewrite::Rename("xetHash", _))));
     let file =
         resource("huggingface", "acme/m/resolve/main/a", "application/vnd.xet-fileinfo+json");
-    assert_eq!(file.accept, Resource::ANY);
+    assert_eq!(file.accept, Resource::ACCEPT_ANY);
 }
 
 #[test]

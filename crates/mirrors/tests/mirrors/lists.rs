@@ -5,13 +5,18 @@ use http::{HeaderMap, Response};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use straightway_mirrors::{HubRepository, HubRequest, ListError, ListSearch, Place, named};
+use straightway_mirrors::{
+    HubRepository, HubRequest, ListError, ListingScanner, UpstreamLocation, find_preset,
+};
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
 fn read(target: &str) -> Option<HubRequest> {
     let (path, query) = target.split_once('?').map_or((target, None), |(a, b)| (a, Some(b.into())));
-    HubRequest::of(named("huggingface")?, &Place { host: None, path: path.into(), query })
+    HubRequest::of(
+        find_preset("huggingface")?,
+        &UpstreamLocation { host: None, path: path.into(), query },
+    )
 }
 
 fn entry(kind: &str, path: &str) -> Value {
@@ -19,7 +24,7 @@ fn entry(kind: &str, path: &str) -> Value {
 }
 
 fn answer(request: &HubRequest, entries: &[Value], page_len: usize) -> Response<String> {
-    let mut search = ListSearch::new(request, COMMIT);
+    let mut search = ListingScanner::new(request, COMMIT);
     for page in entries.chunks(page_len) {
         search.feed(json!(page).to_string().as_bytes()).unwrap();
     }
@@ -100,12 +105,12 @@ fn endless_and_malformed_lists_are_refused() {
     let request = read("api/models/org/demo/tree/main").unwrap();
     let padded = format!("[{}]", " ".repeat(1 << 20));
     for (page, max_pages) in [("[]", 100), (&padded, 8)] {
-        let mut search = ListSearch::new(&request, COMMIT);
+        let mut search = ListingScanner::new(&request, COMMIT);
         let refusal = (0..=max_pages).find_map(|_| search.feed(page.as_bytes()).err());
         assert_eq!(refusal, Some(ListError::TooLong));
     }
     for page in ["", "{}", "[1]", "[] []", r#"[{"path":"a"}]"#, "<html>"] {
-        let fed = ListSearch::new(&request, COMMIT).feed(page.as_bytes());
+        let fed = ListingScanner::new(&request, COMMIT).feed(page.as_bytes());
         assert_eq!(fed, Err(ListError::Malformed), "{page}");
     }
 }
@@ -145,7 +150,7 @@ proptest! {
         HubRepository::commit_in(&page, "main");
         for target in ["api/models/o/m?blobs=1", "api/models/o/m/tree/main?recursive=1"] {
             let request = read(target).unwrap();
-            let mut search = ListSearch::new(&request, COMMIT);
+            let mut search = ListingScanner::new(&request, COMMIT);
             if search.feed(&page).is_ok() {
                 prop_assert!(serde_json::from_str::<Value>(search.finish().body()).is_ok());
             }

@@ -1,11 +1,12 @@
 //! Names in commands, and the subjects of requests.
 use proptest::prelude::*;
-use straightway_mirrors::{ArtifactName, NameError, PRESETS, Place, named};
+use straightway_mirrors::{ArtifactName, NameError, PRESETS, UpstreamLocation, find_preset};
 
 fn subject(kind: &str, path: &str) -> Option<String> {
     let (host, path) = path.split_once(' ').map_or((None, path), |(host, path)| (Some(host), path));
-    let place = Place { host: host.map(str::to_owned), path: path.to_owned(), query: None };
-    let subject = named(kind)?.subject(&place)?;
+    let place =
+        UpstreamLocation { host: host.map(str::to_owned), path: path.to_owned(), query: None };
+    let subject = find_preset(kind)?.subject(&place)?;
     let rest = [subject.version, subject.file].map(|part| part.unwrap_or("-".into()));
     Some(format!("{} {}", subject.repository, rest.join(" ")))
 }
@@ -113,7 +114,7 @@ fn a_beginning_selects_several_and_a_name_one() {
         ("npm:@s", "@s/a", true, false),
     ] {
         assert_eq!(
-            ArtifactName::beginning(typed).expect(typed).selects(repository),
+            ArtifactName::parse_prefix(typed).expect(typed).selects(repository),
             as_beginning,
             "{typed}"
         );
@@ -134,9 +135,9 @@ proptest! {
         text in "(api/|models/|resolve|\\.git|\\.whl|%2F|==|[a1/@:é.-]){0,10}",
     ) {
         let preset = PRESETS[kind];
-        preset.subject(&Place { host: None, path: text.clone(), query: None });
+        preset.subject(&UpstreamLocation { host: None, path: text.clone(), query: None });
         let typed = format!("{}:{text}", preset.about().name);
-        let _ = ArtifactName::beginning(&typed);
+        let _ = ArtifactName::parse_prefix(&typed);
         if let Ok(name) = typed.parse::<ArtifactName>() {
             prop_assert_eq!(name.to_string().parse::<ArtifactName>(), Ok(name));
         }

@@ -1,5 +1,5 @@
 //! The presets of package registries.
-use straightway_mirrors::{Entry, Origin, PRESETS, Rewrite, named};
+use straightway_mirrors::{IndexEntry, Origin, PRESETS, Rewrite, find_preset};
 
 use crate::table::{
     CHANGING_FILE, INDEX, PACKAGE, PASSED, SHA256, assert_found, assert_kind, assert_promise,
@@ -10,11 +10,11 @@ use crate::table::{
 fn presets_are_found_by_name_and_have_paths_of_their_own() {
     for kind in PRESETS {
         let about = kind.about();
-        assert_eq!(named(&about.name.to_uppercase()), Some(kind));
+        assert_eq!(find_preset(&about.name.to_uppercase()), Some(kind));
         assert!(about.path.starts_with('/') && about.path.ends_with('/'));
         assert_eq!(PRESETS.iter().filter(|other| other.about().path == about.path).count(), 1);
     }
-    assert!(named("pip").is_none());
+    assert!(find_preset("pip").is_none());
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn a_search_skips_an_overlong_record() {
     for piece in [" ".repeat(5 << 20), line(&"0".repeat(64)), line(SHA256)] {
         search.feed(piece.as_bytes());
     }
-    let mut entry = Entry::default();
+    let mut entry = IndexEntry::default();
     assert!(search.finish(&mut entry));
     assert_eq!(entry.digest.unwrap().hex(), SHA256);
 }
@@ -464,7 +464,7 @@ fn apt_keeps_packages_and_hashed_indexes_for_ever() {
 
 #[test]
 fn conda_is_referred_only_to_forms_that_it_tries_later() {
-    let later = |path| straightway_mirrors::named("conda").unwrap().alternatives(path, true);
+    let later = |path| straightway_mirrors::find_preset("conda").unwrap().alternatives(path, true);
     assert!(later("c/repodata.json").is_empty());
     assert_eq!(later("c/repodata.json.zst"), ["c/repodata.json.bz2", "c/repodata.json"]);
     assert_eq!(later("c/current_repodata.json"), later("c/repodata.jlap"));

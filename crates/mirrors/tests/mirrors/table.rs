@@ -1,20 +1,22 @@
 //! Short forms of what presets say, for tables.
 use http::{HeaderMap, HeaderName};
-use straightway_mirrors::{Class, Entry, Form, Origin, Preset, Resource, named};
+use straightway_mirrors::{
+    FreshnessClass, IndexEntry, Origin, Preset, Resource, StorageForm, find_preset,
+};
 
 pub(crate) const SHA1: &str = "a9993e364706816aba3e25717850c26c9cd0d89d";
 pub(crate) const SHA256: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
-pub(crate) type Kind = Option<(Class, &'static str)>;
+pub(crate) type Kind = Option<(FreshnessClass, &'static str)>;
 pub(crate) const PASSED: Kind = None;
-pub(crate) const PACKAGE: Kind = Some((Class::Immutable, "file"));
-pub(crate) const CHANGING_FILE: Kind = Some((Class::Revalidate, "file"));
-pub(crate) const BLOB: Kind = Some((Class::Immutable, "blob"));
-pub(crate) const CHANGING_BLOB: Kind = Some((Class::Revalidate, "blob"));
-pub(crate) const INDEX: Kind = Some((Class::Revalidate, "document"));
+pub(crate) const PACKAGE: Kind = Some((FreshnessClass::Immutable, "file"));
+pub(crate) const CHANGING_FILE: Kind = Some((FreshnessClass::Revalidate, "file"));
+pub(crate) const BLOB: Kind = Some((FreshnessClass::Immutable, "blob"));
+pub(crate) const CHANGING_BLOB: Kind = Some((FreshnessClass::Revalidate, "blob"));
+pub(crate) const INDEX: Kind = Some((FreshnessClass::Revalidate, "document"));
 
 pub(crate) fn preset(name: &str) -> &'static dyn Preset {
-    named(name).unwrap()
+    find_preset(name).unwrap()
 }
 
 /// Puts digits in the place of `{40}` and `{64}`.
@@ -30,9 +32,9 @@ pub(crate) fn resource(name: &str, path: &str, accept: &str) -> Resource {
 pub(crate) fn assert_kind(name: &str, expected: Kind, paths: &[&str]) {
     for path in paths {
         let kind = preset(name).classify(&filled(path), "").map(|resource| match resource.form {
-            Form::File => (resource.class, "file"),
-            Form::Blob => (resource.class, "blob"),
-            Form::Document(_) => (resource.class, "document"),
+            StorageForm::File => (resource.class, "file"),
+            StorageForm::Blob => (resource.class, "blob"),
+            StorageForm::Document(_) => (resource.class, "document"),
         });
         assert_eq!(kind, expected, "{name}: {path}");
     }
@@ -76,13 +78,13 @@ pub(crate) fn assert_found(
     link: Option<&str>,
     digest: Option<&str>,
 ) {
-    let expected = Entry {
+    let expected = IndexEntry {
         link: link.map(filled),
         digest: digest.map(|digest| filled(digest).parse().unwrap()),
         needs_login: false,
     };
     for step in [usize::MAX, 7, 1] {
-        let mut entry = Entry::default();
+        let mut entry = IndexEntry::default();
         let lookups = preset(name).lookups(path, &format!("/{name}/{path}"));
         for (mut lookup, document) in lookups.into_iter().zip(documents) {
             for piece in filled(document).as_bytes().chunks(step) {

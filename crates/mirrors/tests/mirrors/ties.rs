@@ -4,14 +4,14 @@ use std::io::Write as _;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
-use straightway_mirrors::{Entry, PRESETS};
+use straightway_mirrors::{IndexEntry, PRESETS};
 
 use crate::table::{SHA256, filled, preset};
 
-fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<Entry> {
+fn found(name: &str, index: &str, path: &str, document: &[u8], step: usize) -> Option<IndexEntry> {
     let mut search = preset(name).search_in(index, path, &format!("/{path}"))?;
     document.chunks(step).for_each(|piece| search.feed(piece));
-    let mut entry = Entry::default();
+    let mut entry = IndexEntry::default();
     search.finish(&mut entry).then_some(entry)
 }
 
@@ -65,7 +65,7 @@ fn a_write_names_its_repository_and_a_query_none() {
 
 #[test]
 fn apt_reads_release_files_and_lists_of_packages() {
-    let digest = |entry: Option<Entry>| Some(entry?.digest?.hex());
+    let digest = |entry: Option<IndexEntry>| Some(entry?.digest?.hex());
     let release = filled("SHA1:\n {40} 1 m/Packages\nSHA256:\n {64} 1 m/Packages\n {64} 1 ../a\n");
     let entry = found("apt", "s/InRelease", "s/m/Packages", release.as_bytes(), 7);
     assert_eq!(digest(entry).as_deref(), Some(SHA256));

@@ -3,8 +3,8 @@ use http::{Method, Response};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use straightway_mirrors::{
-    Client, GitPost, HIDE_XET, LfsBatch, LfsLinks, LfsObject, Rewriter, TermLayout,
-    XET_CHUNK_BYTES, XET_FROM, XetRequest, XetRevision, announce_xet,
+    Client, GitPost, HIDE_XET, LfsBatch, LfsBatchResponse, LfsObject, Rewriter, XET_CHUNK_BYTES,
+    XET_THRESHOLD_BYTES, XetRequest, XetRevision, XetTermLayout, announce_xet,
 };
 
 use crate::table::{filled, headers};
@@ -36,7 +36,7 @@ fn only_a_file_that_needs_it_is_offered_by_xet_and_only_at_the_node() {
             ("x-xet-hash", "{64}"),
             ("link", "<https://hub.example/token>; rel=\"xet-auth\""),
         ]);
-        announce_xet(&client, &mut head, XET_FROM);
+        announce_xet(&client, &mut head, XET_THRESHOLD_BYTES);
         let expected =
             "<http://node/hub/acme/m/resolve/main/a?xet-read-token={40}>; rel=\"xet-auth\"";
         let link = head.headers().get("link").map(|link| link.to_str().unwrap().to_owned());
@@ -75,7 +75,7 @@ fn only_a_plain_download_is_a_batch_that_reads() {
         (r#"{"operation":"download","operation":"upload","objects":[]}"#, false),
         (r#"{"operation":"download","objects":[{"oid":"../a","size":1}]}"#, false),
     ] {
-        assert_eq!(LfsBatch::of_download(filled(batch).as_bytes()).is_some(), reads, "{batch}");
+        assert_eq!(LfsBatch::parse_download(filled(batch).as_bytes()).is_some(), reads, "{batch}");
     }
 }
 
@@ -86,13 +86,14 @@ fn an_object_that_a_batch_repeats_does_not_multiply_the_answer_of_the_service() 
     let batch = json!({ "operation": "download", "objects": objects }).to_string();
     let error = json!({ "code": 404, "message": "a".repeat(100_000) });
     let links = json!({ "objects": [{ "oid": oid, "error": error }] }).to_string();
-    let batch = LfsBatch::of_download(batch.as_bytes()).unwrap();
-    let answer = batch.answer(LfsLinks::of(links.as_bytes()).as_ref(), true, ("", None));
+    let batch = LfsBatch::parse_download(batch.as_bytes()).unwrap();
+    let answer =
+        batch.build_response(LfsBatchResponse::of(links.as_bytes()).as_ref(), true, ("", None));
     assert!(answer.len() < 200_000, "{} bytes", answer.len());
 }
 
 fn spared(text: &[u8], step: usize) -> Vec<u8> {
-    let mut rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None)).sparing_above(Some(100));
+    let mut rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None)).skip_files_above(Some(100));
     let mut out = Vec::new();
     for piece in text.chunks(step) {
         rewriter.push(piece, &mut out);
@@ -103,7 +104,7 @@ fn spared(text: &[u8], step: usize) -> Vec<u8> {
 
 #[test]
 fn an_endless_entry_is_not_held_back() {
-    let mut rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None)).sparing_above(Some(0));
+    let mut rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None)).skip_files_above(Some(0));
     let mut out = Vec::new();
     rewriter.push(format!("[{{\"path\":\"{}", "a".repeat(70_000)).as_bytes(), &mut out);
     assert!(out.len() > 70_000);
@@ -131,7 +132,7 @@ proptest! {
         len in (0..=42_u32).prop_flat_map(|bits| 1..=1_u64 << bits),
         (from, wanted) in (any::<u64>(), 1..1_u64 << 28),
     ) {
-        let layout = TermLayout::of(len).unwrap();
+        let layout = XetTermLayout::of(len).unwrap();
         let start = from % len;
         let end = len.min(start + wanted);
         let text: String = layout.reconstruction(&(start..end), 7, |term| term.to_string()).collect();
@@ -160,7 +161,7 @@ proptest! {
         drop((XetRequest::of(&path, Some(&text)), LfsObject::of(&path), GitPost::of(&path)));
         let revision = XetRevision::of("api/models/a/xet-read-token/b").unwrap();
         let text = text.as_bytes();
-        drop((revision.find(text, None), LfsBatch::of_download(text), LfsLinks::of(text)));
+        drop((revision.find(text, None), LfsBatch::parse_download(text), LfsBatchResponse::of(text)));
         prop_assert_eq!(spared(text, step), spared(text, 1000));
     }
 }

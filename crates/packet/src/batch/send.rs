@@ -115,7 +115,7 @@ pub struct SendStats {
 const MAX_MESSAGES: usize = 64;
 /// Maximum number of entries in each of a sender's two failure lists: the refused datagrams, and the destinations for which segmentation
 /// offload failed.
-const MAX_REMEMBERED: usize = 64;
+const MAX_TRACKED_FAILURES: usize = 64;
 
 impl<P: AsRef<[u8]>> BatchSender<P> {
     /// Creates a sender over a socket.
@@ -300,7 +300,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
                 // above the route's MTU, shorter packets still use offload.
                 self.stats.apart += 1;
                 if let (Some(to), Some(packet)) = (self.to.front(), self.packets.front()) {
-                    if self.apart.len() >= MAX_REMEMBERED {
+                    if self.apart.len() >= MAX_TRACKED_FAILURES {
                         self.apart.remove(0);
                     }
                     let from = if by_length { packet.as_ref().len() } else { 0 };
@@ -312,7 +312,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             (_, SendRefusal::Packet) => {
                 self.stats.refused += 1;
                 if let (Some(to), Some(packet)) = (self.to.pop_front(), self.packets.pop_front()) {
-                    if self.refused.len() >= MAX_REMEMBERED {
+                    if self.refused.len() >= MAX_TRACKED_FAILURES {
                         self.refused.remove(0);
                     }
                     self.refused.push(Refused { to, packet, error });

@@ -10,7 +10,7 @@ use crate::view::Ipv6;
 #[derive(Debug, Default)]
 pub(super) struct PartialDatagram {
     /// The received fragments, ordered by offset. They never overlap.
-    list: Vec<Piece>,
+    list: Vec<StoredFragment>,
     /// The total payload length. `None` until the final fragment has arrived.
     end: Option<usize>,
     /// The first fragment's header, adapted for the reassembled packet.
@@ -19,7 +19,7 @@ pub(super) struct PartialDatagram {
 }
 
 #[derive(Debug)]
-struct Piece {
+struct StoredFragment {
     offset: usize,
     bytes: Bytes,
 }
@@ -35,7 +35,7 @@ pub(super) struct Fragment<'a> {
 
 /// The result of adding a fragment.
 pub(super) enum AddOutcome {
-    Kept,
+    Stored,
     Duplicate,
     Overlap,
     /// The datagram has too many fragments, or would exceed the maximum IP packet size.
@@ -62,7 +62,7 @@ impl PartialDatagram {
             return AddOutcome::Duplicate;
         }
         let before = at.checked_sub(1).and_then(|before| self.list.get(before));
-        let last = self.list.last().map_or(0, Piece::end);
+        let last = self.list.last().map_or(0, StoredFragment::end);
         let overlaps = before.is_some_and(|piece| piece.end() > start)
             || self.list.get(at).is_some_and(|piece| piece.offset < end)
             // A conflict about the datagram's end also counts as an overlap: data past the known end, a second final fragment, or a final
@@ -86,9 +86,11 @@ impl PartialDatagram {
             self.header = Bytes::copy_from_slice(fragment.header);
         }
         self.bytes += fragment.payload.len();
-        self.list
-            .insert(at, Piece { offset: start, bytes: Bytes::copy_from_slice(fragment.payload) });
-        AddOutcome::Kept
+        self.list.insert(
+            at,
+            StoredFragment { offset: start, bytes: Bytes::copy_from_slice(fragment.payload) },
+        );
+        AddOutcome::Stored
     }
 
     /// Returns the whole packet, if it is complete.
@@ -99,7 +101,7 @@ impl PartialDatagram {
     }
 }
 
-impl Piece {
+impl StoredFragment {
     fn end(&self) -> usize {
         self.offset + self.bytes.len()
     }

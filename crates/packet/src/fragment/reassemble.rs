@@ -292,7 +292,7 @@ impl Reassembler {
     fn add(&mut self, key: Key, fragment: &Fragment<'_>, now: Duration) -> Outcome {
         self.expire(now);
         if !self.waiting.contains_key(&key) {
-            self.make_room(key.from);
+            self.evict_for_new_datagram(key.from);
             let due = now.saturating_add(self.limits.max_age(key.from));
             self.due = Some(self.due.map_or(due, |next| next.min(due)));
         }
@@ -304,7 +304,7 @@ impl Reassembler {
         let before = pieces.bytes();
         let added = pieces.add(fragment, self.limits.fragments);
         match added {
-            AddOutcome::Kept => {
+            AddOutcome::Stored => {
                 if let Some(whole) = pieces.try_assemble() {
                     self.bytes -= before;
                     self.waiting.remove(&key);
@@ -334,7 +334,7 @@ impl Reassembler {
     }
 
     /// Evicts datagrams until a new datagram from `source` fits within the per-source and total count limits.
-    fn make_room(&mut self, source: IpAddr) {
+    fn evict_for_new_datagram(&mut self, source: IpAddr) {
         let Limits { datagrams, datagrams_per_source, .. } = self.limits;
         while self.waiting.keys().filter(|key| key.from == source).count()
             >= datagrams_per_source.max(1)
@@ -345,19 +345,19 @@ impl Reassembler {
             // Evict the entries of already discarded datagrams first. Then evict from the source with the most datagrams, so that a flood
             // of small datagrams cannot displace other sources.
             if !self.evict_oldest(|_, datagram| datagram.bytes() == 0) {
-                self.evict_greediest(|_| 1);
+                self.evict_from_largest_source(|_| 1);
             }
         }
     }
 
     fn evict_bytes(&mut self) {
         while self.bytes > self.limits.bytes {
-            self.evict_greediest(Datagram::bytes);
+            self.evict_from_largest_source(Datagram::bytes);
         }
     }
 
     /// Finds the source address whose datagrams have the highest total `weight`, and evicts its oldest datagram of non-zero weight.
-    fn evict_greediest(&mut self, weight: impl Fn(&Datagram) -> usize) {
+    fn evict_from_largest_source(&mut self, weight: impl Fn(&Datagram) -> usize) {
         let mut held: HashMap<IpAddr, usize> = HashMap::new();
         for (key, datagram) in &self.waiting {
             *held.entry(key.from).or_default() += weight(datagram);

@@ -135,7 +135,7 @@ pub fn fragment_v6(
         send(packet);
         return Ok(());
     }
-    let Repeated { len, last, behind } = find_repeated_headers(&ip)?;
+    let RepeatedHeaders { len, last, behind } = find_repeated_headers(&ip)?;
     let (repeated, payload) = packet.split_at(len);
     let room = mtu.saturating_sub(len + 8) / 8 * 8;
     if room == 0 {
@@ -168,7 +168,7 @@ pub fn fragment_v6(
 }
 
 /// The part of a packet that every fragment repeats.
-struct Repeated<'a> {
+struct RepeatedHeaders<'a> {
     len: usize,
     /// Offset of the "next header" field in the last of the IPv6 headers that are copied into every fragment.
     last: usize,
@@ -176,17 +176,17 @@ struct Repeated<'a> {
     behind: ExtensionHeaders<'a>,
 }
 
-fn find_repeated_headers<'a>(ip: &Ipv6<'a>) -> Result<Repeated<'a>, PacketError> {
+fn find_repeated_headers<'a>(ip: &Ipv6<'a>) -> Result<RepeatedHeaders<'a>, PacketError> {
     let mut headers = ip.extensions();
     let mut len = Ipv6::HEADER_BYTES;
-    let mut found = Repeated { len, last: 6, behind: headers.clone() };
+    let mut found = RepeatedHeaders { len, last: 6, behind: headers.clone() };
     while let Some(header) = headers.next() {
         let header = header?;
         let last = len;
         len += header.len();
         match header {
             ExtensionHeader::HopByHop(_) | ExtensionHeader::Routing(..) => {
-                found = Repeated { len, last, behind: headers.clone() };
+                found = RepeatedHeaders { len, last, behind: headers.clone() };
             }
             ExtensionHeader::Fragment(_) => {
                 return Err(PacketError::BadField {

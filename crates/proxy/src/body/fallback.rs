@@ -16,7 +16,7 @@ use crate::body::service::BodyService;
 use crate::extent::content_range_of;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::request::mirrored::{DIGEST_HEADER, witnesses_agree};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::shared::collapse::hints::UrlHint;
@@ -25,7 +25,7 @@ use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Maximum number of rounds in one attempt to resume a body. Each round tries every applicable kind of request ([`Way`]). Extra rounds help
+/// Maximum number of rounds in one attempt to resume a body. Each round tries every applicable kind of request ([`ResumeStrategy`]). Extra rounds help
 /// behind a load balancer whose servers give one file different `ETag`s, because a retry may reach the original server. They run only after
 /// a response with the original `Last-Modified` but another `ETag`.
 const MAX_ROUNDS: usize = 3;
@@ -81,13 +81,13 @@ pub(crate) enum OnOutage {
 
 /// The kinds of request that can resume a body, ordered from cheapest to most reliable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum ResumeStrategy {
     /// Request only the missing bytes.
-    Rest,
+    RemainingRange,
     /// Repeat the client's original `Range`. A load balancer may route by range, so a different range could reach a server with a different
     /// `ETag`.
-    AsSent,
-    Whole,
+    OriginalRange,
+    WholeBody,
 }
 
 impl OriginFallback {
@@ -128,9 +128,9 @@ impl OriginFallback {
         let has_range = self.request.range().is_some();
         let can_use_ranges = self.head.status() == StatusCode::OK && self.head.has_safe_validator();
         let strategies = [
-            (Way::Rest, can_use_ranges && !is_signed),
-            (Way::AsSent, has_range || is_signed),
-            (Way::Whole, !is_signed),
+            (ResumeStrategy::RemainingRange, can_use_ranges && !is_signed),
+            (ResumeStrategy::OriginalRange, has_range || is_signed),
+            (ResumeStrategy::WholeBody, !is_signed),
         ];
         let mut retry_delays = RETRY_DELAYS_MS.into_iter().filter(|_| on_outage == OnOutage::Wait);
         let strategies = strategies
@@ -163,8 +163,8 @@ impl OriginFallback {
                 response_range.start <= wanted_range.start && offset < response_range.end
             };
             if let Some(response_range) = self.range_in_response(&response).filter(is_usable) {
-                if strategy != Way::Rest && can_use_ranges {
-                    self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
+                if strategy != ResumeStrategy::RemainingRange && can_use_ranges {
+                    self.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
                 }
                 // Take the body's length from the total in `Content-Range`. The range itself may end early, because the origin may shorten
                 // it.
@@ -192,14 +192,19 @@ impl OriginFallback {
         range: &Range<u64>,
         first_hop: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        self.send_request(self.request_headers(Way::Rest, range), first_hop).await
+        self.send_request(self.request_headers(ResumeStrategy::RemainingRange, range), first_hop)
+            .await
     }
 
     /// Requests `range` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that range of
     /// the same file version.
     pub(crate) async fn ask_previous_owners(&self, range: &Range<u64>) -> Option<OriginResponse> {
         let pending_response = self.bodies.origins.ask_former_owners(&self.request, false, || {
-            self.request.to_origin(Method::GET, self.request_headers(Way::Rest, range), no_body())
+            self.request.to_origin(
+                Method::GET,
+                self.request_headers(ResumeStrategy::RemainingRange, range),
+                no_body(),
+            )
         });
         pending_response.await.filter(|response| {
             response.head.status == StatusCode::PARTIAL_CONTENT
@@ -234,7 +239,7 @@ impl OriginFallback {
             .await
     }
 
-    fn request_headers(&self, strategy: Way, range: &Range<u64>) -> HeaderMap {
+    fn request_headers(&self, strategy: ResumeStrategy, range: &Range<u64>) -> HeaderMap {
         let mut headers = self.request.forwarded_headers();
         if self.request.is_signed {
             return headers;
@@ -248,8 +253,8 @@ impl OriginFallback {
             headers.insert(ACCEPT_ENCODING, codings);
         }
         match strategy {
-            Way::Rest => {
-                headers.insert(RANGE, range_field(range));
+            ResumeStrategy::RemainingRange => {
+                headers.insert(RANGE, range_header(range));
                 // Send `If-Range` only with an `ETag`, because many origins ignore `Range` if `If-Range` is a date. The date is compared
                 // when the response arrives.
                 if let Some(etag) = self
@@ -261,8 +266,8 @@ impl OriginFallback {
                     headers.insert(IF_RANGE, etag.clone());
                 }
             }
-            Way::AsSent => {}
-            Way::Whole => drop(headers.remove(RANGE)),
+            ResumeStrategy::OriginalRange => {}
+            ResumeStrategy::WholeBody => drop(headers.remove(RANGE)),
         }
         headers
     }
@@ -356,7 +361,7 @@ impl OriginFallback {
         self.head
             .headers()
             .get(DIGEST_HEADER)
-            .filter(|_| self.hasher().is_some_and(|hasher| hasher.is_binding()))
+            .filter(|_| self.hasher().is_some_and(|hasher| hasher.is_mandatory()))
     }
 
     fn has_strong_etag(&self) -> bool {

@@ -23,9 +23,9 @@ use crate::body::fallback::{OnOutage, OriginFallback, ResumedBody};
 use crate::body::progress::{BodyProgress, new_checksum};
 use crate::body::service::BodyService;
 use crate::body::straggler::StragglerSignal;
-use crate::checksums::{RightSums, SumCheck};
-use crate::extent::{content_range_of, is_part};
-use crate::origin::response::{HadBody, OriginResponse};
+use crate::checksums::{ChecksumVerifier, VerifiedChecksums};
+use crate::extent::{content_range_of, is_partial};
+use crate::origin::response::{OriginResponse, RequestHadBody};
 use crate::origin::service::FirstHop;
 use crate::request::ProxyRequest;
 use crate::upstream::{BodyReader, OriginBody, OriginError};
@@ -59,7 +59,7 @@ pub(crate) struct OriginStream {
     hasher: Option<Box<BackgroundHasher<Hasher>>>,
     /// Checks the bytes against the sender's checksums. Set if the first response came from a member that has verified
     /// them.
-    checksums: Option<Box<SumCheck>>,
+    checksums: Option<Box<ChecksumVerifier>>,
     /// Whether the stream has switched to a new response whose bytes may be unverified.
     has_resumed: bool,
     /// The hasher to use if a transfer from another member fails and the stream falls back to the origin. It is unused until then, because
@@ -116,7 +116,7 @@ impl OriginStream {
         let checksums = response.checksums.filter(|checksums| {
             checksums.range.start == range.start && checksums.range.end >= range.end
         });
-        let checksums = checksums.map(|checksums| Box::new(checksums.into_check()));
+        let checksums = checksums.map(|checksums| Box::new(checksums.into_verifier()));
         let stream = Self::new(context, BodyReader::new(response.body), BodyProgress::new(range));
         Self {
             fallback: Some(fallback),
@@ -135,7 +135,7 @@ impl OriginStream {
         times: Times,
         body: OriginBody,
         owner: Option<u64>,
-        checksums: Option<Box<RightSums>>,
+        checksums: Option<Box<VerifiedChecksums>>,
     ) -> Self {
         let headers = &head.headers;
         let content_len = body.size_hint().exact();
@@ -148,9 +148,9 @@ impl OriginStream {
         let context = (bodies.clone(), request.clone());
         let body = if owner.is_some() { BodyReader::new(body) } else { BodyReader::framed(body) };
         let mut stream = Self { owner, ..Self::new(context, body, progress) };
-        if matches!(head.status.as_u16(), 200 | 206) && !is_part(head.status, headers) {
+        if matches!(head.status.as_u16(), 200 | 206) && !is_partial(head.status, headers) {
             match checksums.filter(|checksums| checksums.range == stream.progress.remaining) {
-                Some(checksums) => stream.checksums = Some(Box::new(checksums.into_check())),
+                Some(checksums) => stream.checksums = Some(Box::new(checksums.into_verifier())),
                 None => {
                     stream.hasher =
                         request.hasher(headers, end).as_deref().map(new_background_hasher);
@@ -159,7 +159,7 @@ impl OriginStream {
         }
         let is_resumable = request.method == Method::GET
             && (head.status == StatusCode::OK || content_range.is_some())
-            && head.extensions.get::<HadBody>().is_none()
+            && head.extensions.get::<RequestHadBody>().is_none()
             && (owner.is_some()
                 || headers.contains_key(ETAG)
                 || headers.contains_key(LAST_MODIFIED));
@@ -269,8 +269,8 @@ impl OriginStream {
     /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
     fn advance_checked(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
-        if self.checksums.as_mut().is_some_and(|checksums| !checksums.accepts(bytes)) {
-            return Err(self.bodies.note_damage(&self.request));
+        if self.checksums.as_mut().is_some_and(|checksums| !checksums.verify_next(bytes)) {
+            return Err(self.bodies.report_checksum_mismatch(&self.request));
         }
         Ok(())
     }
@@ -295,7 +295,7 @@ impl OriginStream {
     /// response. Returns `None` at the end of the body.
     async fn read_or_resume<T>(
         &mut self,
-        mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
+        mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> BodyPoll<T>,
     ) -> Result<Option<T>, OriginError> {
         while self.progress.remaining() > 0 {
             let Self { bodies, request, body, owner, progress, skip_bytes, retry_signal, .. } =
@@ -303,7 +303,7 @@ impl OriginStream {
             let read_future = poll_fn(|cx| {
                 while *skip_bytes > 0 {
                     *skip_bytes -= ready!(body.poll_chunk(cx, *skip_bytes))?
-                        .ok_or_else(too_short)?
+                        .ok_or_else(short_range_error)?
                         .len() as u64;
                 }
                 poll(body, cx, progress.remaining())
@@ -325,7 +325,7 @@ impl OriginStream {
                 Some(Ok(None)) if !self.progress.has_known_end() => {
                     self.progress.remaining.end = self.progress.remaining.start;
                 }
-                Some(Ok(None)) => Box::pin(self.recover(too_short())).await?,
+                Some(Ok(None)) => Box::pin(self.recover(short_range_error())).await?,
                 Some(Err(error)) => Box::pin(self.recover(error)).await?,
                 None => Box::pin(self.replace_response()).await,
             }
@@ -395,7 +395,7 @@ impl OriginStream {
                 && checksum.as_ref().is_some_and(|sum| sum.finalize() != reread_checksum.finalize())
             {
                 if hasher.is_some() {
-                    self.bodies.note_wrong_bytes(&self.request);
+                    self.bodies.record_corrupt_delivery(&self.request);
                 }
                 return Err(OriginError::Replaced);
             }
@@ -431,7 +431,7 @@ impl OriginStream {
 }
 
 /// The result of polling a body. `None` means that the body has ended.
-type Polled<T> = Poll<Result<Option<T>, OriginError>>;
+type BodyPoll<T> = Poll<Result<Option<T>, OriginError>>;
 
 /// Feeds the next `len` bytes of a body to `on_chunk` and `hasher`. Returns `false` if the body ends early or fails.
 async fn consume(
@@ -457,6 +457,6 @@ fn new_background_hasher(hasher: &Hasher) -> Box<BackgroundHasher<Hasher>> {
     Box::new(BackgroundHasher::new(hasher.clone(), Hasher::update))
 }
 
-fn too_short() -> OriginError {
+fn short_range_error() -> OriginError {
     OriginError::Broken("it sent a shorter range than it was asked for".into())
 }

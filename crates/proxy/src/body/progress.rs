@@ -10,7 +10,7 @@ pub(crate) fn new_checksum() -> Digest {
 
 /// Creates a CRC-32C for a body that has a digest. The digest fixes the body's content, so the checksum only has to detect corruption, not
 /// tell versions apart. The CRC-64 of [`new_checksum`] would take more than twice as long.
-pub(crate) fn new_damage_checksum() -> Digest {
+pub(crate) fn new_integrity_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }
 

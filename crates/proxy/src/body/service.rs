@@ -11,17 +11,17 @@ use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
 use crate::origin::service::OriginService;
-use crate::reason::refusals::RefusalTable;
-use crate::reason::too_large::TooLarge;
+use crate::reason::refusals::UnstoredResponseTable;
+use crate::reason::too_large::TooLargeWarnings;
 use crate::request::ProxyRequest;
-use crate::request::listed::IndexStanding;
+use crate::request::listed::IndexComparison;
 use crate::route::Route;
 use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::budget::MemoryBudget;
 use crate::shared::collapse::hints::{UrlHint, UrlHints};
 use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::fill_table::FillTable;
-use crate::store::key_locks::KeyTurn;
+use crate::store::key_locks::KeyLockGuard;
 use crate::store::responses::ResponseStore;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
@@ -38,10 +38,10 @@ pub(crate) struct BodyService {
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) fills: FillTable,
     pub(crate) hints: UrlHints,
-    pub(crate) refusals: RefusalTable,
+    pub(crate) refusals: UnstoredResponseTable,
     pub(crate) memory: MemoryBudget,
     pub(crate) background: BackgroundTasks,
-    size_warnings: TooLarge,
+    size_warnings: TooLargeWarnings,
     /// When the last warning about a response that could not be stored was logged.
     pub(super) last_store_warning: Mutex<Option<Instant>>,
     wrong_digests: AtomicU64,
@@ -59,7 +59,7 @@ impl BodyService {
         (request.route.settings.offline
             || self.store.is_kept_anywhere(request.key())
             || members.is_in_ledger(request.key()))
-            && !request.signs_in()
+            && !request.uses_connection_auth()
             && !(request.client.is_member && request.directives().only_if_cached)
     }
 
@@ -70,10 +70,10 @@ impl BodyService {
             in_flight: Arc::default(),
             fills: FillTable::default(),
             hints: UrlHints::default(),
-            refusals: RefusalTable::default(),
+            refusals: UnstoredResponseTable::default(),
             memory: MemoryBudget::default(),
             background: BackgroundTasks::default(),
-            size_warnings: TooLarge::default(),
+            size_warnings: TooLargeWarnings::default(),
             last_store_warning: Mutex::default(),
             wrong_digests: AtomicU64::new(0),
             hashed_bytes: AtomicU64::new(0),
@@ -91,9 +91,9 @@ impl BodyService {
     /// unknown length.
     pub(crate) fn route_max_object_bytes(&self, route: &Route, len: Option<u64>) -> u64 {
         match route.settings.max_object {
-            Some(limit) => limit.min(self.store.largest_possible()),
+            Some(limit) => limit.min(self.store.max_storable_bytes()),
             None if len.is_some() && self.store.has_default_limit() => {
-                self.store.largest_possible()
+                self.store.max_storable_bytes()
             }
             None => self.store.max_object(),
         }
@@ -108,7 +108,7 @@ impl BodyService {
 
     /// Logs a warning that a body of at least `len` bytes exceeds the cache's `limit`. Stays silent if the body also exceeds the route's
     /// own limit.
-    pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
+    pub(crate) fn warn_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
         if len > limit
             && request.route.settings.max_object.is_none_or(|route_limit| len <= route_limit)
         {
@@ -127,45 +127,45 @@ impl BodyService {
         if hasher.matches() {
             return Ok(());
         }
-        if !hasher.is_binding() {
+        if !hasher.is_mandatory() {
             self.tolerate_mismatch(request, hasher);
             return Ok(());
         }
-        self.note_wrong_digest(request);
+        self.record_digest_mismatch(request);
         Err(OriginError::WrongDigest)
     }
 
     /// Logs and counts a digest mismatch.
-    pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) {
+    pub(crate) fn record_digest_mismatch(&self, request: &ProxyRequest) {
         tracing::error!(
             url = &*request.logged_url(),
             "a file does not have the digest that the origin promises; it is not stored, and its downloads are cut"
         );
         self.wrong_digests.fetch_add(1, Ordering::Relaxed);
-        self.note_wrong_bytes(request);
+        self.record_corrupt_delivery(request);
     }
 
     /// Logs that transferred bytes do not match the checksum of the verified body, and returns the error for their readers.
-    pub(crate) fn note_damage(&self, request: &ProxyRequest) -> OriginError {
+    pub(crate) fn report_checksum_mismatch(&self, request: &ProxyRequest) -> OriginError {
         tracing::error!(
             url = &*request.logged_url(),
             "a download is cut because its bytes differ from the verified file; check the network between the members"
         );
-        self.note_wrong_bytes(request);
+        self.record_corrupt_delivery(request);
         OriginError::WrongDigest
     }
 
     /// Records that clients may have received corrupt bytes of this body. This lets the node stop such a client from resuming with a range
     /// request, which would leave it with a complete but corrupt file.
-    pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
-        for name in request.names_of_body() {
+    pub(crate) fn record_corrupt_delivery(&self, request: &ProxyRequest) {
+        for name in request.body_identifiers() {
             self.hints.insert(&name, UrlHint::WrongDigest);
         }
     }
 
     /// Whether clients may recently have received wrong bytes of this request's body.
-    pub(crate) fn had_wrong_bytes(&self, request: &ProxyRequest) -> bool {
-        request.names_of_body().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
+    pub(crate) fn had_corrupt_delivery(&self, request: &ProxyRequest) -> bool {
+        request.body_identifiers().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
     }
 
     /// Accepts a body that does not match its publisher's checksum file. The body or the checksum could be wrong, so the body is delivered,
@@ -197,14 +197,14 @@ impl BodyService {
         &self,
         request: &ProxyRequest,
         seen_response_time: Option<Timestamp>,
-    ) -> Result<Option<KeyTurn>, CacheError> {
+    ) -> Result<Option<KeyLockGuard>, CacheError> {
         let key_lock = timeout(DISK_TIMEOUT, self.store.lock_key(request.key()))
             .await
             .map_err(|_| CacheError::Stalled)?;
         let current_entry = self.store.uncounted().find(request).await?.entry;
         let is_superseded = current_entry.is_some_and(|entry| {
             entry.supersedes(seen_response_time)
-                && request.compare_with_index(&entry.head) != Some(IndexStanding::Replaced)
+                && request.compare_with_index(&entry.head) != Some(IndexComparison::Replaced)
                 && !self.fills.is_unjoinable_for(request, entry.slices)
         });
         Ok((!is_superseded).then_some(key_lock))
@@ -216,7 +216,7 @@ impl BodyService {
     }
 
     /// The number of bodies that did not match the digest promised by their origin.
-    pub(crate) fn wrong_digests(&self) -> u64 {
+    pub(crate) fn digest_mismatches(&self) -> u64 {
         self.wrong_digests.load(Ordering::Relaxed)
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
-use straightway_cache::{BodyBuffer, BodyBuffers, CacheError, Following};
+use straightway_cache::{BodyBuffer, BodyBufferAllocator, CacheError, Following};
 use straightway_caching::Timestamp;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -18,7 +18,7 @@ use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::boxed;
-use crate::checksums::SliceSum;
+use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
@@ -28,7 +28,7 @@ use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::timed::TimedWriter;
-use crate::store::verified::SummedObject;
+use crate::store::verified::ChecksumScope;
 use crate::upstream::OriginError;
 
 /// The interval at which the writer checks whether a body still has readers. Once there are none, the writer unpins the body in the cache.
@@ -51,7 +51,7 @@ const MAX_BYTES_WITHOUT_CRC: u64 = 16 * 1024;
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs that a cacheable response could not be stored.
-pub(crate) fn warn_of_dropped_store(
+pub(crate) fn warn_store_failed(
     bodies: &BodyService,
     request: &ProxyRequest,
     reason: &StoreFailure,
@@ -135,7 +135,7 @@ impl BodyWriter {
         self.guard.publish(FetchState::Arriving(self.shared_body.clone()));
         let is_short = self.shared_body.len.is_some_and(|len| len <= UNIT_BYTES);
         let len = self.shared_body.len;
-        if len.is_none() && !response.body.has_certain_end() {
+        if len.is_none() && !response.body.can_detect_truncation() {
             max_bytes = max_bytes.min(MAX_CLOSE_DELIMITED_BYTES);
         }
         let transfer =
@@ -176,14 +176,14 @@ impl BodyWriter {
         let is_whole = upstream.stream_sender.is_none();
         let needs_checksum = (!is_whole || len.is_none_or(|len| len > MAX_BYTES_WITHOUT_CRC))
             && fallback.digest().is_some();
-        let sink = Storing {
-            checksum: needs_checksum.then(SliceSum::new),
-            kind: if is_whole { SummedObject::Whole } else { SummedObject::Slice },
+        let sink = CacheSink {
+            checksum: needs_checksum.then(SliceChecksum::new),
+            kind: if is_whole { ChecksumScope::Whole } else { ChecksumScope::Slice },
             writer: Some(writer),
             remaining: max_bytes,
             guard: &guard,
             fallback: &fallback,
-            object_key: shared_body.own_key(),
+            object_key: shared_body.cache_key(),
             seen_response_time,
             initial_permit: shared_body.len.is_none().then_some(&mut memory_permit),
             partial_buffer: Bytes::new(),
@@ -203,13 +203,13 @@ impl BodyWriter {
             // The length was known in advance, so the fetch has already recorded why the body is not stored.
             Err(Unfilled::Store(StoreFailure::TooLong)) if len.is_some() => {}
             Err(Unfilled::Upstream(error)) => {
-                if matches!(error, OriginError::WrongDigest | OriginError::Refused(_)) {
+                if matches!(error, OriginError::WrongDigest | OriginError::ResponseRejected(_)) {
                     shared_body.mark_invalid();
                 }
                 if is_whole {
                     bodies.refusals.record_failure(request, &error);
                 }
-                if matches!(error, OriginError::Refused(_)) {
+                if matches!(error, OriginError::ResponseRejected(_)) {
                     tracing::warn!(url = &*request.logged_url(), "{error}");
                 }
                 tracing::debug!(key, %error, "a response is incomplete");
@@ -217,7 +217,7 @@ impl BodyWriter {
             Err(Unfilled::Store(error)) => {
                 if matches!(error, StoreFailure::TooLong) {
                     // The body's length is unknown here, so report the smallest length that exceeds the limit.
-                    bodies.note_too_large(request, max_bytes.saturating_add(1), max_bytes);
+                    bodies.warn_too_large(request, max_bytes.saturating_add(1), max_bytes);
                     bodies.hints.insert(
                         key,
                         UrlHint::HitForPass { with_credentials: request.head().has_credentials() },
@@ -231,7 +231,7 @@ impl BodyWriter {
                     bodies.refusals.record(request, error.reason(), status, headers, len);
                 }
                 if error.reason() == Reason::CannotStore {
-                    warn_of_dropped_store(bodies, request, &error);
+                    warn_store_failed(bodies, request, &error);
                 }
                 tracing::debug!(key, %error, "a response is not stored");
             }
@@ -278,7 +278,7 @@ async fn wait_until_no_readers(arrival: &Arrival) {
 }
 
 /// The result of one read from the origin.
-struct Received {
+struct ReceivedChunk {
     /// The filled part of the read buffer, which ends with the new bytes.
     buffer: Bytes,
     /// Offset of the new bytes in `buffer`.
@@ -290,8 +290,8 @@ struct Received {
     is_verified: bool,
 }
 
-impl From<Received> for Bytes {
-    fn from(Received { mut buffer, offset, .. }: Received) -> Self {
+impl From<ReceivedChunk> for Bytes {
+    fn from(ReceivedChunk { mut buffer, offset, .. }: ReceivedChunk) -> Self {
         buffer.advance(offset);
         buffer
     }
@@ -308,7 +308,7 @@ struct Transfer {
     /// The buffer that is partly filled.
     buffer: Option<BodyBuffer>,
     /// Allocates read buffers suitable for writing to the cache's disk.
-    buffers: BodyBuffers,
+    buffers: BodyBufferAllocator,
     /// The channel that hands the stream back once the slice is complete, so that the next slice can be read. `None` for a whole body.
     stream_sender: Option<oneshot::Sender<OriginStream>>,
 }
@@ -328,7 +328,7 @@ impl Transfer {
     }
 
     /// Reads into the current buffer or a new one.
-    async fn read(&mut self) -> Result<Option<Received>, OriginError> {
+    async fn read(&mut self) -> Result<Option<ReceivedChunk>, OriginError> {
         let is_open = |stream: &&mut OriginStream| self.remaining != Some(0) && !stream.is_at_end();
         let Some(stream) = self.stream.as_mut().filter(is_open) else { return Ok(None) };
         let is_between_buffers = self.buffer.as_ref().is_none_or(|buffer| buffer.len() == 0);
@@ -350,7 +350,7 @@ impl Transfer {
         let read_len = stream.read(buffer, max_len).await?;
         let is_verified = stream.is_verified_by_member();
         let is_full = buffer.unfilled().is_empty();
-        let received = (read_len > 0).then(|| Received {
+        let received = (read_len > 0).then(|| ReceivedChunk {
             buffer: buffer.filled(),
             offset,
             is_full,
@@ -365,12 +365,12 @@ impl Transfer {
     }
 }
 
-impl Upstream<Received> for Transfer {
+impl Upstream<ReceivedChunk> for Transfer {
     type Error = OriginError;
     /// `false`, because [`OriginStream`] checks the digest.
     const HAS_DIGEST: bool = false;
 
-    async fn next(&mut self, _offset: u64) -> Result<Option<Received>, OriginError> {
+    async fn next(&mut self, _offset: u64) -> Result<Option<ReceivedChunk>, OriginError> {
         let received = self.read().await?;
         if received.is_none()
             && let Some((stream_sender, stream)) = self.stream_sender.take().zip(self.stream.take())
@@ -382,7 +382,7 @@ impl Upstream<Received> for Transfer {
 }
 
 /// The sink that writes an arriving body to the cache.
-struct Storing<'a> {
+struct CacheSink<'a> {
     writer: Option<TimedWriter>,
     /// The number of bytes that may still be written before the body is too long.
     remaining: u64,
@@ -391,8 +391,8 @@ struct Storing<'a> {
     object_key: &'a str,
     seen_response_time: Option<Timestamp>,
     /// The running checksum. Set only for a body with a digest.
-    checksum: Option<SliceSum>,
-    kind: SummedObject,
+    checksum: Option<SliceChecksum>,
+    kind: ChecksumScope,
     /// The small memory reservation with which a body of unknown length starts. `None` once the body has a full-size reservation.
     initial_permit: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
@@ -413,7 +413,7 @@ pub(crate) enum StoreFailure {
     #[error("it was purged meanwhile")]
     Purged,
     #[error("a kept response was stored meanwhile")]
-    Overtaken,
+    Superseded,
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
@@ -422,16 +422,16 @@ impl StoreFailure {
     fn reason(&self) -> Reason {
         match self {
             Self::TooLong => Reason::TooLarge,
-            Self::Purged | Self::Overtaken => Reason::Superseded,
+            Self::Purged | Self::Superseded => Reason::Superseded,
             Self::NoMemory | Self::Busy | Self::Stalled | Self::Cache(_) => Reason::CannotStore,
         }
     }
 }
 
-impl Sink<Received> for Storing<'_> {
+impl Sink<ReceivedChunk> for CacheSink<'_> {
     type Error = StoreFailure;
 
-    async fn write(&mut self, received: &Received) -> Result<(), StoreFailure> {
+    async fn write(&mut self, received: &ReceivedChunk) -> Result<(), StoreFailure> {
         let new_bytes = received.buffer.len() - received.offset;
         let Some(remaining) = self.remaining.checked_sub(new_bytes as u64) else {
             // Finish without committing, so that lagging readers can still read the bytes already written.
@@ -450,9 +450,9 @@ impl Sink<Received> for Storing<'_> {
         if let Some(checksum) = &mut self.checksum {
             checksum.update(&received.buffer[received.offset..]);
             self.kind = match self.kind {
-                SummedObject::Whole => SummedObject::Whole,
-                _ if received.is_verified => SummedObject::RightSlice,
-                _ => SummedObject::Slice,
+                ChecksumScope::Whole => ChecksumScope::Whole,
+                _ if received.is_verified => ChecksumScope::VerifiedSlice,
+                _ => ChecksumScope::Slice,
             };
         }
         self.remaining = remaining;
@@ -467,16 +467,16 @@ impl Sink<Received> for Storing<'_> {
         let mut writer = self.writer.ok_or(StoreFailure::TooLong)?;
         writer.write_shared(self.partial_buffer).await?;
         let _backlog_guard = self.fallback.bodies.memory.add_to_backlog(writer.written());
-        if self.guard.is_outdated() {
+        if self.guard.is_purged() {
             // The response was purged. Finish without committing, so that its current readers can still complete.
             writer.finish_unstored().await?;
             return Err(StoreFailure::Purged);
         }
         let OriginFallback { bodies, request, head, .. } = self.fallback;
         if let Some(mut checksum) = self.checksum {
-            self.kind.store_sum(&mut writer, request.policy(), head, checksum.take());
+            self.kind.store_checksum(&mut writer, request.policy(), head, checksum.take());
         }
-        if matches!(self.kind, SummedObject::Whole) && bodies.store.is_kept(request.key()) {
+        if matches!(self.kind, ChecksumScope::Whole) && bodies.store.is_kept(request.key()) {
             let finishing =
                 finish_kept(writer, self.object_key, self.fallback, self.seen_response_time);
             return Box::pin(finishing).await;
@@ -507,7 +507,7 @@ async fn finish_kept(
     };
     if is_error && key_lock.is_none() {
         writer.finish_unstored().await?;
-        return Err(StoreFailure::Overtaken);
+        return Err(StoreFailure::Superseded);
     }
     Ok(bodies.store.commit_replacement(writer, object_key, None).await?)
 }

@@ -4,9 +4,9 @@ use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
 use crate::cache::lookup::LookupCandidate;
 use crate::cache::response::CacheResult;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
-use crate::request::listed::IndexStanding;
+use crate::request::listed::IndexComparison;
 use crate::shared::sharing::{CachedResponse, Grant};
 
 /// How to proceed after a cache lookup: serve the response, contact the origin, or fail.
@@ -33,12 +33,13 @@ impl LookupDecision {
             .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
         let (response, served) =
             match request.policy().look_up(&head, candidate.response.as_slice(), now) {
-                Lookup::Serve(response) => (response, Served::Hit),
-                Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Serve(response) => (response, ProxyCacheOutcome::Hit),
+                Lookup::ServeAndValidate(response) => (response, ProxyCacheOutcome::Stale),
                 Lookup::Validate(response, Forward::Stale)
-                    if request.compare_with_index(&response.head) == Some(IndexStanding::Bound) =>
+                    if request.compare_with_index(&response.head)
+                        == Some(IndexComparison::Matches) =>
                 {
-                    (response, Served::Hit)
+                    (response, ProxyCacheOutcome::Hit)
                 }
                 Lookup::Validate(response, forward_reason) => {
                     return Self::Fetch(Some(response.clone()), forward_reason);
@@ -60,7 +61,7 @@ impl LookupDecision {
                 ),
             ),
             Some(grant) => {
-                if served == Served::Stale {
+                if served == ProxyCacheOutcome::Stale {
                     revalidate(response);
                 }
                 Self::Serve(grant, CacheResult::hit(&response.head, served, now))

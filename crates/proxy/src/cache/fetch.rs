@@ -23,19 +23,19 @@ use straightway_caching::{
 };
 
 use self::refused::StoreObstacle;
-use self::step::{FetchStep, FirstBytes, ObtainedResponse};
+use self::step::{FetchStep, FirstBytesGuard, ObtainedResponse};
 use self::store_decision::StoreDecision;
 use crate::body::fallback::OriginFallback;
-use crate::body::writer::{BodyWriter, StoreFailure, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, StoreFailure, warn_store_failed};
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::origin::response::OriginResponse;
-use crate::origin::verdict::{AnswerVerdict, may_be_about_signature};
+use crate::origin::verdict::{ResponseVerdict, may_be_about_signature};
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{CollapseRole, FetchState, LeaderGuard};
@@ -65,7 +65,7 @@ pub(crate) struct OriginFetch {
     /// Why the previous response was not stored, if the request is being repeated.
     not_stored_reason: Option<Reason>,
     /// How the origin's latest response affects the stale response, for example whether it replaces it or counts as an outage.
-    verdict: AnswerVerdict,
+    verdict: ResponseVerdict,
     pub(crate) extensions: Extensions,
     /// Whether the client has already waited for another client's fetch without getting a response.
     pub(crate) has_waited: bool,
@@ -107,7 +107,7 @@ impl OriginFetch {
             is_for_client: true,
             pending_hint: None,
             not_stored_reason: None,
-            verdict: AnswerVerdict::Unrelated,
+            verdict: ResponseVerdict::Unrelated,
             extensions: Extensions::new(),
             has_waited: false,
             owner_role: OwnerRole::Supplies,
@@ -150,7 +150,7 @@ impl OriginFetch {
             let head = origin_result
                 .as_ref()
                 .map(|response| (response.head.status, &response.head.extensions));
-            self.verdict = AnswerVerdict::classify(&self.request, head);
+            self.verdict = ResponseVerdict::classify(&self.request, head);
             if self.may_be_superseded()
                 && let Some(obtained) = Box::pin(self.repeat_lookup()).await
             {
@@ -159,10 +159,10 @@ impl OriginFetch {
             if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&origin_result, &self.stale)
                 && self.cache.withdraws_kept(&self.request, stale, (head.status, &head.headers))
             {
-                self.verdict = AnswerVerdict::Outage(Failure::Unreachable);
+                self.verdict = ResponseVerdict::Outage(Failure::Unreachable);
             }
-            if self.verdict == AnswerVerdict::Refusal && self.should_remove_on_denial() {
-                self.cache.invalidate_stale(self.request.key(), self.request.is_personal()).await;
+            if self.verdict == ResponseVerdict::Withdrawn && self.should_remove_on_denial() {
+                self.cache.invalidate_stale(self.request.key(), self.request.is_private()).await;
             }
             let step = match origin_result {
                 Ok(response) if response.stripes.is_some() => Box::pin(self.store(response)).await,
@@ -171,7 +171,7 @@ impl OriginFetch {
             };
             match step {
                 FetchStep::Done(obtained) => return Ok(obtained),
-                FetchStep::Repeat(plan) => self.plan = plan,
+                FetchStep::Retry(plan) => self.plan = plan,
             }
         }
     }
@@ -180,7 +180,7 @@ impl OriginFetch {
     /// false for a public file if the node changed the request's `Range`, because that change may have caused the denial.
     fn should_remove_on_denial(&self) -> bool {
         self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
-            && (self.request.is_personal() || !self.plan.changes_range(&self.request))
+            && (self.request.is_private() || !self.plan.changes_range(&self.request))
     }
 
     /// Stores `response` if allowed, and builds the client's response from it. `response` must answer the client's unmodified request.
@@ -191,7 +191,7 @@ impl OriginFetch {
         match self.store(response).await {
             FetchStep::Done(obtained) => self.finish(obtained).await,
             // This case does not occur, because only a modified request is ever repeated.
-            FetchStep::Repeat(_) => Err(OriginError::Replaced.into()),
+            FetchStep::Retry(_) => Err(OriginError::Replaced.into()),
         }
     }
 
@@ -210,10 +210,11 @@ impl OriginFetch {
                     }
                 }
             }
-            ObtainedResponse::Own(response, reason) => {
+            ObtainedResponse::Unshared(response, reason) => {
                 let is_miss =
                     self.request.method == Method::HEAD || self.owner_role == OwnerRole::Relays;
-                let served = if is_miss { Served::Miss } else { Served::Bypass };
+                let served =
+                    if is_miss { ProxyCacheOutcome::Miss } else { ProxyCacheOutcome::Bypass };
                 let result =
                     CacheResult::new(self.cache_status(response.head.status), served, reason);
                 Ok(ProxyResponse::pass_through(
@@ -236,11 +237,11 @@ impl OriginFetch {
         if let Some(plan) =
             self.plan.for_sliced_retry(&request, status, self.cache.store.slice_len())
         {
-            return FetchStep::Repeat(plan);
+            return FetchStep::Retry(plan);
         }
         if let Some(hint) = self.plan.hint_for_error(&request, status) {
             self.pending_hint = Some(hint);
-            return FetchStep::Repeat(FetchPlan::AS_SENT);
+            return FetchStep::Retry(FetchPlan::AS_SENT);
         }
         if let Some(hint) = self.pending_hint.take().filter(|_| status.as_u16() < 400) {
             self.cache.bodies.hints.insert(request.key(), hint);
@@ -259,11 +260,11 @@ impl OriginFetch {
                 Box::pin(self.handle_revalidated(stale, response)).await
             }
             // Do not store a backup origin's error, because it would hide the file after the primary origin recovers.
-            Outcome::Replaced if self.verdict != AnswerVerdict::Outage(Failure::Unreachable) => {
+            Outcome::Replaced if self.verdict != ResponseVerdict::Outage(Failure::Unreachable) => {
                 self.store(response).await
             }
             Outcome::Repeat if self.plan.revalidates() => {
-                FetchStep::Repeat(self.plan.without_revalidation())
+                FetchStep::Retry(self.plan.without_revalidation())
             }
             Outcome::Outdated(_) => {
                 self.remove_stale(status, false).await;
@@ -291,7 +292,7 @@ impl OriginFetch {
         let old_head = stale.head.clone();
         let revalidated = stale.with_head(head);
         let reason = if may_update {
-            for hint in self.pass_hints() {
+            for hint in self.bypass_hints() {
                 self.cache.bodies.hints.forget(self.request.key(), hint);
             }
             self.cache.bodies.refusals.forget(&self.request);
@@ -308,7 +309,7 @@ impl OriginFetch {
             self.publish(FetchState::Unshared);
             self.record_not_updated(&revalidated.head)
         };
-        let result = CacheResult::new(cache_status, Served::Revalidated, reason);
+        let result = CacheResult::new(cache_status, ProxyCacheOutcome::Revalidated, reason);
         FetchStep::cached(Grant::for_fetcher(revalidated, response.head.headers), result, None)
     }
 
@@ -316,13 +317,13 @@ impl OriginFetch {
     /// have been purged meanwhile, removes the entry.
     async fn update_stored_head(&mut self, entry: &StoredResponse, head: &Stored) {
         if entry.has_tags_of(head) {
-            return self.cache.store.renew(entry, head).await;
+            return self.cache.store.update_head(entry, head).await;
         }
         // The new tags may have been purged since the origin answered. Only the in-flight table can detect that, so register there first.
         if self.register_as_writer(head).is_some() {
-            self.cache.store.renew(entry, head).await;
+            self.cache.store.update_head(entry, head).await;
         }
-        if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) {
+        if self.guard.as_ref().is_none_or(LeaderGuard::is_purged) {
             self.cache.store.remove(&entry.object.meta().key).await;
         }
     }
@@ -355,7 +356,7 @@ impl OriginFetch {
         };
         if storable.is_ok() && self.plan.may_be_range(&request, &response.head) {
             if self.plan.requests_slice() {
-                return FetchStep::Repeat(self.plan.without_range());
+                return FetchStep::Retry(self.plan.without_range());
             }
             self.remove_stale(status, false).await;
             return self.forward_uncached(response, StoreObstacle::Range);
@@ -367,7 +368,7 @@ impl OriginFetch {
         {
             return step;
         }
-        let facts = self.store_facts(storable.as_ref().ok(), &response);
+        let facts = self.store_decision_inputs(storable.as_ref().ok(), &response);
         let storable = storable.map(|(Storable::Whole(head) | Storable::Part(head, _))| head);
         let (response, obstacle) = match facts.decide(storable) {
             StoreDecision::Sliced(head) => {
@@ -382,8 +383,8 @@ impl OriginFetch {
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
-            StoreDecision::RepeatWithoutRange => {
-                return FetchStep::Repeat(self.plan.without_range());
+            StoreDecision::RetryWithoutRange => {
+                return FetchStep::Retry(self.plan.without_range());
             }
             StoreDecision::Pass(obstacle) => (response, obstacle),
             StoreDecision::PassAndStopCollapsing(obstacle) => {
@@ -407,13 +408,13 @@ impl OriginFetch {
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let begin_result = self.begin_body(head, len, oversize_reason.is_none()).await;
         let Ok(Some(writer)) = begin_result
-            .inspect_err(|error| warn_of_dropped_store(&self.cache.bodies, &self.request, error))
+            .inspect_err(|error| warn_store_failed(&self.cache.bodies, &self.request, error))
         else {
             return Err(Box::new(response));
         };
         let shared_body = writer.shared().clone();
         let headers = std::mem::take(&mut response.head.headers);
-        let first_bytes = FirstBytes::Whole(shared_body.reader(0, None));
+        let first_bytes = FirstBytesGuard::Whole(shared_body.reader(0, None));
         let cache_status = self.cache_status(response.head.status);
         let previous_reason = self.cache.bodies.refusals.forget(&self.request);
         let bodies = &self.cache.bodies;
@@ -421,13 +422,13 @@ impl OriginFetch {
         let result = if let Some(reason) = oversize_reason {
             max_bytes = bodies.store.joinable_bytes();
             bodies.refusals.record(&self.request, reason, response.head.status, &headers, len);
-            CacheResult::new(cache_status, Served::Miss, reason)
+            CacheResult::new(cache_status, ProxyCacheOutcome::Miss, reason)
         } else if len.is_none() && previous_reason == Some(Reason::TooLarge) {
             // The length is unknown, but the previous response exceeded the limit, so report this response as too large as well.
-            CacheResult::new(cache_status, Served::Miss, Reason::TooLarge)
+            CacheResult::new(cache_status, ProxyCacheOutcome::Miss, Reason::TooLarge)
         } else {
             let reason = Reason::for_fetched(&self.request, self.forward_reason, &shared_body.head);
-            CacheResult::new(cache_status.stored(), Served::Miss, reason)
+            CacheResult::new(cache_status.stored(), ProxyCacheOutcome::Miss, reason)
         };
         writer.start(response, max_bytes, self.is_for_client);
         Ok(FetchStep::cached(
@@ -453,7 +454,7 @@ impl OriginFetch {
         let memory_permit =
             self.cache.bodies.memory.reserve_initial(len).await.ok_or(StoreFailure::NoMemory)?;
         let (writer, object_key) =
-            self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await?;
+            self.cache.store.begin_write(&self.request, &head, len.filter(|_| is_admitted)).await?;
         self.replace_stale(&object_key).await;
         let fallback = OriginFallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
         let Some(guard) = self.guard.take() else { return Ok(None) };
@@ -466,7 +467,7 @@ impl OriginFetch {
     fn register_as_writer(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
-            let has_same_variant = |flight: &crate::shared::collapse::in_flight::InFlight| {
+            let has_same_variant = |flight: &crate::shared::collapse::in_flight::InFlightFetch| {
                 flight.arriving_body().is_some_and(|body| request.matches_variant(&body.head))
             };
             let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.join_or_lead_at(
@@ -483,7 +484,7 @@ impl OriginFetch {
         self.guard
             .as_ref()
             .inspect(|guard| guard.record_tags(head))
-            .filter(|guard| !guard.is_outdated())
+            .filter(|guard| !guard.is_purged())
     }
 
     /// Forwards an uncached response to this client only. Retries with the original request if the node's modifications made the response
@@ -492,7 +493,7 @@ impl OriginFetch {
         let status = response.head.status;
         let reason = self.record_not_stored(&response, obstacle);
         let is_request_specific = matches!(status.as_u16(), 206 | 304 | 412 | 416);
-        let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
+        let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_purged);
         self.publish(if is_request_specific || is_outdated {
             FetchState::Retry
         } else {
@@ -506,11 +507,11 @@ impl OriginFetch {
         let has_hint = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
         if !is_outdated
             && self.plan.changes_range(&self.request)
-            && !self.pass_hints().into_iter().any(has_hint)
+            && !self.bypass_hints().into_iter().any(has_hint)
         {
-            self.cache.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
+            self.cache.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
         }
-        FetchStep::Repeat(FetchPlan::AS_SENT)
+        FetchStep::Retry(FetchPlan::AS_SENT)
     }
 
     /// Handles a request that got no response: serves the stale response, repeats the request unchanged, or fails.
@@ -524,7 +525,7 @@ impl OriginFetch {
             && let Some(hint) = self.plan.hint_for_error(&self.request, StatusCode::BAD_GATEWAY)
         {
             self.pending_hint = Some(hint);
-            return Ok(FetchStep::Repeat(FetchPlan::AS_SENT));
+            return Ok(FetchStep::Retry(FetchPlan::AS_SENT));
         }
         self.cache.bodies.refusals.record_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
@@ -533,11 +534,11 @@ impl OriginFetch {
 
     /// Serves the stale response if the origin has failed and serving stale content is allowed. Returns `None` otherwise.
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
-        let AnswerVerdict::Outage(failure) = self.verdict else { return None };
+        let ResponseVerdict::Outage(failure) = self.verdict else { return None };
         let stale = self.stale.as_ref()?;
         let request = &self.request;
         let grant = self.cache.grant_in_outage(request, stale, failure)?;
-        self.note_outage(failure, error.map(Arc::as_ref));
+        self.record_outage(failure, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(failure, error.cloned()));
         let result = CacheResult::origin_error(grant.head(), now());
         Some(FetchStep::cached(grant, result, None))
@@ -556,13 +557,13 @@ impl OriginFetch {
             && self.request.method == Method::GET
             && !may_be_about_signature(&self.request, status)
         {
-            let [after_success, after_error] = self.pass_hints();
+            let [after_success, after_error] = self.bypass_hints();
             let hint = if status.as_u16() < 400 { after_success } else { after_error };
             self.cache.bodies.hints.insert(self.request.key(), hint);
         }
     }
 
-    fn pass_hints(&self) -> [UrlHint; 2] {
+    fn bypass_hints(&self) -> [UrlHint; 2] {
         UrlHint::for_bypass(self.request.head().has_credentials())
     }
 

@@ -10,7 +10,7 @@ use crate::cache::plan::FetchPlan;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::origin::response::{HadBody, OriginResponse};
+use crate::origin::response::{OriginResponse, RequestHadBody};
 use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -50,7 +50,7 @@ impl HttpCache {
         *outgoing.extensions_mut() = extensions;
         let purge_count = self.bodies.in_flight.purge_count();
         let mut response = self.origins.send(&request, outgoing, FirstHop::Origin).await?;
-        response.head.extensions.insert(HadBody);
+        response.head.extensions.insert(RequestHadBody);
         let purge_count = purge_count + self.invalidate_after(&routes, &request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         if is_read || !request.route.settings.cache || request.preset().is_some() {
@@ -102,7 +102,9 @@ impl HttpCache {
         let mut keys: Vec<String> = uris.into_iter().map(key_of).collect();
         if request.preset().is_some() && !keys.is_empty() {
             // A mirror may store these URLs under normalized keys, so invalidate those keys too.
-            keys.extend(keys.iter().flat_map(|key| routes.identities(key)).collect::<Vec<_>>());
+            keys.extend(
+                keys.iter().flat_map(|key| routes.normalized_keys(key)).collect::<Vec<_>>(),
+            );
             let changed_prefixes =
                 request.route.prefixes_changed_by(request.original.path_and_query.path());
             join_all(changed_prefixes.iter().map(|prefix| self.mark_mutable_stale(prefix))).await;

@@ -13,19 +13,19 @@ use tokio::time::{Instant, timeout_at};
 use crate::boxed;
 use crate::cache::decision::LookupDecision;
 use crate::cache::fetch::{OriginFetch, OwnerRole, to_proxy_error};
-use crate::cache::hot::{self, FreshSource};
+use crate::cache::hot::{self, FreshResponseHandle};
 use crate::cache::lookup::LookupCandidate;
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::origin::verdict::AnswerVerdict;
+use crate::origin::verdict::ResponseVerdict;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::shared::background::DetachableFuture;
-use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlight, LeaderGuard};
+use crate::shared::collapse::in_flight::{CollapseRole, FetchState, InFlightFetch, LeaderGuard};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::upstream::OriginError;
@@ -36,10 +36,10 @@ const MAX_COLLAPSE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of times that a request waits for another client's fetch without getting a usable response. It then fetches on its own.
 const MAX_COLLAPSE_ATTEMPTS: u32 = 3;
 
-type Answer = Result<ProxyResponse, ProxyError>;
+type ResponseResult = Result<ProxyResponse, ProxyError>;
 
 /// A request that the cache cannot answer by itself.
-struct Miss {
+struct MissHandler {
     cache: Arc<HttpCache>,
     request: Arc<ProxyRequest>,
     /// The extensions for the first request to the origin.
@@ -59,12 +59,12 @@ impl HttpCache {
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         extensions: impl FnOnce() -> Extensions,
-    ) -> Answer {
+    ) -> ResponseResult {
         if !request.route.settings.cache {
             return self.bypass(request, Forward::Bypass, extensions()).await;
         }
         if request.stripe_role.is_control() {
-            return Ok(self.answer_call(request).await);
+            return Ok(self.handle_stripe_call(request).await);
         }
         if Self::is_for_delegate(request) {
             return self.answer_as_delegate(request).await;
@@ -73,7 +73,7 @@ impl HttpCache {
 
         let mut decision = self.decide(request, &candidate);
         if let LookupDecision::Serve(grant, result) = &decision {
-            if result.served == Served::Hit {
+            if result.served == ProxyCacheOutcome::Hit {
                 hot::insert_response(self, request, candidate.variants.as_ref(), grant);
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
@@ -81,7 +81,7 @@ impl HttpCache {
                     return self.fall_back_to_holders(request, Ok(response)).await;
                 }
                 if request.is_mirror_step()
-                    && let Some(source) = FreshSource::from_grant(&candidate, grant)
+                    && let Some(source) = FreshResponseHandle::from_grant(&candidate, grant)
                 {
                     response.head.extensions_mut().insert(source);
                 }
@@ -118,7 +118,7 @@ impl HttpCache {
         let cache = self.clone();
         let request = request.clone();
         let deadline = Instant::now() + max_wait;
-        let miss = Miss {
+        let miss = MissHandler {
             cache,
             request,
             extensions: extensions(),
@@ -148,7 +148,7 @@ impl HttpCache {
         candidate: &LookupCandidate,
     ) {
         let request = Arc::new(request.for_background(&stale.head));
-        let can_join = |flight: &InFlight| {
+        let can_join = |flight: &InFlightFetch| {
             flight.arriving_body().is_some() || is_same_variant(candidate, flight, &request)
         };
         if let CollapseRole::Leader(guard) = self.bodies.in_flight.join_or_lead(
@@ -173,7 +173,11 @@ impl HttpCache {
 
 /// Whether `request` is likely to get the same variant as the running fetch `flight`. The fetch must still be waiting for response headers.
 /// Both requests must use the same scheme (HTTP or HTTPS), and agree in all `Vary` headers known from `candidate`.
-fn is_same_variant(candidate: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
+fn is_same_variant(
+    candidate: &LookupCandidate,
+    flight: &InFlightFetch,
+    request: &ProxyRequest,
+) -> bool {
     let variants = candidate.variants.as_ref();
     flight.is_waiting()
         && flight.leader_request.client.is_https == request.client.is_https
@@ -185,18 +189,22 @@ fn is_same_variant(candidate: &LookupCandidate, flight: &InFlight, request: &Pro
         })
 }
 
-impl Miss {
+impl MissHandler {
     /// Returns [`Self::run`] as a boxed future, so that the code for a miss is compiled only in this crate and not again in its callers'
     /// crates.
     fn answer(
         self,
         candidate: LookupCandidate,
         decision: LookupDecision,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, ResponseResult> {
         boxed::in_place(|| self.run(candidate, decision))
     }
 
-    async fn run(mut self, mut candidate: LookupCandidate, mut decision: LookupDecision) -> Answer {
+    async fn run(
+        mut self,
+        mut candidate: LookupCandidate,
+        mut decision: LookupDecision,
+    ) -> ResponseResult {
         loop {
             let response = match decision {
                 LookupDecision::Serve(grant, result) => {
@@ -225,7 +233,11 @@ impl Miss {
         }
     }
 
-    async fn relay(&self, candidate: &LookupCandidate, forward_reason: Forward) -> Option<Answer> {
+    async fn relay(
+        &self,
+        candidate: &LookupCandidate,
+        forward_reason: Forward,
+    ) -> Option<ResponseResult> {
         self.cache
             .relay(&self.request, forward_reason, candidate.purge_count, &self.extensions)
             .await
@@ -238,7 +250,7 @@ impl Miss {
         candidate: &LookupCandidate,
         stale: Option<CachedResponse>,
         forward_reason: Forward,
-    ) -> Option<Answer> {
+    ) -> Option<ResponseResult> {
         let cache = self.cache.clone();
         let request = self.request.clone();
         // Fetch the body even if this client would accept a 304. After an unsuccessful wait, other clients may join this fetch and need the
@@ -257,7 +269,7 @@ impl Miss {
                 None
             } else {
                 let is_personal = stale.as_ref().is_some_and(|stale| stale.head.is_never_fresh());
-                let can_join = |flight: &InFlight| {
+                let can_join = |flight: &InFlightFetch| {
                     is_same_variant(candidate, flight, &request)
                         && candidate.may_join(flight)
                         && (!is_personal
@@ -310,7 +322,7 @@ impl Miss {
         guard: LeaderGuard,
         stale: Option<&CachedResponse>,
     ) -> Option<LeaderGuard> {
-        if !self.cache.store.may_hold(self.request.key()) {
+        if !self.cache.store.may_contain(self.request.key()) {
             return Some(guard);
         }
         let second_lookup = Box::pin(self.cache.look_up(&self.request, false)).await;
@@ -326,10 +338,10 @@ impl Miss {
     /// Waits for another client's fetch and answers from its response. Returns `None` if this client cannot use that response.
     async fn follow(
         &mut self,
-        flight: &InFlight,
+        flight: &InFlightFetch,
         stale: Option<CachedResponse>,
         forward_reason: Forward,
-    ) -> Option<Answer> {
+    ) -> Option<ResponseResult> {
         self.wait_count += 1;
         let (response, cache_status) =
             match timeout_at(self.deadline, flight.wait_for_response()).await.ok()? {
@@ -345,7 +357,8 @@ impl Miss {
                 }
                 FetchState::Failed(failure, error) => {
                     let is_refusal = |error: &Arc<OriginError>| {
-                        AnswerVerdict::classify(&self.request, Err(error)) == AnswerVerdict::Refusal
+                        ResponseVerdict::classify(&self.request, Err(error))
+                            == ResponseVerdict::Withdrawn
                     };
                     let stale = stale.filter(|_| !error.as_ref().is_some_and(is_refusal));
                     if let Some(grant) = stale
@@ -380,7 +393,7 @@ impl Miss {
         Some(self.serve(&grant, CacheResult::joined(cache_status, reason)).await)
     }
 
-    async fn serve(&mut self, grant: &Grant, result: CacheResult) -> Answer {
+    async fn serve(&mut self, grant: &Grant, result: CacheResult) -> ResponseResult {
         match respond(&self.cache, &self.request, grant, result).await {
             Ok(response) => Ok(response),
             Err(_) => {

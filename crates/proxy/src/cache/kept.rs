@@ -10,9 +10,9 @@ use straightway_mirrors::HubRequest;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
+use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::StatusClass;
@@ -31,7 +31,7 @@ impl HttpCache {
             && !(HubRequest::is_absent(status, headers)
                 && self.is_kept_by_commit(request, &stale.head));
         if is_withdrawn {
-            self.note_withdrawn(request, status);
+            self.warn_withdrawn(request, status);
         }
         is_withdrawn
     }
@@ -45,7 +45,7 @@ impl HttpCache {
         stale: &CachedResponse,
         is_forbidden: bool,
     ) -> bool {
-        !(is_forbidden && request.is_personal()) && self.is_kept(request, stale)
+        !(is_forbidden && request.is_private()) && self.is_kept(request, stale)
     }
 
     /// Returns permission to serve `stale` during an origin outage, if allowed. Staleness limits do not apply to kept (eviction-protected)
@@ -75,7 +75,7 @@ impl HttpCache {
                             && !HubRequest::is_absent(head.status(), head.headers())
                 }
                 Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
-                    AnswerVerdict::classify(request, Err(error)) != AnswerVerdict::Refusal
+                    ResponseVerdict::classify(request, Err(error)) != ResponseVerdict::Withdrawn
                 }
                 Err(ProxyError::NotStored | ProxyError::NoMajority) => true,
             };
@@ -94,7 +94,7 @@ impl HttpCache {
             let Some(holder_response) = pending_response.await else { return origin_result };
             let result = CacheResult::new(
                 CacheStatus::forwarded(Forward::UriMiss),
-                Served::Stale,
+                ProxyCacheOutcome::Stale,
                 Reason::OriginError,
             );
             Ok(ProxyResponse::pass_through(&self.bodies, request, holder_response, result))
@@ -102,7 +102,7 @@ impl HttpCache {
     }
 
     /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content.
-    pub(crate) fn note_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
+    pub(crate) fn warn_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
         let url = request.logged_url();
         let subject = request.preset().zip(request.mirror_request.as_ref()).and_then(
             |(preset, mirror_request)| {

@@ -8,8 +8,8 @@ use straightway_caching::Timestamp;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
 use crate::request::ProxyRequest;
-use crate::request::listed::IndexStanding;
-use crate::shared::collapse::in_flight::InFlight;
+use crate::request::listed::IndexComparison;
+use crate::shared::collapse::in_flight::InFlightFetch;
 use crate::shared::sharing::CachedResponse;
 use crate::store::find::StoreLookup;
 use crate::store::responses::{ResponseStore, now};
@@ -34,7 +34,7 @@ pub(crate) struct LookupCandidate {
 impl LookupCandidate {
     /// Whether the request may share the running fetch `flight`. If this member may have missed a purge, an older fetch could return purged
     /// content, so only fetches started after the lookup began qualify.
-    pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
+    pub(crate) fn may_join(&self, flight: &InFlightFetch) -> bool {
         self.join_cutoff.is_none_or(|cutoff| flight.started_at >= Some(cutoff))
     }
 }
@@ -135,8 +135,8 @@ impl HttpCache {
         let soft_purges = &self.store.soft_purges;
         let head = &response.head;
         let stale_head = match request.compare_with_index(head) {
-            Some(IndexStanding::Replaced) => return *cached_response = None,
-            Some(IndexStanding::Doubted(since_ms)) => {
+            Some(IndexComparison::Replaced) => return *cached_response = None,
+            Some(IndexComparison::NeedsRevalidation(since_ms)) => {
                 Some(head.stale_since(Timestamp::from_unix_ms(since_ms).min(now())))
             }
             _ => {

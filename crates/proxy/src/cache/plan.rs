@@ -6,7 +6,7 @@ use straightway_caching::Stored;
 use crate::body::fill::reader::SHORT_RANGE_BYTES;
 use crate::cache::service::HttpCache;
 use crate::extent::may_be_range;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::route::OriginAddress;
 use crate::shared::collapse::hints::UrlHint;
@@ -16,7 +16,7 @@ use crate::shared::sharing::CachedResponse;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FetchPlan {
     range: RangePlan,
-    conditions: Conditions,
+    conditions: ConditionPlan,
     /// Whether the response is likely to be of use to other clients.
     is_shareable: bool,
 }
@@ -33,7 +33,7 @@ enum RangePlan {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Conditions {
+enum ConditionPlan {
     AsSent,
     /// Replace the client's conditional headers with the stale response's validators.
     Revalidate,
@@ -44,7 +44,7 @@ enum Conditions {
 impl FetchPlan {
     /// The request as the client sent it.
     pub(crate) const AS_SENT: Self =
-        Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
+        Self { range: RangePlan::AsSent, conditions: ConditionPlan::AsSent, is_shareable: false };
 
     /// Plans how to modify a request for the origin. Set `needs_body` to fetch a body that other clients can share. Even with no stored
     /// response to revalidate, the client's conditional headers are then removed, so that the origin sends the body instead of a 304.
@@ -59,7 +59,7 @@ impl FetchPlan {
         let may_slice = || {
             is_storable
                 && !request.is_signed
-                && !has_hint(UrlHint::KeepRange)
+                && !has_hint(UrlHint::ForwardClientRange)
                 && !cache.store.is_stalled()
         };
         let slice_range = request
@@ -72,15 +72,17 @@ impl FetchPlan {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)
         });
         let conditions = match () {
-            () if request.is_signed || has_hint(UrlHint::NoConditions) => Conditions::AsSent,
-            () if can_revalidate => Conditions::Revalidate,
-            () if needs_body && is_storable => Conditions::Removed,
-            () => Conditions::AsSent,
+            () if request.is_signed || has_hint(UrlHint::NoConditionalRequests) => {
+                ConditionPlan::AsSent
+            }
+            () if can_revalidate => ConditionPlan::Revalidate,
+            () if needs_body && is_storable => ConditionPlan::Removed,
+            () => ConditionPlan::AsSent,
         };
         let is_shareable = is_storable
             && (request.range().is_none()
                 || slice_range.is_some()
-                || conditions == Conditions::Revalidate);
+                || conditions == ConditionPlan::Revalidate);
         Self {
             range: slice_range.map_or(RangePlan::AsSent, RangePlan::Slice),
             conditions,
@@ -93,7 +95,7 @@ impl FetchPlan {
     }
 
     pub(crate) fn revalidates(&self) -> bool {
-        self.conditions == Conditions::Revalidate
+        self.conditions == ConditionPlan::Revalidate
     }
 
     pub(crate) fn requests_slice(&self) -> bool {
@@ -105,7 +107,7 @@ impl FetchPlan {
     }
 
     pub(crate) fn for_first_byte(&self) -> Self {
-        Self { range: RangePlan::Slice(range_field(&(0..1))), ..self.clone() }
+        Self { range: RangePlan::Slice(range_header(&(0..1))), ..self.clone() }
     }
 
     /// If the origin answered a request for a whole large body with 400 or 413, returns a retry plan that requests only the first slice.
@@ -121,12 +123,12 @@ impl FetchPlan {
         if !(is_whole && matches!(status.as_u16(), 400 | 413) && self.is_shareable) {
             return None;
         }
-        let first_slice = RangePlan::Slice(range_field(&(0..slice_len)));
+        let first_slice = RangePlan::Slice(range_header(&(0..slice_len)));
         (self.range != first_slice).then(|| Self { range: first_slice, ..self.clone() })
     }
 
     pub(crate) fn without_revalidation(&self) -> Self {
-        Self { conditions: Conditions::AsSent, ..self.clone() }
+        Self { conditions: ConditionPlan::AsSent, ..self.clone() }
     }
 
     /// Applies the planned range and conditions to the fields of the outgoing request.
@@ -136,7 +138,7 @@ impl FetchPlan {
         request: &ProxyRequest,
         stale: Option<&CachedResponse>,
     ) {
-        if self.conditions != Conditions::AsSent {
+        if self.conditions != ConditionPlan::AsSent {
             for name in &CONDITIONAL_HEADERS {
                 headers.remove(name);
             }
@@ -185,8 +187,8 @@ impl FetchPlan {
     ) -> Option<UrlHint> {
         match status.as_u16() {
             ..400 | 404 | 410 | 429 => None,
-            _ if self.changes_range(request) => Some(UrlHint::KeepRange),
-            400 | 412 | 500 | 501 if self.revalidates() => Some(UrlHint::NoConditions),
+            _ if self.changes_range(request) => Some(UrlHint::ForwardClientRange),
+            400 | 412 | 500 | 501 if self.revalidates() => Some(UrlHint::NoConditionalRequests),
             _ => None,
         }
     }
@@ -195,7 +197,7 @@ impl FetchPlan {
     pub(crate) fn can_forward_response(&self, request: &ProxyRequest, status: StatusCode) -> bool {
         let has_precondition =
             [IF_MATCH, IF_UNMODIFIED_SINCE].iter().any(|name| request.headers.contains_key(name));
-        let drops_precondition = has_precondition && self.conditions != Conditions::AsSent;
+        let drops_precondition = has_precondition && self.conditions != ConditionPlan::AsSent;
         match status {
             StatusCode::NOT_MODIFIED => !self.revalidates(),
             _ if status.is_success() => !self.changes_range(request) && !drops_precondition,
@@ -237,7 +239,7 @@ fn first_slice_range(header: &HeaderValue, slice_len: u64) -> Option<HeaderValue
     if first_range == ranges && last_byte.parse().is_ok_and(is_short) {
         return Some(header.clone());
     }
-    Some(range_field(&(slice_start..slice_start.checked_add(slice_len)?)))
+    Some(range_header(&(slice_start..slice_start.checked_add(slice_len)?)))
 }
 
 #[cfg(test)]

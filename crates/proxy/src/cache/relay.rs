@@ -22,11 +22,11 @@ use crate::request::ProxyRequest;
 
 /// A guard that is held while a large body is relayed from another member. A body with enough relayed requests gets a local copy. For a
 /// large body only concurrent requests should count, so dropping the guard decrements the count.
-struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
+struct LargeRelayGuard(Arc<HttpCache>, Arc<ProxyRequest>);
 
-impl Drop for LargeRelay {
+impl Drop for LargeRelayGuard {
     fn drop(&mut self) {
-        self.0.relay_heat.note_end(self.1.key());
+        self.0.relay_heat.record_transfer_end(self.1.key());
     }
 }
 
@@ -42,7 +42,7 @@ impl HttpCache {
             && !is_multipart
             // For a slice of a striped body, the reader has already decided whether to relay.
             && !request.stripe_role.is_slice()
-            && (request.is_warming() || !self.relay_heat.note_request(request.key(), range.is_none()))
+            && (request.is_warming() || !self.relay_heat.record_request(request.key(), range.is_none()))
     }
 
     /// Runs `request` in the background and discards the body, so that this member caches a popular response. Used when the client's own
@@ -76,7 +76,7 @@ impl HttpCache {
             let len = response.body.size_hint().exact();
             if let Some(len) = len {
                 let range = response.range_and_total_len().0;
-                self.relay_heat.note_response(
+                self.relay_heat.record_response(
                     request.key(),
                     len,
                     range.map(|range| range.complete_len()),
@@ -88,7 +88,7 @@ impl HttpCache {
                 && !request.stripe_role.is_slice()
                 && response.stripes.is_none()
                 && matches!(response.head.status, StatusCode::OK | StatusCode::PARTIAL_CONTENT)
-                && self.relay_heat.note_request(request.key(), request.range().is_none())
+                && self.relay_heat.record_request(request.key(), request.range().is_none())
             {
                 let mut headers = request.headers.clone();
                 headers.remove(CACHE_CONTROL);
@@ -106,7 +106,7 @@ impl HttpCache {
             fetch.owner_role = OwnerRole::Relays;
             let is_large =
                 request.range().is_none() && len.is_some_and(|len| self.relay_heat.is_large(len));
-            let relay_guard = is_large.then(|| LargeRelay(self.clone(), request.clone()));
+            let relay_guard = is_large.then(|| LargeRelayGuard(self.clone(), request.clone()));
             Some(fetch.answer_with(response).await.map(|response| {
                 match (response.body, relay_guard) {
                     (ProxyBody::Stream(body), Some(relay_guard)) => {

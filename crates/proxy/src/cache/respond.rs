@@ -15,7 +15,7 @@ use crate::cache::stripes::reader::StripeReader;
 use crate::logged::LoggedResult as _;
 use crate::ranges::{MultipartFraming, content_range, remove_checksums};
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED_HEADER;
 use crate::request::stripe::{STRIPE_LAYOUT_HEADER, StripeLayout, StripeRole};
@@ -58,7 +58,7 @@ pub(crate) async fn respond(
         Answer::Whole
     };
     // Ignore the range if another member only takes the head of a striped body, because that member applies the range itself.
-    let layout_for_member = stripes.filter(|_| request.stripe_role == StripeRole::TakesHead);
+    let layout_for_member = stripes.filter(|_| request.stripe_role == StripeRole::AcceptsHeadOnly);
     let answer = match answer {
         Answer::Forward | Answer::NotModified => answer,
         _ if layout_for_member.is_some() => Answer::Whole,
@@ -69,7 +69,7 @@ pub(crate) async fn respond(
         Answer::Unsatisfiable if len.is_some() => HeaderMap::new(),
         _ => head.headers_at(now),
     };
-    grant.personalize(&mut headers, request, result.served == Served::Miss);
+    grant.personalize(&mut headers, request, result.served == ProxyCacheOutcome::Miss);
     let mut responder = Responder { cache, request, grant, headers, result, stripes };
     let (status, body) = match (answer, len) {
         (Answer::Forward, _) => return Err(UnusableResponse),
@@ -88,7 +88,7 @@ pub(crate) async fn respond(
         // A range cannot be served while the body's length is unknown, so let the origin answer. If this request caused the fetch, the
         // origin has already ignored its range, so send the whole body instead.
         (Answer::Part(_) | Answer::Parts(_) | Answer::Unsatisfiable, None)
-            if result.served != Served::Miss =>
+            if result.served != ProxyCacheOutcome::Miss =>
         {
             return Err(UnusableResponse);
         }
@@ -133,11 +133,12 @@ fn stripes_of(
         CachedBody::Stored(entry) if !request.stripe_role.is_slice() => {
             let body = cache.striped_body(entry)?;
             // Give another member the layout even if every slice is stored here. It then reads from all members, which spreads the load.
-            (request.stripe_role == StripeRole::TakesHead || !cache.store.has_each_slice(&body))
-                .then(|| StripeLayout {
-                    is_new: result.served == Served::Miss,
-                    ..body.stripe_layout()
-                })
+            (request.stripe_role == StripeRole::AcceptsHeadOnly
+                || !cache.store.has_all_slices(&body))
+            .then(|| StripeLayout {
+                is_new: result.served == ProxyCacheOutcome::Miss,
+                ..body.stripe_layout()
+            })
         }
         _ => None,
     }
@@ -173,7 +174,7 @@ impl Responder<'_> {
             && let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && let Some(body) = entry.sliced_body()
             && let store = self.cache.store.uncounted()
-            && let Some(sums) = store.verified_sums_header(&body, start..end).await
+            && let Some(sums) = store.verified_checksums_header(&body, start..end).await
         {
             self.headers.insert(VERIFIED_HEADER, sums);
             reader.promised_verified = true;
@@ -204,10 +205,10 @@ impl Responder<'_> {
         self.headers.remove(CONTENT_LENGTH);
         self.headers.insert(CONTENT_TYPE, MultipartFraming::content_type(&boundary));
         let mut parts = Vec::with_capacity(ranges.len());
-        let closing_boundary = framing.end();
+        let closing_boundary = framing.closing_boundary();
         let mut total_len = closing_boundary.len() as u64;
         for range in ranges {
-            let part_header = framing.before(&range);
+            let part_header = framing.part_header(&range);
             total_len += part_header.len() as u64 + range.end - range.start;
             // Open each part in advance until the origin has confirmed the version, because fetching a missing slice could reveal a new
             // version.
@@ -246,9 +247,9 @@ impl Responder<'_> {
     ) -> Result<Delivery, UnusableResponse> {
         let pending_delivery =
             self.cache.read_stripes(self.request, (self.grant.head(), stripes), range);
-        if self.result.served == Served::Hit {
+        if self.result.served == ProxyCacheOutcome::Hit {
             let status = CacheStatus::forwarded(Forward::UriMiss);
-            self.result = CacheResult::new(status, Served::Miss, Reason::OtherMember);
+            self.result = CacheResult::new(status, ProxyCacheOutcome::Miss, Reason::OtherMember);
         }
         pending_delivery.await.ok_or(UnusableResponse)
     }
@@ -267,8 +268,9 @@ impl Responder<'_> {
                 .with_shared_source(shared_body.clone(), shared_reader));
         }
         let mut reader = self.reader(body, range);
-        let is_confirmed = matches!(self.result.served, Served::Miss | Served::Revalidated);
-        let opened = reader.open_first(is_confirmed).await;
+        let is_confirmed =
+            matches!(self.result.served, ProxyCacheOutcome::Miss | ProxyCacheOutcome::Revalidated);
+        let opened = reader.open_first_slice(is_confirmed).await;
         let source = opened.ok_or_log("a sliced response is unusable").ok_or(UnusableResponse)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetch_result = match source {
@@ -278,8 +280,8 @@ impl Responder<'_> {
                 CacheResult::joined(CacheStatus::forwarded(Forward::UriMiss), Reason::NotYetStored)
             }
             SliceSource::Joined => CacheResult::joined(status, Reason::MissingSlice),
-            SliceSource::Origin | SliceSource::Passed => {
-                CacheResult::new(status, Served::Miss, Reason::MissingSlice)
+            SliceSource::Origin | SliceSource::PassThrough => {
+                CacheResult::new(status, ProxyCacheOutcome::Miss, Reason::MissingSlice)
             }
         };
         if self.result.served.is_from_cache() {

@@ -15,7 +15,7 @@ use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 
 /// The name of this cache in `Cache-Status`.
@@ -65,37 +65,42 @@ pub struct CacheResult {
     /// The `Cache-Status` for the client.
     pub status: CacheStatus,
     /// The outcome that the operator sees in logs and metrics.
-    pub served: Served,
+    pub served: ProxyCacheOutcome,
     /// Why the response is not a fresh hit. `None` for a fresh hit.
     pub reason: Option<Reason>,
 }
 
 impl CacheResult {
     /// The result for a response that is not a fresh hit.
-    pub(crate) fn new(status: CacheStatus, served: Served, reason: Reason) -> Self {
+    pub(crate) fn new(status: CacheStatus, served: ProxyCacheOutcome, reason: Reason) -> Self {
         let status = if reason.is_detail() { status.detail(reason.name()) } else { status };
         Self { status, served, reason: Some(reason) }
     }
 
-    pub(crate) fn hit(head: &Stored, served: Served, now: Timestamp) -> Self {
-        let reason = if matches!(served, Served::Hit) { None } else { Some(Reason::Expired) };
+    pub(crate) fn hit(head: &Stored, served: ProxyCacheOutcome, now: Timestamp) -> Self {
+        let reason =
+            if matches!(served, ProxyCacheOutcome::Hit) { None } else { Some(Reason::Expired) };
         Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason }
     }
 
     /// Creates the result for a stale response that is served because the origin failed.
     pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
-        Self::new(Self::hit(head, Served::Stale, now).status, Served::Stale, Reason::OriginError)
+        Self::new(
+            Self::hit(head, ProxyCacheOutcome::Stale, now).status,
+            ProxyCacheOutcome::Stale,
+            Reason::OriginError,
+        )
     }
 
     pub(crate) fn joined(status: CacheStatus, reason: Reason) -> Self {
-        Self::new(status.collapsed(true), Served::Joined, reason)
+        Self::new(status.collapsed(true), ProxyCacheOutcome::Joined, reason)
     }
 
     pub(crate) fn bypass(forward_reason: Forward, reason: Reason) -> Self {
         let status = CacheStatus::forwarded(forward_reason);
         let status =
             if forward_reason == Forward::Method { status } else { status.detail(reason.name()) };
-        Self { status, served: Served::Bypass, reason: Some(reason) }
+        Self { status, served: ProxyCacheOutcome::Bypass, reason: Some(reason) }
     }
 }
 
@@ -137,7 +142,7 @@ impl ProxyResponse {
 
     /// Overwrites the cache result and this node's `Cache-Status` entry. Used when a hit was only one step of a request with a different
     /// overall outcome.
-    pub(crate) fn override_result(&mut self, served: Served, reason: Reason) {
+    pub(crate) fn override_result(&mut self, served: ProxyCacheOutcome, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
         if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
             && let Some(last_line) = lines.iter_mut().last()
@@ -175,7 +180,7 @@ impl ProxyBody {
     pub fn into_delivery(self) -> Option<Delivery> {
         match self {
             Self::Empty | Self::Unsatisfiable(_) => None,
-            Self::Stored(body) => body.rest(0),
+            Self::Stored(body) => body.resume_after(0),
             Self::Bytes(bytes) => Some(Delivery::from_bytes(bytes)),
             Self::Stream(delivery) => Some(delivery),
         }
@@ -185,7 +190,7 @@ impl ProxyBody {
 impl StoredBody {
     /// Returns a stream of the range after its first `sent_bytes` bytes. The stream falls back to the origin if the object is corrupt or
     /// the cache reclaims its space. `None` if the object is not an origin response.
-    pub fn rest(self, sent_bytes: u64) -> Option<Delivery> {
+    pub fn resume_after(self, sent_bytes: u64) -> Option<Delivery> {
         let Self { object, range, bodies, request } = self;
         let len = range.end - range.start - sent_bytes;
         Some(Delivery::new(

@@ -32,13 +32,13 @@ impl HttpCache {
     /// Revokes a user's access by removing their cached responses on all members. An offline member or disk may also have such responses.
     /// If one is offline, the revocation is recorded durably even when no key on this node matches.
     pub(crate) async fn revoke(&self, revocation: Revocation) {
-        let has_matches = self.revoke_here(&revocation).await;
+        let has_matches = self.revoke_locally(&revocation).await;
         let members = self.origins.members.as_ref();
         if let Some(members) = members {
             members.notify_holders(ProxyCall::Revoke(serde_json::json!(revocation))).await;
         }
-        let has_offline_cache =
-            members.is_some_and(Peers::has_unreachable_member) || self.store.may_lack_disk();
+        let has_offline_cache = members.is_some_and(Peers::has_unreachable_member)
+            || self.store.may_have_offline_disk();
         let is_recorded = || {
             self.unmatched_revocations
                 .get(&revocation)
@@ -55,14 +55,14 @@ impl HttpCache {
 
     /// Removes the responses that `revocation` covers from this node, and returns whether there were any. If so, also records the
     /// revocation durably. If recording fails, purges the responses' replicas on the other members.
-    pub(crate) async fn revoke_here(&self, revocation: &Revocation) -> bool {
+    pub(crate) async fn revoke_locally(&self, revocation: &Revocation) -> bool {
         let store = &self.store;
         let mut keys = Vec::new();
         for prefix in &revocation.prefixes {
             keys.extend(store.sorted_keys(prefix, MAX_KEYS).await);
         }
         keys.retain(|key| {
-            revocation.ends.iter().any(|suffix| key.ends_with(suffix)) && store.may_hold(key)
+            revocation.ends.iter().any(|suffix| key.ends_with(suffix)) && store.may_contain(key)
         });
         if keys.is_empty() {
             return false;
@@ -74,7 +74,7 @@ impl HttpCache {
         {
             // Purge only the kept keys on the other members, because only kept responses have replicas.
             keys.retain(|key| store.is_kept_anywhere(key));
-            let purge = |key: String| async move { members.remove(PurgeScope::Key, &key).await };
+            let purge = |key: String| async move { members.purge(PurgeScope::Key, &key).await };
             stream::iter(keys).for_each_concurrent(MAX_CONCURRENT_PURGES, purge).await;
         }
         true

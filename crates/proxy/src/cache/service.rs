@@ -7,12 +7,12 @@ use tokio::sync::Semaphore;
 
 use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
-use crate::cache::heat::RelayHeat;
+use crate::cache::heat::RelayPopularity;
 use crate::origin::membership::PurgeScope;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
 use crate::shared::transfer::delegates::DelegatePlan;
-use crate::shared::transfer::range_ledgers::RangeLedgers;
+use crate::shared::transfer::range_ledgers::RangeTrackers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::responses::ResponseStore;
 use crate::store::soft_purges::pointer_rule;
@@ -23,11 +23,11 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
-    pub(super) relay_heat: RelayHeat,
+    pub(super) relay_heat: RelayPopularity,
     pub(super) stripe_checks: StripeChecks,
     /// The plans of the unverified striped bodies that clients have recently read here, by cache key.
     pub(super) delegate_plans: BoundedTable<Arc<DelegatePlan>, 256>,
-    pub(crate) range_ledgers: RangeLedgers,
+    pub(crate) range_ledgers: RangeTrackers,
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
     /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
     pub(super) block_permits: Arc<Semaphore>,
@@ -43,12 +43,12 @@ pub(crate) struct HttpCache {
 
 impl HttpCache {
     pub(crate) fn new(bodies: BodyService) -> Self {
-        let relay_heat = RelayHeat::new(bodies.store.capacity());
+        let relay_heat = RelayPopularity::new(bodies.store.capacity());
         Self {
             relay_heat,
             stripe_checks: StripeChecks::default(),
             delegate_plans: BoundedTable::default(),
-            range_ledgers: RangeLedgers::default(),
+            range_ledgers: RangeTrackers::default(),
             block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),
@@ -79,7 +79,7 @@ impl HttpCache {
         self.bodies.in_flight.mark_purged(&Purge::Prefix(prefix.clone()));
         self.store.remove_variants(key).await;
         if let Some(members) = &self.origins.members {
-            members.remove(PurgeScope::Prefix, &prefix).await;
+            members.purge(PurgeScope::Prefix, &prefix).await;
         }
     }
 

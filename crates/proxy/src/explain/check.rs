@@ -12,7 +12,7 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH, ETAG};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::Form;
+use straightway_mirrors::StorageForm;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::owner;
@@ -22,14 +22,14 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
 use crate::request::mirrored::{MirrorStep, parse_header};
-use crate::request::{ProxyRequest, WARMING};
+use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::stored_response::StoredResponse;
 
-/// The value of the [`QUESTION`](super::QUESTION) header with which an `OPTIONS` request asks for a [`CheckReport`].
-pub const CHECK: &str = "check";
+/// The value of the [`EXPLAIN_HEADER`](super::EXPLAIN_HEADER) header with which an `OPTIONS` request asks for a [`CheckReport`].
+pub const CHECK_COMMAND: &str = "check";
 /// The request header that asks a check to fill in [`CheckReport::sizes`] too. This costs one call to each cluster member.
-pub const WITH_SIZES: &str = "straightway-with-sizes";
+pub const WITH_SIZES_HEADER: &str = "straightway-with-sizes";
 /// How long one check waits for pending cache writes.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a whole check. It is below the one minute that CLI commands wait for a node.
@@ -48,8 +48,8 @@ pub struct CheckReport {
     /// The length of the largest body that the route stores.
     pub max_object: u64,
     /// The capacity of this node's cache, and of each owning member's cache that the check consulted.
-    pub caches: Vec<CacheRoom>,
-    /// The capacity ([`CacheRoom::bytes`]) of each running cluster member. Empty if the request lacks [`WITH_SIZES`], the node is not in a
+    pub caches: Vec<CacheSpace>,
+    /// The capacity ([`CacheSpace::bytes`]) of each running cluster member. Empty if the request lacks [`WITH_SIZES_HEADER`], the node is not in a
     /// cluster, or any member's capacity is unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sizes: Vec<u64>,
@@ -72,7 +72,7 @@ pub struct CheckedResponse {
 /// The space of one cache.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CacheRoom {
+pub struct CacheSpace {
     /// The name of the cluster member that has this cache. `None` for the node that sends the report.
     pub member: Option<String>,
     /// The maximum total size of stored files, in bytes.
@@ -81,11 +81,11 @@ pub struct CacheRoom {
     pub kept_bytes: u64,
 }
 
-struct StoredVisit {
+struct WarmCheck {
     mirrors: Arc<MirrorService>,
     write_deadline: Instant,
     /// The cache capacities reported by the other members that this check consulted.
-    peer_caches: Mutex<Vec<CacheRoom>>,
+    peer_caches: Mutex<Vec<CacheSpace>>,
     is_kept: AtomicBool,
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn check(
     let write_deadline = started_at + STORE_TIMEOUT;
     let (peer_caches, is_kept) = Default::default();
     let visit =
-        Arc::new(StoredVisit { mirrors: mirrors.clone(), write_deadline, peer_caches, is_kept });
+        Arc::new(WarmCheck { mirrors: mirrors.clone(), write_deadline, peer_caches, is_kept });
     let check_future = async {
         let response = match request.preset() {
             Some(preset) => {
@@ -113,11 +113,13 @@ pub(crate) async fn check(
     };
     let stored = timeout_at(started_at + CHECK_TIMEOUT, check_future).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.peer_caches.lock());
-    let capacity_bytes = bodies.store.largest_possible();
+    let capacity_bytes = bodies.store.max_storable_bytes();
     let kept_bytes = bodies.store.kept_bytes();
-    caches.push(CacheRoom { member: None, bytes: capacity_bytes, kept_bytes });
+    caches.push(CacheSpace { member: None, bytes: capacity_bytes, kept_bytes });
     let sizes = match &bodies.origins.members {
-        Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
+        Some(members)
+            if request.headers.contains_key(WITH_SIZES_HEADER) && !request.client.is_member =>
+        {
             let offers = members.collect_offers().await;
             let peer_caches = offers.into_iter().map(|offer| Some(offer?.room_bytes));
             peer_caches.chain([Some(capacity_bytes)]).collect::<Option<_>>().unwrap_or_default()
@@ -144,7 +146,7 @@ impl CheckedResponse {
     }
 }
 
-impl StoredVisit {
+impl WarmCheck {
     /// Finds a completely stored response for `request`. Asks the member that owns the key first, because other members' copies may be
     /// older.
     async fn find(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
@@ -156,12 +158,12 @@ impl StoredVisit {
             .mirror_request
             .as_ref()
             .map(|mirror_request| mirror_request.located.resource.form);
-        let is_file = !matches!(form, Some(Form::Document(_)));
+        let is_file = !matches!(form, Some(StorageForm::Document(_)));
         let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
         let bodies = &self.mirrors.bodies;
         let response = match self.find_at_owner(request).await {
-            None => self.find_here(request).await,
+            None => self.find_locally(request).await,
             response => response,
         };
         if response.is_some() || request.client.is_member || !bodies.may_ask_holders(request) {
@@ -177,7 +179,7 @@ impl StoredVisit {
         let origins = &self.mirrors.origins;
         let members = origins.members_for(request)?;
         let member = Some(members.owner_name(request.placement_key())?);
-        let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT))
+        let report = owner::ask(origins, members, request, (CHECK_COMMAND, CHECK_TIMEOUT))
             .await
             .ok_or_log("the owner does not check a response")?;
         // An owner on an older release cannot run the check. Assume that the response is stored, and rely on that member's `Cache-Status`.
@@ -188,11 +190,11 @@ impl StoredVisit {
         let owner_cache = caches.into_iter().find(|cache| cache.member.is_none());
         self.peer_caches
             .lock()
-            .extend(owner_cache.map(|owner_cache| CacheRoom { member, ..owner_cache }));
+            .extend(owner_cache.map(|owner_cache| CacheSpace { member, ..owner_cache }));
         stored
     }
 
-    async fn find_here(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
+    async fn find_locally(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
         let cache = &self.mirrors.cache;
         let bodies = &self.mirrors.bodies;
         let store = bodies.store.uncounted();
@@ -237,12 +239,12 @@ impl StoredVisit {
             return false;
         };
         let mut warm_request = request.subrequest(Method::GET, request.headers.clone());
-        warm_request.headers.insert(WARMING, HeaderValue::from_static("1"));
+        warm_request.headers.insert(WARM_HEADER, HeaderValue::from_static("1"));
         cache.query_held_slices(&warm_request, &body.head, body.stripe_layout()).await.is_whole()
     }
 }
 
-impl DryRun for StoredVisit {
+impl DryRun for WarmCheck {
     fn get<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -252,7 +254,7 @@ impl DryRun for StoredVisit {
             // The mirror may need the content of a name entry or a document, such as a file list. For anything else, a `HEAD` is enough.
             let needs_body = request.mirror_request.as_ref().is_some_and(|mirror_request| {
                 matches!(mirror_request.step, MirrorStep::Name)
-                    || matches!(mirror_request.located.resource.form, Form::Document(_))
+                    || matches!(mirror_request.located.resource.form, StorageForm::Document(_))
             });
             let mut headers = request.headers.clone();
             if !request.directives().only_if_cached {

@@ -1,20 +1,20 @@
-//! [`RequestFinding`]: the facts from which an operator's explanation is written. Members send them to each other as JSON.
+//! [`RequestPrediction`]: the facts from which an operator's explanation is written. Members send them to each other as JSON.
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::reason::refusals::UnstoredResponse;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 
 /// A prediction of how the node would answer a `GET` now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct RequestFinding {
+pub struct RequestPrediction {
     /// How the request would be answered, if the origin answers as it did last time.
-    pub served: Served,
+    pub served: ProxyCacheOutcome,
     /// Why the request would not be a fresh hit.
     pub reason: Option<Reason>,
     /// The cached response that matches the request, whether fresh or stale.
-    pub stored: Option<StoredFacts>,
+    pub stored: Option<StoredResponseInfo>,
     /// The header fields of the stored response, if it is on this node.
     #[serde(skip)]
     pub(super) fields: HeaderMap,
@@ -25,7 +25,7 @@ pub struct RequestFinding {
     /// The error message if the request would fail or be denied without reaching the origin.
     pub error: Option<String>,
     /// The cluster member that owns the response. `None` if this node is the owner or is not in a cluster.
-    pub owner: Option<OwnerFacts>,
+    pub owner: Option<OwnerInfo>,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
     /// The largest value that `max_object` could have without a larger cache.
@@ -35,11 +35,11 @@ pub struct RequestFinding {
     pub(super) was_evicted: bool,
 }
 
-impl RequestFinding {
+impl RequestPrediction {
     /// Whether the request would miss because the response, or a slice of it, was evicted.
     pub fn is_evicted(&self) -> bool {
         let is_absent = matches!(self.reason, Some(Reason::NotYetStored | Reason::MissingSlice));
-        self.was_evicted && (is_absent || self.served == Served::Failed)
+        self.was_evicted && (is_absent || self.served == ProxyCacheOutcome::Failed)
     }
 
     /// Whether the origin is asked only because of a soft purge.
@@ -51,7 +51,7 @@ impl RequestFinding {
 
 /// The other member of the cluster that owns a response.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct OwnerFacts {
+pub struct OwnerInfo {
     /// The member's name.
     pub name: String,
     /// Whether the prediction came from the owner. False if this member has its own copy, or if the owner did not respond.
@@ -60,7 +60,7 @@ pub struct OwnerFacts {
 
 /// Describes a response that is cached or still being downloaded into the cache.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct StoredFacts {
+pub struct StoredResponseInfo {
     /// The response's status code.
     pub status: u16,
     /// The length of the body in bytes, or `None` if it is not known yet.

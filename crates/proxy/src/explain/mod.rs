@@ -12,9 +12,9 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
 
-pub use self::check::{CHECK, CacheRoom, CheckReport, CheckedResponse, WITH_SIZES};
-pub use self::finding::{OwnerFacts, RequestFinding, SliceCount, StoredFacts};
-pub use self::owner::QUESTION;
+pub use self::check::{CHECK_COMMAND, CacheSpace, CheckReport, CheckedResponse, WITH_SIZES_HEADER};
+pub use self::finding::{OwnerInfo, RequestPrediction, SliceCount, StoredResponseInfo};
+pub use self::owner::EXPLAIN_HEADER;
 use crate::body::service::BodyService;
 use crate::cache::decision::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
@@ -23,7 +23,7 @@ use crate::mirror::service::MirrorService;
 use crate::origin::outages::are_all_failing;
 use crate::reason::Reason;
 pub use crate::reason::refusals::UnstoredResponse;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
@@ -40,10 +40,10 @@ impl<'a> RequestExplainer<'a> {
     }
 
     /// Predicts how this `GET` would be answered now.
-    pub(crate) async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
+    pub(crate) async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestPrediction {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
-                return self.bypass_finding(request, Reason::CacheOff);
+                return self.bypass_prediction(request, Reason::CacheOff);
             }
             return self.explain_step(request).await;
         };
@@ -52,8 +52,8 @@ impl<'a> RequestExplainer<'a> {
 
     /// Predicts the outcome of a single cache lookup. If this member has no copy and another member owns the key, returns the owner's
     /// prediction, because a real request would be relayed there.
-    async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
-        let local = self.explain_here(request).await;
+    async fn explain_step(&self, request: &ProxyRequest) -> RequestPrediction {
+        let local = self.explain_locally(request).await;
         let Some((members, name)) = self
             .bodies
             .origins
@@ -62,49 +62,53 @@ impl<'a> RequestExplainer<'a> {
         else {
             return local;
         };
-        let remote: Option<RequestFinding> = match local.stored {
+        let remote: Option<RequestPrediction> = match local.stored {
             Some(_) => None,
-            None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN)
+            None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN_COMMAND)
                 .await
                 .ok_or_log("the owner does not explain a request"),
         };
-        let owner = Some(OwnerFacts { name, has_answered: remote.is_some() });
+        let owner = Some(OwnerInfo { name, has_answered: remote.is_some() });
         match remote {
-            Some(remote) if remote.served == Served::Hit => RequestFinding {
-                served: Served::Miss,
+            Some(remote) if remote.served == ProxyCacheOutcome::Hit => RequestPrediction {
+                served: ProxyCacheOutcome::Miss,
                 reason: Some(Reason::OtherMember),
                 owner,
                 ..remote
             },
-            remote => RequestFinding { owner, ..remote.unwrap_or(local) },
+            remote => RequestPrediction { owner, ..remote.unwrap_or(local) },
         }
     }
 
-    async fn explain_here(&self, request: &ProxyRequest) -> RequestFinding {
+    async fn explain_locally(&self, request: &ProxyRequest) -> RequestPrediction {
         let candidate =
             self.mirrors.cache.look_up_in(&self.bodies.store.uncounted(), request, true).await;
         let last_unstored = self.bodies.refusals.last(request);
         let mut finding = match LookupDecision::decide(request, &candidate, |_| {}) {
             LookupDecision::Serve(_, result) => {
                 match self.predict_miss_or_bypass(request, &candidate) {
-                    Some((served, reason)) => self.finding(request, served, Some(reason)),
-                    None => self.finding(request, result.served, result.reason),
+                    Some((served, reason)) => self.prediction(request, served, Some(reason)),
+                    None => self.prediction(request, result.served, result.reason),
                 }
             }
-            LookupDecision::Unavailable => RequestFinding {
+            LookupDecision::Unavailable => RequestPrediction {
                 error: Some(crate::error::ProxyError::NotStored.to_string()),
-                ..self.finding(request, Served::Failed, Some(Reason::NotYetStored))
+                ..self.prediction(request, ProxyCacheOutcome::Failed, Some(Reason::NotYetStored))
             },
             LookupDecision::Fetch(stale, _) if request.route.settings.offline => {
                 match stale.and_then(|stale| {
                     self.mirrors.cache.grant_in_outage(request, &stale, Failure::Unreachable)
                 }) {
-                    Some(_) => self.finding(request, Served::Stale, Some(Reason::OriginError)),
-                    None => self.failure_finding(request, &OriginError::Offline),
+                    Some(_) => self.prediction(
+                        request,
+                        ProxyCacheOutcome::Stale,
+                        Some(Reason::OriginError),
+                    ),
+                    None => self.failure_prediction(request, &OriginError::Offline),
                 }
             }
             LookupDecision::Fetch(Some(stale), _) if self.would_serve_stale(request, &stale) => {
-                self.finding(request, Served::Stale, Some(Reason::OriginError))
+                self.prediction(request, ProxyCacheOutcome::Stale, Some(Reason::OriginError))
             }
             LookupDecision::Fetch(stale, forward_reason) => {
                 let (served, reason) = predict_outcome(
@@ -113,11 +117,11 @@ impl<'a> RequestExplainer<'a> {
                     forward_reason,
                     last_unstored.as_ref(),
                 );
-                self.finding(request, served, Some(reason))
+                self.prediction(request, served, Some(reason))
             }
         };
         finding.stored = (candidate.response.as_ref())
-            .map(|response| stored::facts(&self.bodies.store, request, response, candidate.now));
+            .map(|response| stored::describe(&self.bodies.store, request, response, candidate.now));
         let entry = candidate.response.as_ref().and_then(CachedResponse::entry);
         if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
             let held_slices = self
@@ -150,7 +154,7 @@ impl<'a> RequestExplainer<'a> {
         {
             finding.max_object = unknown_len_limit;
         }
-        RequestFinding { last: last_unstored, ..finding }
+        RequestPrediction { last: last_unstored, ..finding }
     }
 
     /// Whether a mirror would serve `stale` because recent requests to its origin have failed.
@@ -171,12 +175,12 @@ impl<'a> RequestExplainer<'a> {
         &self,
         request: &ProxyRequest,
         candidate: &LookupCandidate,
-    ) -> Option<(Served, Reason)> {
+    ) -> Option<(ProxyCacheOutcome, Reason)> {
         let response = candidate.response.as_ref()?;
         let entry = response.entry()?;
         let ranges = match response.head.answer(&request.client_head(), entry.len(), candidate.now)
         {
-            Answer::Forward => return Some((Served::Bypass, Reason::Unusable)),
+            Answer::Forward => return Some((ProxyCacheOutcome::Bypass, Reason::Unusable)),
             Answer::NotModified | Answer::Unsatisfiable => return None,
             Answer::Whole => std::iter::once(0..entry.len()).collect(),
             Answer::Part(range) => vec![range],
@@ -187,32 +191,33 @@ impl<'a> RequestExplainer<'a> {
             .filter_map(|range| stored::count_slices(&self.bodies.store, entry, range));
         counts
             .any(|count| count.stored < count.total)
-            .then_some((Served::Miss, Reason::MissingSlice))
+            .then_some((ProxyCacheOutcome::Miss, Reason::MissingSlice))
     }
 
-    fn bypass_finding(&self, request: &ProxyRequest, reason: Reason) -> RequestFinding {
+    fn bypass_prediction(&self, request: &ProxyRequest, reason: Reason) -> RequestPrediction {
         if request.route.settings.offline {
-            return self.failure_finding(request, &OriginError::Offline);
+            return self.failure_prediction(request, &OriginError::Offline);
         }
-        self.finding(request, Served::Bypass, Some(reason))
+        self.prediction(request, ProxyCacheOutcome::Bypass, Some(reason))
     }
 
-    fn failure_finding(
+    fn failure_prediction(
         &self,
         request: &ProxyRequest,
         error: &dyn std::error::Error,
-    ) -> RequestFinding {
-        let finding = self.finding(request, Served::Failed, Some(Reason::OriginError));
-        RequestFinding { error: Some(error.to_string()), ..finding }
+    ) -> RequestPrediction {
+        let finding =
+            self.prediction(request, ProxyCacheOutcome::Failed, Some(Reason::OriginError));
+        RequestPrediction { error: Some(error.to_string()), ..finding }
     }
 
-    fn finding(
+    fn prediction(
         &self,
         request: &ProxyRequest,
-        served: Served,
+        served: ProxyCacheOutcome,
         reason: Option<Reason>,
-    ) -> RequestFinding {
-        RequestFinding {
+    ) -> RequestPrediction {
+        RequestPrediction {
             served,
             reason,
             stored: None,
@@ -223,7 +228,7 @@ impl<'a> RequestExplainer<'a> {
             owner: None,
             max_object: self.bodies.max_object_bytes(request, Some(0)),
             was_evicted: false,
-            largest_possible: self.bodies.store.largest_possible(),
+            largest_possible: self.bodies.store.max_storable_bytes(),
         }
     }
 }
@@ -234,7 +239,7 @@ fn predict_outcome(
     stale: Option<&CachedResponse>,
     forward_reason: Forward,
     last_unstored: Option<&UnstoredResponse>,
-) -> (Served, Reason) {
+) -> (ProxyCacheOutcome, Reason) {
     let would_recur = |last_unstored: &&UnstoredResponse| match last_unstored.reason {
         _ if last_unstored.is_outdated => false,
         Reason::Credentials => request.head().has_credentials(),
@@ -247,25 +252,29 @@ fn predict_outcome(
         let failure = status.map_or(Failure::Unreachable, Failure::Status);
         let stale_grant = stale.and_then(|stale| Grant::on_error(stale, request, failure));
         if last_unstored.reason == Reason::OriginError && stale_grant.is_some() {
-            return (Served::Stale, last_unstored.reason);
+            return (ProxyCacheOutcome::Stale, last_unstored.reason);
         }
         return (
-            if last_unstored.status.is_some() { Served::Bypass } else { Served::Failed },
+            if last_unstored.status.is_some() {
+                ProxyCacheOutcome::Bypass
+            } else {
+                ProxyCacheOutcome::Failed
+            },
             last_unstored.reason,
         );
     }
     if request.directives().no_store {
-        return (Served::Bypass, Reason::RequestNoStore);
+        return (ProxyCacheOutcome::Bypass, Reason::RequestNoStore);
     }
     let Some(head) = stale.map(|stale| &*stale.head) else {
-        return (Served::Miss, Reason::from_forward(forward_reason));
+        return (ProxyCacheOutcome::Miss, Reason::from_forward(forward_reason));
     };
     let has_validator =
         ["etag", "last-modified"].iter().any(|name| head.headers().contains_key(*name));
     let served = if has_validator && head.status().as_u16() < 400 {
-        Served::Revalidated
+        ProxyCacheOutcome::Revalidated
     } else {
-        Served::Miss
+        ProxyCacheOutcome::Miss
     };
     // Do not derive the reason from a head that was invalidated or stored under older settings, because its replacement may be fresh.
     if head.times().validated.is_none() || stored::has_outdated_lifetime(request, head) {

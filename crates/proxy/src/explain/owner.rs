@@ -12,13 +12,13 @@ use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
 use crate::upstream::{OriginError, no_body};
 
-/// The header name and value with which a member requests a [`RequestFinding`](super::RequestFinding) from another member.
+/// The header name and value with which a member requests a [`RequestPrediction`](super::RequestPrediction) from another member.
 ///
 /// The request uses `OPTIONS` rather than `GET`, in case the other member does not know the command. Such a member answers `OPTIONS` with
 /// 204, but would forward a `GET` to the origin.
-pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
-pub(super) const EXPLAIN: (&str, Duration) = (QUESTION.1, Duration::from_secs(3));
-const MAX_ANSWER_BYTES: usize = 256 * 1024;
+pub const EXPLAIN_HEADER: (&str, &str) = ("straightway-command", "explain");
+pub(super) const EXPLAIN_COMMAND: (&str, Duration) = (EXPLAIN_HEADER.1, Duration::from_secs(3));
+const MAX_REPLY_BYTES: usize = 256 * 1024;
 
 /// Asks the member that owns the response to explain or check `request`, and parses the JSON reply.
 ///
@@ -38,10 +38,10 @@ pub(super) async fn ask<T: DeserializeOwned>(
         request.forwarded_headers(),
         no_body(),
     ));
-    outgoing.headers_mut().insert(QUESTION.0, HeaderValue::from_static(command));
+    outgoing.headers_mut().insert(EXPLAIN_HEADER.0, HeaderValue::from_static(command));
     // Use a separate connection pool. A connection is tied to the event loop that opened it, and this code runs outside the network
     // threads.
-    let client = origins.client_for(request).another();
+    let client = origins.client_for(request).for_another_thread();
     let client = members.authenticate_to(&client, owner, outgoing.headers_mut());
     let reply = async {
         let response = client.send(&owner_route, outgoing).await?;
@@ -51,7 +51,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
         if response.status() != StatusCode::OK {
             return Err(MemberError::Status(response.status()));
         }
-        let bytes = Limited::new(response.into_body(), MAX_ANSWER_BYTES)
+        let bytes = Limited::new(response.into_body(), MAX_REPLY_BYTES)
             .collect()
             .await
             .map_err(OriginError::Broken)?

@@ -4,7 +4,7 @@ use std::ops::Range;
 use http::header::{CACHE_CONTROL, ETAG, LAST_MODIFIED};
 use straightway_caching::{LifetimeSource, Stored, Timestamp};
 
-use super::finding::{SliceCount, StoredFacts};
+use super::finding::{SliceCount, StoredResponseInfo};
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, MirrorStep, parse_header};
 use crate::shared::sharing::CachedResponse;
@@ -15,12 +15,12 @@ use crate::upstream::IMMUTABLE_LIFETIME;
 /// Maximum number of slices to look up when counting a body's stored slices. This covers 512 GiB at the usual slice size.
 const MAX_SLICES: usize = 64 * 1024;
 
-pub(super) fn facts(
+pub(super) fn describe(
     store: &ResponseStore,
     request: &ProxyRequest,
     response: &CachedResponse,
     now: Timestamp,
-) -> StoredFacts {
+) -> StoredResponseInfo {
     let head = &*response.head;
     let entry = response.entry();
     let headers = head.headers();
@@ -29,7 +29,7 @@ pub(super) fn facts(
         request.mirror_request.as_ref().and_then(|_| parse_header(headers, &LENGTH_HEADER));
     // Take the real age from the stored head, because a soft purge inflates the age of the copy that the lookup returns.
     let stored_freshness = entry.map_or(freshness, |entry| entry.head.freshness());
-    StoredFacts {
+    StoredResponseInfo {
         status: head.status().as_u16(),
         len: declared_len.or(entry.map(StoredResponse::len)),
         age_s: stored_freshness.age(now).as_secs(),
@@ -72,7 +72,7 @@ pub(super) fn count_slices(
     let indices = body.slice_indices(range);
     let total = indices.end.saturating_sub(indices.start);
     let stored_slices =
-        indices.take(MAX_SLICES).filter(|index| store.may_hold(&body.slice_key(*index)));
+        indices.take(MAX_SLICES).filter(|index| store.may_contain(&body.slice_key(*index)));
     Some(SliceCount { stored: stored_slices.count() as u64, total })
 }
 

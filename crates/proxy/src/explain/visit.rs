@@ -6,39 +6,41 @@ use http::header::ETAG;
 use http::{Extensions, Response, StatusCode};
 use parking_lot::Mutex;
 use straightway_caching::{CacheStatus, Forward};
-use straightway_mirrors::{Form, Preset};
+use straightway_mirrors::{Preset, StorageForm};
 
-use super::{RequestExplainer, RequestFinding, StoredFacts};
+use super::{RequestExplainer, RequestPrediction, StoredResponseInfo};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, set_header};
 
-struct DryVisit {
+struct ExplainDryRun {
     mirrors: Arc<MirrorService>,
     /// The prediction for the most recent lookup that found a name entry. A name entry is a bodiless response that points to a shared body.
-    name_finding: Mutex<Option<RequestFinding>>,
+    name_finding: Mutex<Option<RequestPrediction>>,
     /// The prediction for the last cache request that would get no response.
-    failure_finding: Mutex<Option<RequestFinding>>,
+    failure_finding: Mutex<Option<RequestPrediction>>,
 }
 
 pub(super) async fn explain(
     mirrors: &Arc<MirrorService>,
     request: &Arc<ProxyRequest>,
     preset: &'static dyn Preset,
-) -> RequestFinding {
+) -> RequestPrediction {
     let (name_finding, failure_finding) = Default::default();
-    let dry_run = Arc::new(DryVisit { mirrors: mirrors.clone(), name_finding, failure_finding });
+    let dry_run =
+        Arc::new(ExplainDryRun { mirrors: mirrors.clone(), name_finding, failure_finding });
     let explainer = RequestExplainer::new(mirrors);
     match mirrors.get(request, preset, StepSource::DryRun(dry_run.clone())).await {
         Ok(mut response) => {
             let CacheResult { served, reason, .. } = response.result;
-            if let Some(last_finding) = response.head.extensions_mut().remove::<RequestFinding>() {
-                return RequestFinding { served, reason, ..last_finding };
+            if let Some(last_finding) = response.head.extensions_mut().remove::<RequestPrediction>()
+            {
+                return RequestPrediction { served, reason, ..last_finding };
             }
             if let Some(failure_finding) =
                 dry_run.failure_finding.lock().take().filter(|_| reason == Some(Reason::OwnAnswer))
@@ -47,17 +49,17 @@ pub(super) async fn explain(
             }
             let refusal = request.route.refusal(&request.original.path_and_query, false);
             let error = refusal.filter(|_| reason == Some(Reason::Denied));
-            RequestFinding { error, ..explainer.finding(request, served, reason) }
+            RequestPrediction { error, ..explainer.prediction(request, served, reason) }
         }
         Err(error) => dry_run
             .failure_finding
             .lock()
             .take()
-            .unwrap_or(explainer.failure_finding(request, &error)),
+            .unwrap_or(explainer.failure_prediction(request, &error)),
     }
 }
 
-impl DryRun for DryVisit {
+impl DryRun for ExplainDryRun {
     fn get<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -74,7 +76,7 @@ impl DryRun for DryVisit {
             let needs_body = request.directives().max_stale.is_some()
                 && request.mirror_request.as_ref().is_some_and(|mirror_request| {
                     matches!(mirror_request.step, MirrorStep::Name)
-                        || matches!(mirror_request.located.resource.form, Form::Document(_))
+                        || matches!(mirror_request.located.resource.form, StorageForm::Document(_))
                 });
             let mut response = self.respond(request, finding)?;
             if needs_body && !request.client.is_member {
@@ -92,21 +94,21 @@ impl DryRun for DryVisit {
     fn pass(&self, request: &ProxyRequest) -> Result<ProxyResponse, ProxyError> {
         self.respond(
             request,
-            RequestExplainer::new(&self.mirrors).bypass_finding(request, Reason::PassedOn),
+            RequestExplainer::new(&self.mirrors).bypass_prediction(request, Reason::PassedOn),
         )
     }
 }
 
-impl DryVisit {
+impl ExplainDryRun {
     fn respond(
         &self,
         request: &ProxyRequest,
-        finding: RequestFinding,
+        finding: RequestPrediction,
     ) -> Result<ProxyResponse, ProxyError> {
-        let RequestFinding { served, reason, .. } = finding;
+        let RequestPrediction { served, reason, .. } = finding;
         let would_fail =
             finding.stored.is_none() && RequestExplainer::new(&self.mirrors).is_in_outage(request);
-        if served == Served::Failed || would_fail {
+        if served == ProxyCacheOutcome::Failed || would_fail {
             *self.failure_finding.lock() = Some(finding);
             return Err(ProxyError::NotStored);
         }
@@ -129,8 +131,9 @@ impl DryVisit {
 
 /// Builds the response head that `finding` predicts, for the mirror's dry run. An unknown status becomes 304, because the mirror makes no
 /// further requests after a 304.
-fn expected_head(finding: &RequestFinding) -> Response<()> {
-    let last_unstored = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
+fn expected_head(finding: &RequestPrediction) -> Response<()> {
+    let last_unstored =
+        finding.last.as_ref().filter(|_| finding.served == ProxyCacheOutcome::Bypass);
     let error_status = last_unstored
         .and_then(|last_unstored| last_unstored.status)
         .filter(|status| *status >= 400);
@@ -152,14 +155,18 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
 
 /// Merges the predictions for a name entry (a bodiless response that points to a shared body) and for that body. The length and slices come
 /// from `body`, and the freshness from `name`.
-fn merge_name_and_body(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
+fn merge_name_and_body(
+    name: Option<RequestPrediction>,
+    body: RequestPrediction,
+) -> RequestPrediction {
     let Some(name) = name else { return body };
     let stored_pair = body.stored.clone().zip(name.stored.clone());
-    let stored = stored_pair.map(|(body_facts, name)| StoredFacts {
+    let stored = stored_pair.map(|(body_facts, name)| StoredResponseInfo {
         len: body_facts.len,
         slices: body_facts.slices,
         ..name
     });
-    let uses_name_finding = body.served == Served::Hit && name.served != Served::Hit;
-    RequestFinding { stored, ..if uses_name_finding { name } else { body } }
+    let uses_name_finding =
+        body.served == ProxyCacheOutcome::Hit && name.served != ProxyCacheOutcome::Hit;
+    RequestPrediction { stored, ..if uses_name_finding { name } else { body } }
 }

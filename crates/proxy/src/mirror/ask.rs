@@ -10,15 +10,15 @@ use http::header::{
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, request};
 use http_body::Body as _;
 use straightway_caching::resolve_reference;
-use straightway_mirrors::{Digest, Form, Preset};
+use straightway_mirrors::{Digest, Preset, StorageForm};
 
 use super::index::{self, IndexReadError};
 use super::send::{RequestDestination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
-use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
+use crate::origin::verdict::{ResponseVerdict, is_withdrawal};
 use crate::request::mirrored::{
-    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, WITNESS_HEADER,
+    DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, WITNESS_HEADER,
     parse_header, set_header,
 };
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest, StepOrigin};
@@ -27,10 +27,10 @@ use crate::upstream::{
     FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advisory_headers,
 };
 
-type Answer = Result<Response<OriginBody>, OriginError>;
+type OriginResult = Result<Response<OriginBody>, OriginError>;
 
 /// One request from the cache to a mirror's service.
-struct Ask<'a> {
+struct MirrorFetch<'a> {
     mirrors: &'a Arc<MirrorService>,
     request: &'a ProxyRequest,
     mirror_request: &'a MirrorRequest,
@@ -42,19 +42,21 @@ impl StepOrigin for MirrorService {
         self: Arc<Self>,
         request: &ProxyRequest,
         request::Parts { method, headers, .. }: request::Parts,
-    ) -> BoxFuture<'_, Answer> {
+    ) -> BoxFuture<'_, OriginResult> {
         Box::pin(async move {
             let Some((preset, mirror_request)) =
                 request.preset().zip(request.mirror_request.as_deref())
             else {
-                return Err(OriginError::Refused("the request is not a step of a mirror".into()));
+                return Err(OriginError::ResponseRejected(
+                    "the request is not a step of a mirror".into(),
+                ));
             };
             // Requests for a model imported from a folder must not reach the service. Check here too, because prefetches, repairs and
             // requests from other members skip the check for client requests.
             if self.is_about_own_model(request).await {
-                return Err(OriginError::OwnModel);
+                return Err(OriginError::ImportedModel);
             }
-            let service_request = Ask { mirrors: &self, request, mirror_request, preset };
+            let service_request = MirrorFetch { mirrors: &self, request, mirror_request, preset };
             let store = &self.store;
             let sent_at = Instant::now();
             let mut result = match Box::pin(service_request.run_for_version(method, headers)).await
@@ -68,7 +70,7 @@ impl StepOrigin for MirrorService {
                 }
                 Err(IndexReadError::Error(error)) => Err(error),
             };
-            if mirror_request.is_personal()
+            if mirror_request.is_private()
                 && store.has_keeps()
                 && let Ok(response) = &mut result
             {
@@ -76,12 +78,12 @@ impl StepOrigin for MirrorService {
                     .await;
             }
             let head = result.as_ref().map(|response| (response.status(), response.extensions()));
-            if AnswerVerdict::classify(request, head) == AnswerVerdict::Refusal {
+            if ResponseVerdict::classify(request, head) == ResponseVerdict::Withdrawn {
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
                 if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
-                    Box::pin(self.forget_other_form(request)).await;
+                    Box::pin(self.invalidate_other_formats(request)).await;
                 }
-                if mirror_request.is_personal() {
+                if mirror_request.is_private() {
                     Box::pin(self.revoke_cached_access(request, mirror_request)).await;
                 }
             }
@@ -106,7 +108,7 @@ impl StepOrigin for MirrorService {
     }
 }
 
-impl Ask<'_> {
+impl MirrorFetch<'_> {
     /// Fetches one specific version of a file. First requests the client's path, which may name a branch. A branch can move between any two
     /// range requests. If the response suggests that it has moved, retries with a path that names the exact version.
     async fn run_for_version(
@@ -114,7 +116,7 @@ impl Ask<'_> {
         method: Method,
         request_headers: HeaderMap,
     ) -> Result<Response<OriginBody>, IndexReadError> {
-        let MirrorStep::Body(BodyName { versioned_path: Some(path), .. }) =
+        let MirrorStep::Body(SharedBodyId { versioned_path: Some(path), .. }) =
             &self.mirror_request.step
         else {
             return self.run(method, request_headers).await;
@@ -132,7 +134,7 @@ impl Ask<'_> {
         let Some(located) = relocated.map(Arc::new) else { return first_result };
         let mirror_request = &MirrorRequest { located, ..self.mirror_request.clone() };
         // If the retry fails, use the first response. The branch's current version is better than none.
-        match Box::pin(Ask { mirror_request, ..*self }.run(method, request_headers)).await {
+        match Box::pin(MirrorFetch { mirror_request, ..*self }.run(method, request_headers)).await {
             Ok(versioned_response) if !fields::is_outage(versioned_response.status()) => {
                 Ok(versioned_response)
             }
@@ -174,7 +176,7 @@ impl Ask<'_> {
             self.mirror_request,
             &followed,
         );
-        let is_file = !matches!(resource.form, Form::Document(_));
+        let is_file = !matches!(resource.form, StorageForm::Document(_));
         if is_file && followed.response.status().is_success() && method == Method::GET {
             self.examine_file(&followed, &mut stored_headers).await?;
         }
@@ -193,7 +195,7 @@ impl Ask<'_> {
         let FollowedResponse { mut response, url, .. } = followed;
         *response.headers_mut() = stored_headers;
         match (step, resource.form) {
-            (_, Form::Document(rewrite)) => {
+            (_, StorageForm::Document(rewrite)) => {
                 document::receive(self.request, rewrite, request_etag, url, response)
                     .map_err(IndexReadError::Error)
             }
@@ -206,7 +208,7 @@ impl Ask<'_> {
         // Do not send `Cache-Control` to the service. The node added these directives itself, for other cluster members.
         request_headers.remove(CACHE_CONTROL);
         request_headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        if matches!(self.mirror_request.form(), Form::Document(_)) {
+        if matches!(self.mirror_request.form(), StorageForm::Document(_)) {
             return document::prepare(request_headers);
         }
         let is_other_version = match &self.mirror_request.step {
@@ -268,7 +270,7 @@ impl Ask<'_> {
         match status.as_u16() {
             403 | 404 | 410 => {
                 let canonical =
-                    self.request.route.in_usual_spelling(&self.mirror_request.located)?;
+                    self.request.route.with_canonical_spelling(&self.mirror_request.located)?;
                 (!fields::is_signed(&canonical))
                     .then(|| RequestDestination::for_resource(&canonical))
             }
@@ -307,7 +309,7 @@ impl Ask<'_> {
         call.get(destination, request_headers).await
     }
 
-    async fn index_entry(&self) -> Result<&straightway_mirrors::Entry, IndexReadError> {
+    async fn index_entry(&self) -> Result<&straightway_mirrors::IndexEntry, IndexReadError> {
         index::find_entry(self.mirrors, self.request, self.mirror_request, self.preset).await
     }
 
@@ -344,7 +346,7 @@ impl Ask<'_> {
             // Skip the digest, because the anonymous name entry of a plain file is only used to answer `HEAD`. The exception is an entry
             // that the node requested itself, with `no-cache`.
             MirrorStep::Name
-                if located.resource.form == Form::File
+                if located.resource.form == StorageForm::File
                     && credentials.is_none()
                     && !self.request.directives().no_cache => {}
             _ => {
@@ -357,7 +359,7 @@ impl Ask<'_> {
         if let Some(digest) =
             parse_header::<Digest>(stored_headers, &DIGEST_HEADER).filter(|_| is_web_page)
         {
-            set_header(stored_headers, DIGEST_HEADER, digest.binding().to_string());
+            set_header(stored_headers, DIGEST_HEADER, digest.into_mandatory().to_string());
         }
         let is_verified = stored_headers.contains_key(DIGEST_HEADER)
             && followed.response.status() == StatusCode::OK;
@@ -446,7 +448,7 @@ impl Ask<'_> {
         cached_etag: Option<&HeaderValue>,
     ) -> Result<(), IndexReadError> {
         let path = self.mirror_request.path();
-        let new_body_name = BodyName::from_headers(new_headers).filter(|name| {
+        let new_body_name = SharedBodyId::from_headers(new_headers).filter(|name| {
             cached_etag.is_some_and(|cached_etag| cached_etag != name.etag)
                 && name
                     .digest
@@ -474,7 +476,7 @@ impl Ask<'_> {
 
     /// Verifies the digest of an empty body immediately. Other bodies are verified before their last byte is delivered, but an empty body
     /// has no last byte.
-    fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> Answer {
+    fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> OriginResult {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
         if let Some(hasher) = hasher {

@@ -16,7 +16,7 @@ use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::route::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER, Route};
 use crate::upstream::{
-    AskedUrl, NODE_USER_AGENT, OriginBody, OriginClient, OriginError, RequestBody, no_body,
+    NODE_USER_AGENT, OriginBody, OriginClient, OriginError, RequestBody, RequestedUrl, no_body,
 };
 
 /// How long a probe may delay a request. Some clients give up after ten seconds.
@@ -150,7 +150,7 @@ async fn send_probe(
 
 fn parse_centre(head: &Response<()>) -> Option<Centre> {
     let public_url: Uri = head.headers().get(MIRROR_URL_HEADER)?.to_str().ok()?.parse().ok()?;
-    let AskedUrl(probe_url) = head.extensions().get::<AskedUrl>()?;
+    let RequestedUrl(probe_url) = head.extensions().get::<RequestedUrl>()?;
     let origin: Uri = probe_url.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
     let is_folder = public_url.scheme().is_some() && public_url.path().ends_with('/');
     is_folder.then_some(Centre { origin, public_url })

@@ -57,13 +57,15 @@ pub(super) fn receive(
         None | Some(b"identity") => false,
         Some(b"gzip" | b"x-gzip") => true,
         Some(_) => {
-            return Err(OriginError::Refused("it has a coding that was not asked for".into()));
+            return Err(OriginError::ResponseRejected(
+                "it has a coding that was not asked for".into(),
+            ));
         }
     };
     let rewriter = rewrite.filter(|_| head.status == StatusCode::OK).map(|rewrite| {
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         Rewriter::new(rewrite, content_type.unwrap_or_default(), link_map(request, rewrite, url))
-            .sparing_above(request.route.xet_from())
+            .skip_files_above(request.route.xet_threshold())
     });
     if !is_gzip && rewriter.is_none() {
         return Ok(Response::from_parts(head, body));
@@ -74,7 +76,7 @@ pub(super) fn receive(
 
 pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> LinkMap {
     let route: Arc<Route> = request.route.clone();
-    let node_url = if rewrite.names_node() { request.node_url() } else { String::new() };
+    let node_url = if rewrite.emits_absolute_urls() { request.node_url() } else { String::new() };
     if let Rewrite::Fixed(_, path) = rewrite {
         return Box::new(move |_| Some(format!("{node_url}{}{path}", route.settings.path)));
     }

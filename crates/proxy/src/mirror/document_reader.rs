@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-use straightway_mirrors::ListSearch;
+use straightway_mirrors::ListingScanner;
 use thiserror::Error;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::error::ProxyError;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 
 /// Documents up to this length are exempt from the concurrency limit. Most model documents are shorter, so stalled long downloads do not
 /// delay them.
@@ -54,7 +54,7 @@ impl DocumentReader {
     /// before its next `await`.
     pub(super) async fn read(
         &self,
-        served: Served,
+        served: ProxyCacheOutcome,
         stated_len: Option<usize>,
         mut body: impl Stream<Item = Result<Bytes, ProxyError>> + Unpin,
     ) -> Result<Bytes, DocumentError> {
@@ -64,7 +64,7 @@ impl DocumentReader {
         loop {
             // Apply the limits to the stated length before reading, because the first chunk may already be the whole document.
             let len = document.len().max(stated_len.unwrap_or_default());
-            if len > ListSearch::MAX_PAGE_BYTES {
+            if len > ListingScanner::MAX_PAGE_BYTES {
                 return Err(DocumentError::TooLong);
             }
             if len > SHORT_BYTES && permit.is_none() {
@@ -90,24 +90,26 @@ mod tests {
         let mut stalled = Vec::new();
         for _ in 0..MAX_CONCURRENT_LONG_READS {
             let mut reading = Box::pin(reader.read(
-                Served::Miss,
+                ProxyCacheOutcome::Miss,
                 None,
                 body(SHORT_BYTES + 1).chain(stream::pending()),
             ));
             assert!(reading.as_mut().now_or_never().is_none());
             stalled.push(reading);
         }
-        assert!(reader.read(Served::Miss, None, body(SHORT_BYTES)).await.is_ok());
+        assert!(reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES)).await.is_ok());
         assert!(matches!(
-            reader.read(Served::Miss, None, body(SHORT_BYTES + 1)).await,
+            reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES + 1)).await,
             Err(DocumentError::Busy)
         ));
-        let stated = reader.read(Served::Miss, Some(SHORT_BYTES + 1), body(0)).await;
+        let stated = reader.read(ProxyCacheOutcome::Miss, Some(SHORT_BYTES + 1), body(0)).await;
         assert!(matches!(stated, Err(DocumentError::Busy)));
-        assert!(reader.read(Served::Hit, None, body(SHORT_BYTES + 1)).await.is_ok());
+        assert!(reader.read(ProxyCacheOutcome::Hit, None, body(SHORT_BYTES + 1)).await.is_ok());
         stalled.pop();
-        assert!(reader.read(Served::Miss, None, body(SHORT_BYTES + 1)).await.is_ok());
-        let too_long = reader.read(Served::Miss, None, body(ListSearch::MAX_PAGE_BYTES + 1)).await;
+        assert!(reader.read(ProxyCacheOutcome::Miss, None, body(SHORT_BYTES + 1)).await.is_ok());
+        let too_long = reader
+            .read(ProxyCacheOutcome::Miss, None, body(ListingScanner::MAX_PAGE_BYTES + 1))
+            .await;
         assert!(matches!(too_long, Err(DocumentError::TooLong)));
     }
 }

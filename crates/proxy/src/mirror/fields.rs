@@ -7,7 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
 use straightway_caching::{Policy, ResponseDirectives, resolve_reference};
-use straightway_mirrors::{Class, Digest, Form, Preset, Resource};
+use straightway_mirrors::{Digest, FreshnessClass, Preset, Resource, StorageForm};
 
 use super::keys::select_headers;
 use crate::request::looks_signed;
@@ -154,15 +154,15 @@ fn lifetime(
     let ttl = match (status.as_u16(), resource.class) {
         (200 | 206 | 304, _) if is_body => Some(IMMUTABLE_LIFETIME),
         // A response for a user's credentials must expire, so that the node notices when the user loses access.
-        (200 | 206 | 304, _) if mirror_request.is_personal() => policy.default_lifetime,
+        (200 | 206 | 304, _) if mirror_request.is_private() => policy.default_lifetime,
         // A response for a signed URL must expire, because the signature does. If the link came from an index, the node rechecks that index
         // instead.
         (200 | 206 | 304, _) if is_signed(&mirror_request.located) && !is_linked => {
             policy.default_lifetime
         }
-        (200 | 206 | 304, Class::Immutable) if may_be_page => policy.default_lifetime,
-        (200 | 206 | 304, Class::Immutable) => Some(IMMUTABLE_LIFETIME),
-        (200 | 206 | 304, Class::Revalidate) => match origin_lifetime() {
+        (200 | 206 | 304, FreshnessClass::Immutable) if may_be_page => policy.default_lifetime,
+        (200 | 206 | 304, FreshnessClass::Immutable) => Some(IMMUTABLE_LIFETIME),
+        (200 | 206 | 304, FreshnessClass::Revalidate) => match origin_lifetime() {
             None => policy.default_lifetime,
             origin_lifetime => return origin_lifetime,
         },
@@ -170,7 +170,7 @@ fn lifetime(
         (404 | 410, _) => policy.not_found_lifetime,
         // A bucket returns 403 for a missing file. Store the 403 only for outages (zero lifetime), so that newly granted access takes
         // effect immediately.
-        (403, _) if resource.form != Form::Blob => {
+        (403, _) if resource.form != StorageForm::Blob => {
             policy.not_found_lifetime.map(|_| Duration::ZERO)
         }
         _ => None,
@@ -206,7 +206,7 @@ pub(super) fn is_unexpected_web_page(
         "application/json" | "application/problem+json" | "application/xml" => {}
         // Ollama's registry sends its manifests as `text/plain`.
         "text/plain"
-            if located.resource.accept != Resource::ANY && followed.redirects.is_empty() =>
+            if located.resource.accept != Resource::ACCEPT_ANY && followed.redirects.is_empty() =>
         {
             return false;
         }
@@ -215,7 +215,7 @@ pub(super) fn is_unexpected_web_page(
     }
     // Require at least two signs of a web page, because some servers give every unknown file a text `Content-Type`.
     let extension = file_extension(&located.place.path);
-    let is_archive = located.resource.form == Form::Blob
+    let is_archive = located.resource.form == StorageForm::Blob
         || extension.is_some_and(|extension| ARCHIVE_EXTENSIONS.contains(&extension));
     let is_diverted =
         !followed.redirects.is_empty() && file_extension(followed.url.path()) != extension;

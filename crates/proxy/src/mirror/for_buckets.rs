@@ -5,18 +5,18 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
-use straightway_mirrors::{HubQuestion, HubRequest, SortedFiles};
+use straightway_mirrors::{HubQuery, HubRequest, SortedFiles};
 
 use super::document_reader::DocumentError;
-use super::reader::OwnReader;
+use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
-use super::visit::known::FromList;
+use super::visit::known::GeneratedFromList;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
@@ -30,8 +30,11 @@ impl MirrorService {
         let preset = client_request.preset().ok_or(ProxyError::NotStored)?;
         let list_key = self.recorded_list_key(client_request).await;
         if let Some(files) = list_key.and_then(|key| self.recorded_lists.find(key)) {
-            let hit =
-                CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
+            let hit = CacheResult {
+                status: CacheStatus::hit(0),
+                served: ProxyCacheOutcome::Hit,
+                reason: None,
+            };
             return Ok((response_with(files), hit));
         }
         let mut request = client_request
@@ -55,7 +58,7 @@ impl MirrorService {
             },
         };
         let is_generated = result.reason == Some(Reason::OwnAnswer)
-            || head.extensions().get::<FromList>().is_some();
+            || head.extensions().get::<GeneratedFromList>().is_some();
         let files = list_key
             .filter(|_| is_generated)
             .and_then(|key| self.recorded_lists.parse_and_insert(key, &bytes));
@@ -72,7 +75,7 @@ impl MirrorService {
         }
         let target = client_request.original.path_and_query.as_str();
         let source = StepSource::Cache;
-        let reader = OwnReader {
+        let reader = MirrorReader {
             mirrors: self,
             client_request,
             host: None,
@@ -81,7 +84,7 @@ impl MirrorService {
         };
         let path = reader.locate(target.strip_prefix(&client_request.route.settings.path)?)?;
         let hub_request = HubRequest::of(client_request.preset()?, &path.located.place)?;
-        let HubQuestion::Tree { .. } = hub_request.question else { return None };
+        let HubQuery::Tree { .. } = hub_request.question else { return None };
         let records = RecordReader::load_for_model(reader, &hub_request.repository).await?;
         let state = (records.result_cache_key(), client_request.route.name(), target);
         records.has_version(hub_request.commit()?).then(|| self.recorded_lists.key(state))
@@ -92,7 +95,7 @@ impl MirrorService {
     pub(crate) async fn is_stored_for_all(self: &Arc<Self>, client_request: &ProxyRequest) -> bool {
         let target = &client_request.original.path_and_query;
         let source = StepSource::Cache;
-        let reader = OwnReader {
+        let reader = MirrorReader {
             mirrors: self,
             client_request,
             host: None,

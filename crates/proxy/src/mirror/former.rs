@@ -14,7 +14,7 @@ use super::keys::{self, select_headers};
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep,
+    DIGEST_HEADER, FORMER_VERSION_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId,
     parse_header,
 };
 
@@ -36,7 +36,7 @@ pub(super) async fn embed_headers(
     };
     let old_headers = stored.head.headers();
     let has_changed = old_headers.get(ETAG) != new_headers.get(ETAG);
-    let has_body = |name: BodyName| async {
+    let has_body = |name: SharedBodyId| async {
         let body = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
         let headers = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
         let path = request.original.path_and_query.clone();
@@ -49,7 +49,7 @@ pub(super) async fn embed_headers(
     // Headers that identify no body may come from a login page. The client has then lost access, so it gets no fallback to the previous
     // version.
     let Some((name, old_name)) =
-        BodyName::from_headers(new_headers).zip(BodyName::from_headers(old_headers))
+        SharedBodyId::from_headers(new_headers).zip(SharedBodyId::from_headers(old_headers))
     else {
         return;
     };

@@ -6,13 +6,13 @@ use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::Forward;
-use straightway_mirrors::{Entry, Lookup, Preset};
+use straightway_mirrors::{IndexEntry, IndexLookup, Preset};
 
 use super::keys;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{LocatedResource, MirrorRouting, Route, spelling};
@@ -49,7 +49,7 @@ pub(super) async fn find_entry<'a>(
     request: &ProxyRequest,
     mirror_request: &'a MirrorRequest,
     preset: &dyn Preset,
-) -> Result<&'a Entry, IndexReadError> {
+) -> Result<&'a IndexEntry, IndexReadError> {
     let lookups = |file_path: &str| {
         // Request the index with the client's spelling of the package name. Fall back to the normalized path if the preset does not
         // recognize that spelling.
@@ -81,7 +81,7 @@ pub(super) async fn find_entry<'a>(
         for file_path in paths {
             for lookup_index in 0..lookups(&file_path).len() {
                 let mut next_source =
-                    Some(if must_revalidate { Source::Confirmed } else { Source::Stored });
+                    Some(if must_revalidate { IndexCopy::Revalidated } else { IndexCopy::Stored });
                 while let Some((source, lookup)) =
                     next_source.zip(lookups(&file_path).into_iter().nth(lookup_index))
                 {
@@ -118,10 +118,10 @@ fn imported_path(route: &Route, located: &LocatedResource) -> Option<String> {
 
 /// Which copy of an index document to search.
 #[derive(Clone, Copy, PartialEq)]
-enum Source {
+enum IndexCopy {
     Stored,
     /// The stored document, after a revalidation.
-    Confirmed,
+    Revalidated,
     /// A new copy fetched directly from the origin. Used when revalidation could not prove that the cached copy is current.
     Fetched,
 }
@@ -132,10 +132,10 @@ async fn search(
     mirrors: &Arc<MirrorService>,
     client_request: &ProxyRequest,
     mirror_request: &MirrorRequest,
-    Lookup { path, resource, mut search }: Lookup,
-    entry: &mut Entry,
-    source: Source,
-) -> Result<Option<Source>, IndexReadError> {
+    IndexLookup { path, resource, mut search }: IndexLookup,
+    entry: &mut IndexEntry,
+    source: IndexCopy,
+) -> Result<Option<IndexCopy>, IndexReadError> {
     let route = &client_request.route;
     let Ok(node_path) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
         return Ok(None);
@@ -150,7 +150,7 @@ async fn search(
         credentials: mirror_request.credentials.clone(),
         index_entry: Arc::default(),
     };
-    let no_cache = (source == Source::Confirmed)
+    let no_cache = (source == IndexCopy::Revalidated)
         .then(|| (CACHE_CONTROL, HeaderValue::from_static("no-cache")));
     let mut request = keys::build_request(
         mirrors,
@@ -163,7 +163,7 @@ async fn search(
     // Request a copy of the body, because this thread reads the bytes and must not access the memory-mapped cache file.
     request.client.takes_mapped = false;
     let request = Arc::new(request);
-    let response = if source == Source::Fetched {
+    let response = if source == IndexCopy::Fetched {
         mirrors.cache.bypass(&request, Forward::Miss, Extensions::new()).await?
     } else {
         mirrors.cache.get(&request, Extensions::new).await?
@@ -179,14 +179,14 @@ async fn search(
     }
     // Check `Age` too, because another member does not report whether its response came from its cache or from the origin.
     let may_be_outdated = !served.waits_for_origin()
-        || served == Served::Joined
+        || served == ProxyCacheOutcome::Joined
         || response.head.headers().contains_key(AGE);
-    if source == Source::Confirmed && served == Served::Hit {
-        return Ok(Some(Source::Fetched));
+    if source == IndexCopy::Revalidated && served == ProxyCacheOutcome::Hit {
+        return Ok(Some(IndexCopy::Fetched));
     }
     // A revalidation without an `ETag` is not conclusive, because `Last-Modified` cannot show a change within the same second.
-    let is_unconfirmed = served == Served::Stale
-        || served == Served::Revalidated && !response.head.headers().contains_key(ETAG);
+    let is_unconfirmed = served == ProxyCacheOutcome::Stale
+        || served == ProxyCacheOutcome::Revalidated && !response.head.headers().contains_key(ETAG);
     if let Some(mut body) = response.body.into_delivery().filter(|_| status == StatusCode::OK) {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
@@ -197,9 +197,9 @@ async fn search(
     let is_found = status == StatusCode::OK && search.finish(entry);
     Ok(match source {
         _ if is_found => None,
-        Source::Stored if may_be_outdated => Some(Source::Confirmed),
+        IndexCopy::Stored if may_be_outdated => Some(IndexCopy::Revalidated),
         // Fetch a new copy. The cached index may be older than the file, so a missing entry does not prove that the file has no digest.
-        Source::Confirmed if is_unconfirmed => Some(Source::Fetched),
+        IndexCopy::Revalidated if is_unconfirmed => Some(IndexCopy::Fetched),
         _ => None,
     })
 }

@@ -9,11 +9,11 @@ use http::header::{ACCEPT, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
+use straightway_mirrors::{Algorithm, Resource, Rewrite, StorageForm};
 
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::request::{ProxyRequest, WARMING};
+use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::route::Target;
 use crate::upstream::NODE_USER_AGENT;
 
@@ -27,7 +27,7 @@ pub(super) fn build_request(
     method: Method,
     mut headers: HeaderMap,
 ) -> ProxyRequest {
-    headers.extend(select_headers(&client_request.headers, &["via", WARMING]));
+    headers.extend(select_headers(&client_request.headers, &["via", WARM_HEADER]));
     // Send the node's user agent, not the client's. If the origin refused a client's agent, the refusal would remove responses that other
     // clients share.
     headers.insert(USER_AGENT, NODE_USER_AGENT);
@@ -61,10 +61,10 @@ pub(super) fn key(
     );
     let store = &mirrors.store;
     match &mirror_request.located.client_spelling {
-        Some(raw_target) if !store.may_hold(&normalized_key) => {
+        Some(raw_target) if !store.may_contain(&normalized_key) => {
             let legacy_key =
                 key_for_url(mirrors, client_request, mirror_request, &raw_target.key, None);
-            if store.may_hold(&legacy_key) { legacy_key } else { normalized_key }
+            if store.may_contain(&legacy_key) { legacy_key } else { normalized_key }
         }
         _ => normalized_key,
     }
@@ -98,7 +98,8 @@ fn key_for_url(
     match &mirror_request.step {
         MirrorStep::Body(name) => match &name.digest {
             Some(digest)
-                if resource.form == Form::Blob && digest.algorithm() == Algorithm::Sha256 =>
+                if resource.form == StorageForm::Blob
+                    && digest.algorithm() == Algorithm::Sha256 =>
             {
                 format!("{}#{digest}", mirror_request.located.root)
             }
@@ -157,7 +158,8 @@ fn requester_identity(
 /// Joins the node address and the settings that affect a document's rewritten links into one string, to be hashed into the cache key.
 fn link_settings_key(client_request: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client_request.route.settings;
-    let node_url = if rewrite.names_node() { client_request.node_url() } else { String::new() };
+    let node_url =
+        if rewrite.emits_absolute_urls() { client_request.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
     let xet_from = settings.mirror.as_ref().and_then(|mirror| Some(mirror.xet_from?.to_string()));
     let former_path = client_request
@@ -173,7 +175,7 @@ fn link_settings_key(client_request: &ProxyRequest, rewrite: Rewrite) -> String 
 }
 
 fn has_one_form(resource: &Resource) -> bool {
-    resource.rewrite().is_none() && resource.accept == Resource::ANY
+    resource.rewrite().is_none() && resource.accept == Resource::ACCEPT_ANY
 }
 
 /// Hashes parts of a cache key. The hash is keyed, so that a list of keys does not help to guess a password.

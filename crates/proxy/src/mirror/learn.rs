@@ -14,10 +14,10 @@ use futures_util::future::{BoxFuture, join};
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Class, Digest, HubRequest, Preset};
+use straightway_mirrors::{Digest, FreshnessClass, HubRequest, Preset};
 
-use super::lists::MissingPages;
-use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
+use super::lists::OnMissingPage;
+use super::reader::{MirrorReader, NodePath, ReadFailure, read_body};
 use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::logged::LoggedResult as _;
@@ -36,7 +36,7 @@ const OVERSIZED_LIST_RETRY_DELAY: Duration = Duration::from_hours(1);
 const MAX_PREFETCH_BYTES: usize = 64 << 20;
 
 /// A background job that prefetches related data for use during an outage. Holds the origin response headers that triggered it.
-struct Lesson {
+struct PrefetchJob {
     mirrors: Arc<MirrorService>,
     preset: &'static dyn Preset,
     /// The cache request that the service responded to.
@@ -50,7 +50,7 @@ struct Lesson {
 /// A stub origin that always returns these headers. After an image manifest is fetched by tag, the mirror requests it by digest from this
 /// stub. That caches the digest URL without contacting the registry.
 #[derive(Debug)]
-struct SameName(HeaderMap);
+struct FixedHeadersOrigin(HeaderMap);
 
 impl MirrorService {
     /// Starts background prefetches of the metadata needed to serve this resource during an outage. Call it with the head of each origin
@@ -104,7 +104,8 @@ impl MirrorService {
         let running_guard = request
             .is_warming()
             .then(|| self.prefetches.mark_running(&mirror_request.located.target.key));
-        let job = Lesson { mirrors, preset, request, mirror_request, hub_request, status, headers };
+        let job =
+            PrefetchJob { mirrors, preset, request, mirror_request, hub_request, status, headers };
         self.prefetches.tasks.spawn(async move {
             job.run().await;
             drop(running_guard);
@@ -150,7 +151,7 @@ impl MirrorService {
     }
 }
 
-impl Lesson {
+impl PrefetchJob {
     async fn run(self) {
         let reader = self.reader();
         let has_credentials = self.mirror_request.credentials.is_some();
@@ -166,7 +167,7 @@ impl Lesson {
         }
     }
 
-    fn reader(&self) -> OwnReader<'_> {
+    fn reader(&self) -> MirrorReader<'_> {
         reader(&self.mirrors, &self.request, &self.mirror_request)
     }
 
@@ -193,7 +194,7 @@ impl Lesson {
         }
         let base_request = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
         let mirror_request = MirrorRequest { located: path.located, ..self.mirror_request.clone() };
-        let step = (mirror_request, Arc::new(SameName(headers)) as _);
+        let step = (mirror_request, Arc::new(FixedHeadersOrigin(headers)) as _);
         let target = base_request.target.clone();
         let headers = base_request.headers.clone();
         reader
@@ -203,7 +204,7 @@ impl Lesson {
     }
 
     /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.
-    async fn prefetch_file_list(&self, reader: OwnReader<'_>) -> bool {
+    async fn prefetch_file_list(&self, reader: MirrorReader<'_>) -> bool {
         let Some((hub_request, commit)) =
             self.hub_request.as_ref().zip(HubRequest::commit_of(&self.headers))
         else {
@@ -220,7 +221,7 @@ impl Lesson {
             });
         let list_prefetch = prefetches.run_once(("list", &key), async {
             let _permit = prefetches.fetch_permits.acquire().await;
-            match reader.search(hub_request, commit, MissingPages::Fetch).await {
+            match reader.search(hub_request, commit, OnMissingPage::Fetch).await {
                 Err(ReadFailure::TooLong) => {
                     let url = self.request.logged_url();
                     tracing::info!(%url, "the repository has too many files to be listed in an outage");
@@ -250,7 +251,7 @@ impl Lesson {
 ///
 /// If `file_request` names a commit instead of a branch, the default branch is used. In that case a cached document is never refreshed,
 /// because the new document could point to a newer commit whose files the node lacks.
-async fn prefetch_branch_info(reader: OwnReader<'_>, file_request: &HubRequest, commit: &str) {
+async fn prefetch_branch_info(reader: MirrorReader<'_>, file_request: &HubRequest, commit: &str) {
     let names_commit = file_request.commit().is_some();
     let revision = if names_commit { HubRequest::MAIN } else { &file_request.revision };
     let branch_request = HubRequest { revision: revision.to_owned(), ..file_request.clone() };
@@ -278,7 +279,7 @@ fn immutable_path(
 ) -> Option<String> {
     let located = &mirror_request.located;
     // Exclude URLs with a query. The query may hold the secret that granted access, and the digest path would not require that secret.
-    let is_eligible = located.resource.class == Class::Revalidate
+    let is_eligible = located.resource.class == FreshnessClass::Revalidate
         && located.place.query.is_none()
         && !headers.contains_key(WITNESS_HEADER);
     let digest: Digest = is_eligible.then(|| parse_header(headers, &DIGEST_HEADER))??;
@@ -289,10 +290,10 @@ fn reader<'a>(
     mirrors: &'a Arc<MirrorService>,
     client_request: &'a ProxyRequest,
     mirror_request: &'a MirrorRequest,
-) -> OwnReader<'a> {
+) -> MirrorReader<'a> {
     let host = mirror_request.located.place.host.as_deref();
     let credentials = mirror_request.credentials.as_ref();
-    OwnReader { mirrors, client_request, host, credentials, source: &StepSource::Cache }
+    MirrorReader { mirrors, client_request, host, credentials, source: &StepSource::Cache }
 }
 
 fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
@@ -302,7 +303,7 @@ fn path_of(request: &ProxyRequest, mirror_request: &MirrorRequest) -> NodePath {
     }
 }
 
-impl StepOrigin for SameName {
+impl StepOrigin for FixedHeadersOrigin {
     fn send(
         self: Arc<Self>,
         _request: &ProxyRequest,

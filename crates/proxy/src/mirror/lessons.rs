@@ -1,4 +1,4 @@
-//! [`LearningState`]: limits and deduplicates the background requests with which a mirror prefetches data for outages.
+//! [`PrefetchState`]: limits and deduplicates the background requests with which a mirror prefetches data for outages.
 use std::hash::Hash;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,21 +15,21 @@ const MAX_RESULTS: usize = 16 * 1024;
 const MAX_CONCURRENT_LISTS: usize = 4;
 
 /// The shared result of a background request: whether it succeeded, and how long the result stays valid.
-type Attempt = Arc<OnceCell<(bool, Duration)>>;
+type PrefetchAttempt = Arc<OnceCell<(bool, Duration)>>;
 
 #[derive(Debug)]
-pub(super) struct LearningState {
+pub(super) struct PrefetchState {
     /// The prefetch tasks. They are separate from the cache's background tasks, so that prefetches waiting for an unresponsive service
     /// cannot block revalidations.
     pub(super) tasks: BackgroundTasks,
     pub(super) fetch_permits: Semaphore,
     pub(super) search_permits: Semaphore,
-    attempts: Mutex<BoundedTable<Attempt, MAX_RESULTS>>,
+    attempts: Mutex<BoundedTable<PrefetchAttempt, MAX_RESULTS>>,
     /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
     awaited_urls: Mutex<Vec<Weak<str>>>,
 }
 
-impl Default for LearningState {
+impl Default for PrefetchState {
     fn default() -> Self {
         let [fetch_permits, search_permits] = [MAX_CONCURRENT_LISTS; 2].map(Semaphore::new);
         let (attempts, awaited_urls) = Default::default();
@@ -43,7 +43,7 @@ impl Default for LearningState {
     }
 }
 
-impl LearningState {
+impl PrefetchState {
     /// Runs `attempt`, unless an attempt with the same `key` is running or its result is still valid. `attempt` yields whether it
     /// succeeded, and how long that result stays valid. Returns whether the new or shared attempt succeeded.
     pub(super) async fn run_once(
@@ -53,12 +53,12 @@ impl LearningState {
     ) -> bool {
         let shared_attempt = {
             let attempts = self.attempts.lock();
-            let is_valid = |(attempt, age): &(Attempt, Duration)| {
+            let is_valid = |(attempt, age): &(PrefetchAttempt, Duration)| {
                 attempt.get().is_none_or(|(_, lifetime)| age < lifetime)
             };
             let shared_attempt = attempts.get(&key).filter(is_valid).map(|(attempt, _)| attempt);
             shared_attempt.unwrap_or_else(|| {
-                let new_attempt = Attempt::default();
+                let new_attempt = PrefetchAttempt::default();
                 attempts.insert(&key, new_attempt.clone());
                 new_attempt
             })

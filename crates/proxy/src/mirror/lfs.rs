@@ -14,7 +14,7 @@ use http_body::Body;
 use http_body_util::{BodyExt as _, Collected, Full, Limited};
 use serde_json::json;
 use straightway_caching::Forward;
-use straightway_mirrors::{LFS_JSON, LfsBatch, LfsLinks, LfsObject};
+use straightway_mirrors::{LFS_JSON, LfsBatch, LfsBatchResponse, LfsObject};
 
 use super::centre_probe::send_and_detect_centre;
 use super::fields::is_outage;
@@ -41,7 +41,7 @@ const MAX_LINKS_BYTES: usize = 4 << 20;
 const MAX_REPEATED_BYTES: usize = 1 << 20;
 /// Timeout for forwarding a Git LFS batch request. Afterwards the node responds by itself, so that the client can still download cached
 /// objects.
-const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// The headers of the service's error response that are passed on to the client.
 const FORWARDED_ERROR_HEADERS: [&str; 5] =
     ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
@@ -69,7 +69,7 @@ pub(crate) async fn answer_batch(
     let Ok(body) = read_all(body, MAX_BATCH_BYTES).await else {
         return Ok(too_long());
     };
-    let Some(batch) = LfsBatch::of_download(&body) else {
+    let Some(batch) = LfsBatch::parse_download(&body) else {
         let message = "the token allows only downloads; use one that may write";
         return if may_write {
             Err(to_request_body(body))
@@ -119,8 +119,11 @@ pub(crate) async fn answer_batch(
         // follows each link.
         None => None,
     };
-    let text =
-        batch.answer(links.as_ref(), scope.credentials() == authorization, (&url, credentials));
+    let text = batch.build_response(
+        links.as_ref(),
+        scope.credentials() == authorization,
+        (&url, credentials),
+    );
     Ok(respond(request, StatusCode::OK, text))
 }
 
@@ -130,13 +133,13 @@ async fn fetch_and_cache_links(
     request: &ProxyRequest,
     scope: LinkScope<'_>,
     batch: &LfsBatch,
-) -> Result<Response<Option<LfsLinks>>, OriginError> {
+) -> Result<Response<Option<LfsBatchResponse>>, OriginError> {
     let mut headers = select_headers(&request.headers, &["user-agent", "via"]);
     headers.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.origins.client_for(request);
     let pending_response =
         Box::pin(send_batch(mirrors, client, scope.route, scope.repository, batch, headers));
-    let response = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, pending_response)
+    let response = tokio::time::timeout(BATCH_TIMEOUT, pending_response)
         .await
         .map_err(|_| OriginError::TimedOut)??;
     if !is_outage(response.status()) {
@@ -174,7 +177,7 @@ pub(super) async fn locate(
     request_headers: &HeaderMap,
 ) -> Result<Response<OriginBody>, OriginError> {
     let oid = object.oid.clone();
-    let batch = LfsBatch::of_object(object);
+    let batch = LfsBatch::for_object(object);
     let batch_headers = select_headers(request_headers, &["authorization", "user-agent", "via"]);
     let (mut head, links) =
         send_batch(mirrors, client, route, repository, &batch, batch_headers).await?.into_parts();
@@ -201,9 +204,10 @@ async fn send_batch(
     repository: &str,
     batch: &LfsBatch,
     mut headers: HeaderMap,
-) -> Result<Response<Option<LfsLinks>>, OriginError> {
+) -> Result<Response<Option<LfsBatchResponse>>, OriginError> {
     let path = format!("{}{}", route.settings.path, LfsBatch::path(repository)).parse();
-    let target = route.target("", &path.map_err(|error| OriginError::Refused(Box::new(error)))?);
+    let target =
+        route.target("", &path.map_err(|error| OriginError::ResponseRejected(Box::new(error)))?);
     let lfs_headers = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
     headers.extend(lfs_headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let text = batch.to_json();
@@ -214,7 +218,7 @@ async fn send_batch(
     *request.uri_mut() = target.path_and_query.into();
     let (head, body) = send_and_detect_centre(mirrors, client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
-    let links = head.status.is_success().then(|| LfsLinks::of(&body)).flatten();
+    let links = head.status.is_success().then(|| LfsBatchResponse::of(&body)).flatten();
     Ok(Response::from_parts(head, links))
 }
 

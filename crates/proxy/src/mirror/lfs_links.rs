@@ -1,10 +1,10 @@
-//! [`RecentLinks`]: caches the download links from recent Git LFS batch responses. Hubs rate-limit batch requests, so the node must not
+//! [`LfsLinkCache`]: caches the download links from recent Git LFS batch responses. Hubs rate-limit batch requests, so the node must not
 //! send one per file.
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use straightway_mirrors::{LfsBatch, LfsLinks, LfsObject};
+use straightway_mirrors::{LfsBatch, LfsBatchResponse, LfsObject};
 
 use crate::bounded_table::BoundedTable;
 use crate::route::Route;
@@ -17,7 +17,7 @@ const LINK_TTL: Duration = Duration::from_mins(1);
 
 /// The download links from recent Git LFS batches. Their signatures grant access, so the links are never written to disk.
 #[derive(Default)]
-pub(super) struct RecentLinks(BoundedTable<Arc<str>, MAX_LINKS>);
+pub(super) struct LfsLinkCache(BoundedTable<Arc<str>, MAX_LINKS>);
 
 /// The route, repository and credentials for which a Git LFS download link was issued. Only requests that match all three may reuse it.
 #[derive(Clone, Copy)]
@@ -28,10 +28,15 @@ pub(super) struct LinkScope<'a> {
     pub(super) client_credentials: Option<&'a HeaderValue>,
 }
 
-impl RecentLinks {
+impl LfsLinkCache {
     /// Replaces the cached download link of each object in `batch` with its new link from `links`. Removes the cached link of an object
     /// that the service now refuses.
-    pub(super) fn update(&self, scope: LinkScope<'_>, batch: &LfsBatch, links: Option<&LfsLinks>) {
+    pub(super) fn update(
+        &self,
+        scope: LinkScope<'_>,
+        batch: &LfsBatch,
+        links: Option<&LfsBatchResponse>,
+    ) {
         for (object, link) in batch.with_links(links) {
             match link.filter(|link| link.len() <= MAX_LINK_BYTES) {
                 Some(link) => self.0.insert(scope.key(object), link.into()),
@@ -66,9 +71,9 @@ impl RecentLinks {
     }
 }
 
-impl std::fmt::Debug for RecentLinks {
+impl std::fmt::Debug for LfsLinkCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RecentLinks").finish_non_exhaustive()
+        f.debug_struct("LfsLinkCache").finish_non_exhaustive()
     }
 }
 

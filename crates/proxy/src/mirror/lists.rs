@@ -2,10 +2,10 @@
 use http::header::{AGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{ServiceEntry, description_in, hub_answer};
-use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
+use straightway_mirrors::record::{ServiceEntry, description_in, hub_response};
+use straightway_mirrors::{HubQuery, HubRepository, HubRequest, ListError, ListingScanner};
 
-use super::reader::{OwnReader, ReadFailure, read_body};
+use super::reader::{MirrorReader, ReadFailure, read_body};
 use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
@@ -17,32 +17,32 @@ const MAX_BRANCH_INFO_BYTES: usize = 4 << 20;
 
 /// Whether to fetch an uncached page of a commit's file list from the hub, or to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum MissingPages {
+pub(super) enum OnMissingPage {
     Fetch,
     Fail,
 }
 
-impl OwnReader<'_> {
+impl MirrorReader<'_> {
     /// Answers a hub request from the commit's stored file list or artifact record. If the request is for a listed file, the response has
     /// headers but no body.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
-        let mut search = ListSearch::new(request, &commit);
-        if let HubQuestion::Info { has_blobs } = request.question {
+        let mut search = ListingScanner::new(request, &commit);
+        if let HubQuery::Info { has_blobs } = request.question {
             let description = match self.description(request, &commit).await {
                 Some(stored) if !has_blobs => return Some(stored),
                 Some(stored) => description_in(stored.body().as_bytes(), &commit),
                 None => Box::pin(self.recorded_description(request, &commit)).await,
             };
-            search.describe(description.as_ref());
+            search.set_description(description.as_ref());
         }
         let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
-        if let Ok(response) = self.read_list(search, request, &commit, MissingPages::Fail).await {
+        if let Ok(response) = self.read_list(search, request, &commit, OnMissingPage::Fail).await {
             return Some(response);
         }
         let records = RecordReader::load_for_model(self, &request.repository).await?;
         let model = &Box::pin(records.version(&commit)).await?.artifact;
-        Some(hub_answer(model, request, self.client_request.route.xet_from()))
+        Some(hub_response(model, request, self.client_request.route.xet_threshold()))
     }
 
     /// Resolves the request's revision to a commit ID from local data, without contacting the hub.
@@ -83,7 +83,7 @@ impl OwnReader<'_> {
             && !records.has_version(&revision)
         {
             if self
-                .page(&request.repository.list_path(&revision), MissingPages::Fail)
+                .page(&request.repository.list_path(&revision), OnMissingPage::Fail)
                 .await
                 .is_some()
             {
@@ -92,7 +92,7 @@ impl OwnReader<'_> {
             revision = records.last_assigned_version(&branch)?.to_owned();
         }
         let repository =
-            HubRepository::named(&records.version(&revision).await?.artifact.repository);
+            HubRepository::from_name(&records.version(&revision).await?.artifact.repository);
         Some(HubRequest { repository, revision, question: request.question.clone() })
     }
 
@@ -158,39 +158,41 @@ impl OwnReader<'_> {
         self,
         request: &HubRequest,
         commit: &str,
-        on_missing: MissingPages,
+        on_missing: OnMissingPage,
     ) -> Result<Response<String>, ReadFailure> {
-        self.read_list(ListSearch::new(request, commit), request, commit, on_missing).await
+        self.read_list(ListingScanner::new(request, commit), request, commit, on_missing).await
     }
 
     async fn read_list(
         self,
-        mut search: ListSearch<'_>,
+        mut search: ListingScanner<'_>,
         request: &HubRequest,
         commit: &str,
-        on_missing: MissingPages,
+        on_missing: OnMissingPage,
     ) -> Result<Response<String>, ReadFailure> {
         let mut next_path = Some(request.repository.list_path(commit));
         while let Some(path) = next_path {
-            if search.room() == 0 {
+            if search.max_next_page_bytes() == 0 {
                 return Err(ReadFailure::TooLong);
             }
             let page = self.page(&path, on_missing).await.ok_or(ReadFailure::Unavailable)?;
             next_path = request.repository.next_page(commit, page.head.headers());
-            search.feed(&read_to_vec(page, search.room()).await?).map_err(|error| match error {
-                ListError::TooLong => ReadFailure::TooLong,
-                ListError::Malformed => ReadFailure::Unavailable,
-            })?;
+            search.feed(&read_to_vec(page, search.max_next_page_bytes()).await?).map_err(
+                |error| match error {
+                    ListError::TooLong => ReadFailure::TooLong,
+                    ListError::Malformed => ReadFailure::Unavailable,
+                },
+            )?;
             tokio::task::yield_now().await;
         }
         Ok(search.finish())
     }
 
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
-    async fn page(self, path: &str, on_missing: MissingPages) -> Option<ProxyResponse> {
+    async fn page(self, path: &str, on_missing: OnMissingPage) -> Option<ProxyResponse> {
         let path = self.locate(path)?;
         match self.get_stored_or_public(&path, MirrorStep::Whole).await {
-            None if on_missing == MissingPages::Fetch => self
+            None if on_missing == OnMissingPage::Fetch => self
                 .send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
                 .await
                 .ok_or_log("a page of a list cannot be fetched"),

@@ -1,4 +1,4 @@
-//! [`PageSpans`]: remembers the path range on each page of a hub's file list, so that an S3 list request reads only the pages that it
+//! [`PageSpanCache`]: remembers the path range on each page of a hub's file list, so that an S3 list request reads only the pages that it
 //! needs.
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ pub struct PageSpan {
 
 /// Caches the range of paths on each recently read page of a hub's file list, keyed by the page's URL.
 #[derive(Debug, Default)]
-pub struct PageSpans(BoundedTable<Arc<PageSpan>, MAX_SPANS>);
+pub struct PageSpanCache(BoundedTable<Arc<PageSpan>, MAX_SPANS>);
 
-impl PageSpans {
+impl PageSpanCache {
     /// Returns the cached path range of the file list page at `target`, or `None` if it is unknown or has expired.
     pub fn find(&self, route: &Route, target: &str) -> Option<Arc<PageSpan>> {
         let (span, age) = self.0.get((route.root(), target))?;

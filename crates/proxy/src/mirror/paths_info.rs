@@ -5,11 +5,11 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
-use straightway_mirrors::{HubRequest, Place};
+use straightway_mirrors::{HubRequest, UpstreamLocation};
 use tokio::time::timeout;
 
 use super::fields::is_outage;
-use super::reader::OwnReader;
+use super::reader::MirrorReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
 use super::visit::known::to_stale_response;
@@ -95,10 +95,10 @@ impl MirrorService {
             .path_and_query
             .path()
             .strip_prefix(&client_request.route.settings.path)?;
-        let location = Place { host: None, path: path.to_owned(), query: None };
+        let location = UpstreamLocation { host: None, path: path.to_owned(), query: None };
         let hub_request = HubRequest::of(client_request.preset()?, &location)?.with_body(body)?;
         let credentials = client_request.headers.get(AUTHORIZATION);
-        let reader = OwnReader {
+        let reader = MirrorReader {
             mirrors: self,
             client_request,
             host: None,

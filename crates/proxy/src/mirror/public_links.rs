@@ -29,7 +29,7 @@ pub(super) struct RewrittenFromStore;
 
 /// Rewrites the links in `response` to the node's public address. If the page is stored or generated and has at most `max_bytes`, the
 /// result is buffered instead of streamed. This thread can then reuse it for later requests.
-pub(super) async fn use_public_links_now(
+pub(super) async fn use_public_links_buffered(
     response: &mut ProxyResponse,
     request: &ProxyRequest,
     max_bytes: usize,
@@ -63,7 +63,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
         return;
     }
     let settings = &request.route.settings;
-    let links = PublicLinks {
+    let links = PublicLinkRewriter {
         node_url: request.node_url(),
         route_path: settings.path.clone(),
         public_url: public_url.clone(),
@@ -75,9 +75,9 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
         headers.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
     }
     if settings.mirror.is_some() {
-        links.map_fields(headers);
+        links.map_headers(headers);
     } else if settings.rewrite_location {
-        map_field(headers, &LOCATION, |location| {
+        map_header(headers, &LOCATION, |location| {
             // Leave a `Location` unchanged if it is an absolute URL or already has the prefix. The application then knows its public
             // address.
             let lacks_prefix =
@@ -88,7 +88,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let is_text = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
         && !headers.contains_key(CONTENT_ENCODING);
     let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
-    map_field(headers, &ETAG, |stored_etag| public_url.public_etag(stored_etag));
+    map_header(headers, &ETAG, |stored_etag| public_url.public_etag(stored_etag));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
     if status == StatusCode::NOT_MODIFIED {
@@ -103,7 +103,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
 }
 
 /// Rewrites the links of one route to the public address through which the client reached the node.
-struct PublicLinks {
+struct PublicLinkRewriter {
     /// The scheme and host in the node's absolute links.
     node_url: String,
     /// The route's path.
@@ -111,7 +111,7 @@ struct PublicLinks {
     public_url: Arc<PublicUrl>,
 }
 
-impl PublicLinks {
+impl PublicLinkRewriter {
     /// Rewrites `link` to use the node's public address. Returns `None` if the link points outside the route. A relative link stays
     /// relative, because Hugging Face's client follows only relative redirects.
     fn map(&self, link: &str) -> Option<String> {
@@ -124,17 +124,21 @@ impl PublicLinks {
         }
     }
 
-    fn map_fields(&self, headers: &mut HeaderMap) {
+    fn map_headers(&self, headers: &mut HeaderMap) {
         map_links(headers, |link| self.map(link));
-        map_field(headers, &LOCATION, |location| self.map(location));
-        map_field(headers, &WWW_AUTHENTICATE, |challenge| {
+        map_header(headers, &LOCATION, |location| self.map(location));
+        map_header(headers, &WWW_AUTHENTICATE, |challenge| {
             let realm = challenge.strip_prefix("Bearer realm=\"")?;
             Some(format!("Bearer realm=\"{}", self.map(realm)?))
         });
     }
 }
 
-fn map_field(headers: &mut HeaderMap, name: &HeaderName, map: impl FnOnce(&str) -> Option<String>) {
+fn map_header(
+    headers: &mut HeaderMap,
+    name: &HeaderName,
+    map: impl FnOnce(&str) -> Option<String>,
+) {
     if let Some(value) = headers.get_mut(name)
         && let Some(text) = value.to_str().ok().and_then(map)
         && let Ok(mapped) = HeaderValue::try_from(text)
@@ -152,7 +156,7 @@ mod tests {
     #[test]
     fn only_links_into_the_route_get_the_public_address() {
         let public = Arc::new("https://a/p".parse().unwrap());
-        let links = PublicLinks {
+        let links = PublicLinkRewriter {
             node_url: "http://n".to_owned(),
             route_path: "/v2/".to_owned(),
             public_url: public,
@@ -168,7 +172,7 @@ mod tests {
             ),
         ] {
             let mut fields = HeaderMap::from_iter([(name.clone(), HeaderValue::from_static(made))]);
-            links.map_fields(&mut fields);
+            links.map_headers(&mut fields);
             assert_eq!(fields[name], expected);
         }
         for other in ["http://n:81/v2/x", "http://n.example/v2/x", "//n/v2/x", "/x", "../x", "#top"]

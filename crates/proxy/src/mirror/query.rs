@@ -10,7 +10,7 @@ use super::keys::select_headers;
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
-use crate::origin::response::HadBody;
+use crate::origin::response::RequestHadBody;
 use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
@@ -49,7 +49,7 @@ impl MirrorService {
         let bodies = &self.bodies;
         let outgoing = request.to_origin(Method::POST, headers, body);
         let mut response = bodies.origins.send(request, outgoing, FirstHop::Origin).await?;
-        response.head.extensions.insert(HadBody);
+        response.head.extensions.insert(RequestHadBody);
         let headers = &mut response.head.headers;
         // Show Xet hashes to a client with its own credentials. Only such a client can commit, and a commit that copies a file needs the
         // file's Xet hash.
@@ -60,7 +60,7 @@ impl MirrorService {
         {
             headers.remove(CONTENT_LENGTH);
             let rewriter = Rewriter::new(HIDE_XET, "", Box::new(|_| None));
-            let rewriter = rewriter.sparing_above(request.route.xet_from());
+            let rewriter = rewriter.skip_files_above(request.route.xet_threshold());
             response.body = response.body.filtered(DocumentFilter::new(false, Some(rewriter)));
         }
         let result = CacheResult::bypass(Forward::Bypass, Reason::Method);

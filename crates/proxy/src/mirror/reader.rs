@@ -1,4 +1,4 @@
-//! [`OwnReader`]: reads additional mirror paths while handling a client's request, either with the client's credentials or anonymously.
+//! [`MirrorReader`]: reads additional mirror paths while handling a client's request, either with the client's credentials or anonymously.
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -24,7 +24,7 @@ const MAX_KEYS: usize = 4096;
 /// Reads additional mirror paths, such as file lists, while handling a client's request. The cache keys depend on the client's credentials,
 /// so it finds only responses that this client may read.
 #[derive(Clone, Copy)]
-pub(super) struct OwnReader<'a> {
+pub(super) struct MirrorReader<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) client_request: &'a ProxyRequest,
     /// The upstream host that the client's request specifies, or `None` for the route's origin.
@@ -57,7 +57,7 @@ pub(super) enum ReadFailure {
     Proxy(#[from] ProxyError),
 }
 
-impl OwnReader<'_> {
+impl MirrorReader<'_> {
     pub(super) fn anonymous(self) -> Self {
         Self { credentials: None, ..self }
     }

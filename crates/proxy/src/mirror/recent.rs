@@ -1,4 +1,4 @@
-//! [`RecentAnswers`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
+//! [`ResultCaches`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::Arc;
@@ -31,24 +31,24 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
 const MAX_CONCURRENT_COMPUTES: usize = 4;
-/// The memory limit of each [`RecentResults`] cache.
+/// The memory limit of each [`ResultCache`] cache.
 const MAX_BYTES: u64 = 32 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
 const RESULT_OVERHEAD_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct RecentAnswers {
-    pub(super) tags: RecentResults<Arc<BTreeMap<String, String>>>,
+pub(super) struct ResultCaches {
+    pub(super) tags: ResultCache<Arc<BTreeMap<String, String>>>,
     /// Package index pages generated from artifact records. `None` records that no page was generated, either because the last page
     /// received from upstream is sufficient or because the package is unknown.
-    pub(super) pages: RecentResults<Option<Response<Bytes>>>,
+    pub(super) pages: ResultCache<Option<Response<Bytes>>>,
     /// The node adds kept (eviction-protected) files to upstream package pages that omit them. This table remembers the page versions to
     /// which nothing was added, to avoid parsing them again. `true` means that the page lists every kept file. `false` means that it omits
     /// a file that could not be added, because the file is not cached for the client.
     pub(super) unmodified_pages: BoundedTable<bool, 8192>,
 }
 
-/// A computed value that can be cached in [`RecentResults`].
+/// A computed value that can be cached in [`ResultCache`].
 pub(super) trait CacheableResult: Clone {
     /// Returns the memory used by the value's strings, in bytes.
     fn text_bytes(&self) -> usize;
@@ -93,14 +93,14 @@ impl ReusePolicy {
 
 /// A size-limited in-memory cache of computed results.
 #[derive(Debug)]
-pub(super) struct RecentResults<V> {
+pub(super) struct ResultCache<V> {
     hasher: RandomState,
-    results: Mutex<Cache<u64, RecentResult<V>, ByBytes>>,
+    results: Mutex<Cache<u64, ResultCacheEntry<V>, ResultWeighter>>,
     compute_permits: Semaphore,
 }
 
 #[derive(Debug)]
-struct RecentResult<V> {
+struct ResultCacheEntry<V> {
     value: V,
     revision: StoredRevision,
     computed_at: Instant,
@@ -109,19 +109,19 @@ struct RecentResult<V> {
 }
 
 #[derive(Debug, Clone)]
-struct ByBytes;
+struct ResultWeighter;
 
-impl<V: CacheableResult> Default for RecentResults<V> {
+impl<V: CacheableResult> Default for ResultCache<V> {
     fn default() -> Self {
         Self {
             hasher: RandomState::new(),
-            results: Cache::with_weighter(1024, MAX_BYTES, ByBytes).into(),
+            results: Cache::with_weighter(1024, MAX_BYTES, ResultWeighter).into(),
             compute_permits: Semaphore::new(MAX_CONCURRENT_COMPUTES),
         }
     }
 }
 
-impl<V: CacheableResult> RecentResults<V> {
+impl<V: CacheableResult> ResultCache<V> {
     /// Returns the cached result for `key`, or computes it with `compute`. A `None` result is not cached. The caller must use a key that
     /// changes with each import, purge and reload.
     pub(super) async fn get_or_compute(
@@ -159,22 +159,22 @@ impl<V: CacheableResult> RecentResults<V> {
         if let Some(revision) = revision.filter(|_| !max_age.is_zero()) {
             let computed_at = Instant::now();
             let result =
-                RecentResult { value: value.clone(), revision, computed_at, max_age, max_lag };
+                ResultCacheEntry { value: value.clone(), revision, computed_at, max_age, max_lag };
             self.results.lock().insert(key, result);
         }
         Some(value)
     }
 }
 
-impl<V> RecentResult<V> {
+impl<V> ResultCacheEntry<V> {
     fn is_reusable(&self, revision: Option<StoredRevision>) -> bool {
         self.computed_at.elapsed()
             < if revision == Some(self.revision) { self.max_age } else { self.max_lag }
     }
 }
 
-impl<V: CacheableResult> Weighter<u64, RecentResult<V>> for ByBytes {
-    fn weight(&self, _key: &u64, result: &RecentResult<V>) -> u64 {
+impl<V: CacheableResult> Weighter<u64, ResultCacheEntry<V>> for ResultWeighter {
+    fn weight(&self, _key: &u64, result: &ResultCacheEntry<V>) -> u64 {
         (RESULT_OVERHEAD_BYTES + result.value.text_bytes()) as u64
     }
 }
@@ -202,7 +202,7 @@ mod tests {
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
         let revision = StoredRevision { cache: disks.revision(), purge_count: 0 };
         let reuse = ReusePolicy::new(Some(revision), false, false);
-        let pages = RecentAnswers::default().pages;
+        let pages = ResultCaches::default().pages;
         let is_made = async |spent, has_failed: bool| {
             let mut is_made = false;
             let making = async {

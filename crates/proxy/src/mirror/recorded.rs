@@ -10,9 +10,9 @@ use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{
     ArtifactRecord, RecordKind, RecordReason, StoredRecord, TagTarget,
 };
-use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
+use straightway_mirrors::{ArtifactName, HubRepository, StorageForm, UpstreamLocation};
 
-use super::reader::{NodePath, OwnReader};
+use super::reader::{MirrorReader, NodePath};
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
@@ -22,7 +22,7 @@ use crate::route::spelling;
 const MAX_ACCESS_CHECK_FILES: usize = 256;
 
 pub(super) struct RecordReader<'a> {
-    pub(super) reader: OwnReader<'a>,
+    pub(super) reader: MirrorReader<'a>,
     pub(super) kind: RecordKind,
     /// The repository, with the version that the request names.
     pub(super) name: ArtifactName,
@@ -33,7 +33,10 @@ pub(super) struct RecordReader<'a> {
 
 impl<'a> RecordReader<'a> {
     /// Loads the artifact records of the repository that `location` belongs to. The set of records may be empty.
-    pub(super) async fn load(reader: OwnReader<'a>, location: &Place) -> Option<Self> {
+    pub(super) async fn load(
+        reader: MirrorReader<'a>,
+        location: &UpstreamLocation,
+    ) -> Option<Self> {
         let preset = reader.client_request.preset()?;
         let source = reader.mirrors.cache.record_source()?;
         let kind = RecordKind::of(preset.about().name)?;
@@ -62,10 +65,11 @@ impl<'a> RecordReader<'a> {
     }
 
     pub(super) async fn load_for_model(
-        reader: OwnReader<'a>,
+        reader: MirrorReader<'a>,
         model: &HubRepository,
     ) -> Option<Self> {
-        let location = Place { host: None, path: model.files_path() + "main/file", query: None };
+        let location =
+            UpstreamLocation { host: None, path: model.files_path() + "main/file", query: None };
         let records = Self::load(reader, &location).await.filter(|_| reader.host.is_none())?;
         // Require the names to match. A request for `NAME.git` loads the records of `NAME`, but the client's access was not checked for
         // `NAME`.
@@ -75,13 +79,13 @@ impl<'a> RecordReader<'a> {
 
     /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
     pub(super) fn all(&self) -> Vec<&StoredRecord> {
-        self.records.at(&self.root).collect()
+        self.records.for_root(&self.root).collect()
     }
 
     /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
     /// routes are reloaded.
     pub(super) fn result_cache_key(&self) -> (&str, [u64; 3]) {
-        let OwnReader { mirrors, client_request, .. } = self.reader;
+        let MirrorReader { mirrors, client_request, .. } = self.reader;
         let purge_count = mirrors.bodies.in_flight.purge_count();
         (&self.root, [self.records.generation, purge_count, client_request.route.table_id])
     }
@@ -124,7 +128,7 @@ impl<'a> RecordReader<'a> {
     /// public or under this client's credentials.
     pub(super) async fn may_read(&self, path: &str) -> bool {
         let Some(path) = self.locate(path) else { return false };
-        path.located.resource.form == Form::File
+        path.located.resource.form == StorageForm::File
             && self.public_file(&path, Method::HEAD, HeaderMap::new()).await.is_some()
             || self.reader.get_stored_or_public(&path, MirrorStep::Name).await.is_some()
     }
@@ -133,7 +137,7 @@ impl<'a> RecordReader<'a> {
     /// use the old path. `request_headers` holds the client's range and conditional headers.
     pub(super) async fn serve_moved_file(
         &self,
-        location: &Place,
+        location: &UpstreamLocation,
         request_headers: HeaderMap,
     ) -> Option<ProxyResponse> {
         let path_with_host =
@@ -195,11 +199,11 @@ impl<'a> RecordReader<'a> {
     }
 
     pub(super) fn has_version(&self, version: &str) -> bool {
-        self.records.at(&self.root).any(|record| record.artifact.version == version)
+        self.records.for_root(&self.root).any(|record| record.artifact.version == version)
     }
 
     fn targets(&self, tag: &str) -> impl Iterator<Item = &TagTarget> {
-        self.records.at(&self.root).filter_map(move |record| record.tags.get(tag))
+        self.records.for_root(&self.root).filter_map(move |record| record.tags.get(tag))
     }
 
     /// Maps each branch and tag of the repository to its newest completely stored version, or to its newest version if none is complete.
@@ -211,7 +215,7 @@ impl<'a> RecordReader<'a> {
         for name in
             recorded_names.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>()
         {
-            let model = HubRepository::named(name);
+            let model = HubRepository::from_name(name);
             let root = &self.root;
             if self.name.kind.is_hub() {
                 prefixes.extend(

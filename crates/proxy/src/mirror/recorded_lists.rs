@@ -1,4 +1,4 @@
-//! [`RecordedLists`]: caches long file lists generated from artifact records, because S3 clients read each list in many paginated requests.
+//! [`RecordedListCache`]: caches long file lists generated from artifact records, because S3 clients read each list in many paginated requests.
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ const MAX_BYTES: u64 = 64 << 20;
 const LIST_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
-pub(super) struct RecordedLists {
+pub(super) struct RecordedListCache {
     hasher: RandomState,
-    lists: Mutex<Cache<u64, RecordedList, ByBytes>>,
+    lists: Mutex<Cache<u64, RecordedList, ListWeighter>>,
 }
 
 #[derive(Debug)]
@@ -30,13 +30,13 @@ struct RecordedList {
 }
 
 #[derive(Debug, Clone)]
-struct ByBytes;
+struct ListWeighter;
 
-impl RecordedLists {
+impl RecordedListCache {
     pub(super) fn new() -> Self {
         Self {
             hasher: RandomState::new(),
-            lists: Cache::with_weighter(64, MAX_BYTES, ByBytes).into(),
+            lists: Cache::with_weighter(64, MAX_BYTES, ListWeighter).into(),
         }
     }
 
@@ -60,7 +60,7 @@ impl RecordedLists {
         if document.len() < MIN_DOCUMENT_BYTES {
             return None;
         }
-        let files = SortedFiles::new(ListedFile::all_in(document).ok()?);
+        let files = SortedFiles::new(ListedFile::parse_page(document).ok()?);
         let memory_bytes = files.memory_bytes() as u64;
         let mut lists = self.lists.lock();
         lists.retain(|_, list| list.created_at.elapsed() < LIST_TTL);
@@ -72,7 +72,7 @@ impl RecordedLists {
     }
 }
 
-impl Weighter<u64, RecordedList> for ByBytes {
+impl Weighter<u64, RecordedList> for ListWeighter {
     fn weight(&self, _key: &u64, list: &RecordedList) -> u64 {
         list.memory_bytes
     }
@@ -84,7 +84,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_long_list_is_remembered_and_only_for_its_lifetime() {
-        let lists = RecordedLists::new();
+        let lists = RecordedListCache::new();
         for (key, len) in [(1, 1), (2, MIN_DOCUMENT_BYTES)] {
             lists.parse_and_insert(
                 key,

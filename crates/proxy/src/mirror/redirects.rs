@@ -1,4 +1,4 @@
-//! [`BodyRedirects`]: caches the signed URLs to which a service redirects downloads, so that later range requests skip the redirect.
+//! [`RedirectCache`]: caches the signed URLs to which a service redirects downloads, so that later range requests skip the redirect.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ const REDIRECT_TTL: Duration = Duration::from_mins(10);
 
 /// Caches the URL to which the service last redirected a download, per body version, path and set of credentials.
 #[derive(Debug, Default)]
-pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
+pub(super) struct RedirectCache(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 
-impl BodyRedirects {
+impl RedirectCache {
     /// Returns the cache slot for the URL to which the origin redirects this download. Requests for the same version of a file share the
     /// slot. Only [`MirrorStep::Body`] requests have a slot, because the content of other URLs may change.
     pub(super) fn for_body(

@@ -4,7 +4,7 @@ use http::{HeaderValue, Response, StatusCode};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{HubRepository, HubRequest};
 
-use super::reader::OwnReader;
+use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::visit::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
@@ -12,7 +12,7 @@ use crate::cache::response::ProxyResponse;
 const NO_REPOSITORY: &str =
     "this names a file or folder of a repository without an owner, and no stored repository";
 
-impl OwnReader<'_> {
+impl MirrorReader<'_> {
     /// Redirects a request for a model's alias to the model's real name. Returns `None` if the name is not an alias, or if this client may
     /// not read the model.
     pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
@@ -76,11 +76,12 @@ impl OwnReader<'_> {
         // reported, if any.
         let last_resolved = Box::pin(self.resolve_stored_revision(request)).await;
         for (name, version) in versions.into_iter().rev() {
-            let records = RecordReader::load_for_model(self, &HubRepository::named(&name)).await?;
+            let records =
+                RecordReader::load_for_model(self, &HubRepository::from_name(&name)).await?;
             if last_resolved.as_ref().is_none_or(|(_, commit)| records.has_version(commit))
                 && let Some(record) = records.version(&version).await
             {
-                return Some(HubRepository::named(&record.artifact.repository));
+                return Some(HubRepository::from_name(&record.artifact.repository));
             }
         }
         None

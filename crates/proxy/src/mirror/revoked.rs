@@ -1,4 +1,4 @@
-//! [`DeniedLogins`]: decides whether a 404 for kept content means that a user's access was revoked, or that the content was withdrawn.
+//! [`RevocationDetector`]: decides whether a 404 for kept content means that a user's access was revoked, or that the content was withdrawn.
 //!
 //! One response cannot show the difference. But withdrawn content is served to no user, so a later success for another user proves a
 //! revocation. The denied user then loses the stored response for that URL. That user's next 404 counts as a refusal, which ends access to
@@ -19,7 +19,7 @@ use crate::upstream::{FromBackup, OriginBody, StatusClass};
 /// The header that preserves the service's original status when a 404 or 410 is converted to a 403. The conversion makes the cache, and
 /// cluster members of any release, treat the response as denied access.
 const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
-/// Maximum number of entries in each table of [`DeniedLogins`]. A revocation is detected when the service denies one user and then serves
+/// Maximum number of entries in each table of [`RevocationDetector`]. A revocation is detected when the service denies one user and then serves
 /// another. If an entry is evicted, detection is delayed until both users have sent new requests.
 const MAX_ENTRIES: usize = 16 * 1024;
 /// Maximum number of cache keys remembered per URL. These keys identify cached responses that the node still serves although the service
@@ -29,7 +29,7 @@ const MAX_KEYS: usize = 8;
 /// Tracks which credentials the service has recently denied or accepted, to detect revoked access. Results are tracked per kept URL and per
 /// hub repository.
 #[derive(Debug, Default)]
-pub(super) struct DeniedLogins {
+pub(super) struct RevocationDetector {
     /// The time of the first 404 or 410 since the last success, per URL or repository and per set of credentials.
     first_denials: BoundedTable<Instant, MAX_ENTRIES>,
     /// The time when the last successful request was sent, per URL or repository.
@@ -38,7 +38,7 @@ pub(super) struct DeniedLogins {
     stale_served_keys: BoundedTable<Vec<(String, Instant)>, MAX_ENTRIES>,
 }
 
-impl DeniedLogins {
+impl RevocationDetector {
     /// Records the service's response to a request whose send time is `sent_at`. Converts a 404 or 410 to a 403 if the request's
     /// credentials turn out to be revoked.
     pub(super) async fn detect_revocation(
@@ -92,7 +92,7 @@ impl DeniedLogins {
             if is_revoked {
                 response.headers_mut().insert(SERVICE_STATUS, status.as_u16().into());
                 *response.status_mut() = StatusCode::FORBIDDEN;
-            } else if url_scope.is_some() && store.may_hold(key) {
+            } else if url_scope.is_some() && store.may_contain(key) {
                 let (mut keys, _) = self.stale_served_keys.get(form_key).unwrap_or_default();
                 if keys.len() < MAX_KEYS && keys.iter().all(|(listed_key, _)| listed_key != key) {
                     keys.push((key.to_owned(), now));
@@ -119,7 +119,7 @@ impl DeniedLogins {
     }
 }
 
-/// Restores the service's original 404 or 410 in a response that [`DeniedLogins::detect_revocation`] converted to a 403.
+/// Restores the service's original 404 or 410 in a response that [`RevocationDetector::detect_revocation`] converted to a 403.
 pub(super) fn restore_status(head: &mut Response<()>) {
     if head.status() == StatusCode::FORBIDDEN
         && let Some(status) = head.headers_mut().remove(SERVICE_STATUS)

@@ -9,7 +9,7 @@ use straightway_mirrors::Algorithm;
 use super::keys;
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, MirrorRequest, MirrorStep, seems_imported};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId, seems_imported};
 use crate::upstream::OriginBody;
 
 /// Converts the hub's `redirect` for a `HEAD` request into a 200, if its digest and length match an imported file. The redirect then need
@@ -42,7 +42,7 @@ async fn imported_len(
         .promised_digest(redirect)
         .filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
     let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
-    let name = BodyName { etag, digest: Some(digest), len: None, versioned_path: None };
+    let name = SharedBodyId { etag, digest: Some(digest), len: None, versioned_path: None };
     let body_request = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
     let headers =
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
@@ -52,7 +52,7 @@ async fn imported_len(
     let bodies = &mirrors.bodies;
     // Skip a body that is being fetched. It was not imported, and the lookup below must not wait for the download.
     if bodies.in_flight.contains(request.key())
-        || bodies.origins.members.is_none() && !bodies.store.may_hold(request.key())
+        || bodies.origins.members.is_none() && !bodies.store.may_contain(request.key())
     {
         return None;
     }

@@ -13,8 +13,8 @@ use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{
-    FollowedResponse, NoToken, OriginBody, OriginClient, OriginError, RedirectRights, StatusClass,
-    TokenLogin, ask_for_first_byte, into_head_response, no_body, refuses_first_byte,
+    FollowedResponse, FromTokenService, OriginBody, OriginClient, OriginError, RedirectCredentials,
+    StatusClass, TokenLogin, into_head_response, no_body, refuses_first_byte, set_first_byte_range,
 };
 
 /// Where a request goes.
@@ -98,9 +98,9 @@ impl<'a> ServiceCall<'a> {
             }
         }
         let mut first_byte_headers = request_headers.clone();
-        ask_for_first_byte(&mut first_byte_headers);
+        set_first_byte_range(&mut first_byte_headers);
         let mut followed = self.send(destination, &Method::GET, first_byte_headers).await?;
-        let is_final = followed.response.extensions().get::<NoToken>().is_some()
+        let is_final = followed.response.extensions().get::<FromTokenService>().is_some()
             || !followed.is_cross_server && followed.response.status() == StatusCode::FORBIDDEN;
         if !is_final && refuses_first_byte(&followed.response) {
             followed = self.send(destination, &Method::GET, request_headers).await?;
@@ -123,7 +123,7 @@ impl<'a> ServiceCall<'a> {
             && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
             // After a redirect to another server, the request was already sent as a `GET`.
             && !followed.is_cross_server
-            && response.extensions().get::<NoToken>().is_none()
+            && response.extensions().get::<FromTokenService>().is_none()
             && !preset_headers.iter().any(|name| response.headers().contains_key(*name))
     }
 
@@ -190,7 +190,7 @@ impl<'a> ServiceCall<'a> {
         {
             let message =
                 "it is for another host, but no node has sent it; let proxies pass on Cache-Status";
-            return Err(OriginError::Refused(message.into()));
+            return Err(OriginError::ResponseRejected(message.into()));
         }
         if self.revalidates_name && method == Method::HEAD {
             response = Box::pin(self.skip_redirect_if_cached(response)).await;
@@ -207,7 +207,13 @@ impl<'a> ServiceCall<'a> {
             .await;
         }
         self.client
-            .follow(route, method, request_headers, response, RedirectRights::Login(&self.login))
+            .follow(
+                route,
+                method,
+                request_headers,
+                response,
+                RedirectCredentials::Login(&self.login),
+            )
             .await
     }
 

@@ -1,4 +1,4 @@
-//! [`VersionTables`]: tracks recently served package indexes, when each version was first seen, and which files it lists.
+//! [`IndexVersionTracker`]: tracks recently served package indexes, when each version was first seen, and which files it lists.
 //!
 //! Cluster members share this information, because a client may request an index from one member and its files from another.
 use std::hash::{BuildHasher as _, RandomState};
@@ -11,16 +11,16 @@ use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use straightway_mirrors::IndexMember;
+use straightway_mirrors::IndexedFile;
 use tokio::time::{Instant, timeout};
 
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
-use crate::changes::{ChangeCounter, ChangeWatch};
+use crate::changes::{ChangeCounter, ChangeSnapshot};
 use crate::clock::now_ms;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parse_header;
 use crate::route::IndexPage;
@@ -45,16 +45,16 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Tracks which versions of package indexes clients have recently received. Versions are tracked per set of credentials, because the
 /// service may return a different index to each user.
 #[derive(Debug, Default)]
-pub(crate) struct VersionTables {
+pub(crate) struct IndexVersionTracker {
     /// Caches whether an index lists a file, keyed by index version and file path.
-    pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
+    pub(super) findings: BoundedTable<IndexSearchResult, MAX_VERSIONS>,
     /// The signed links that were found in an index.
     pub(super) signed_links: BoundedTable<(), MAX_FAMILIES>,
     /// The files with signed links that a recheck has found to be still listed in the origin's index.
     pub(super) confirmed_files: BoundedTable<(), MAX_FAMILIES>,
     /// For each package index, the listed files whose content changes together with the index. Taken from the index's latest version. The
     /// field's name means members of an index, not of the cluster.
-    pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
+    pub(super) members: BoundedTable<Arc<[IndexedFile]>, MAX_INDEXES>,
     /// The indexes in each family (a group of indexes that may list the same files), most recently served first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
     family_changes: FamilyCounters,
@@ -70,21 +70,21 @@ pub(crate) struct VersionTables {
 struct FamilyCounters(Box<[ChangeCounter]>);
 
 /// The result of recording that an index was served to a client.
-pub(super) struct NotedIndex {
+pub(super) struct TrackedIndex {
     /// Whether the index's version is new to the clients of this member.
     pub(super) is_new: bool,
-    /// The entry for the served index. The reference dies when [`VersionTables`] drops that entry.
+    /// The entry for the served index. The reference dies when [`IndexVersionTracker`] drops that entry.
     pub(super) index: Weak<ServedIndex>,
     /// One watch for each family (a group of indexes that may list the same files) of this index. A watch detects when another index or
     /// index version is served in that family.
-    pub(super) watches: Vec<ChangeWatch>,
+    pub(super) watches: Vec<ChangeSnapshot>,
     /// The time until the other members must be notified again that this index is in use. `None` outside a cluster.
     pub(super) next_notify_in: Option<Duration>,
 }
 
 /// What a version of an index says about a file.
 #[derive(Debug, Clone)]
-pub(super) enum IndexFinding {
+pub(super) enum IndexSearchResult {
     /// The index lists the file. `query` is a hash of the query string in the link to the file.
     Listed {
         digest: Option<String>,
@@ -107,16 +107,16 @@ pub(super) struct ServedIndex {
     /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
     validator_hash: Option<u64>,
     last_served: Mutex<Instant>,
-    /// The hash that locates this index's entry in `VersionTables::validators`. That table drops unused entries first, so the entry is
+    /// The hash that locates this index's entry in `IndexVersionTracker::validators`. That table drops unused entries first, so the entry is
     /// marked as used whenever the index is served again.
     validator_entry: u64,
-    /// The hashes that locate this index's entries in `VersionTables::families`, which are marked as used for the same reason.
+    /// The hashes that locate this index's entries in `IndexVersionTracker::families`, which are marked as used for the same reason.
     family_entries: Box<[u64]>,
 }
 
 /// The message by which a member reports that a client has received an index.
 #[derive(Serialize, Deserialize)]
-pub(super) struct IndexNote {
+pub(super) struct IndexNotification {
     route: String,
     login: Option<Vec<u8>>,
     families: Vec<String>,
@@ -128,7 +128,7 @@ pub(super) struct IndexNote {
     is_stale: bool,
 }
 
-impl IndexNote {
+impl IndexNotification {
     pub(super) fn new(
         client_request: &ProxyRequest,
         families: Vec<String>,
@@ -149,7 +149,7 @@ impl IndexNote {
             date,
             age_seconds: parse_header(headers, &AGE),
             is_from_origin: served.waits_for_origin(),
-            is_stale: served == Served::Stale,
+            is_stale: served == ProxyCacheOutcome::Stale,
         }
     }
 }
@@ -165,7 +165,7 @@ impl ServedIndex {
         self.last_served.lock().elapsed()
     }
 
-    fn note_served(&self) {
+    fn mark_served(&self) {
         *self.last_served.lock() = Instant::now();
     }
 }
@@ -176,13 +176,13 @@ impl Default for FamilyCounters {
     }
 }
 
-impl VersionTables {
+impl IndexVersionTracker {
     /// Records that an index was served, and notifies the other members. Returns `None` if the index path is too long to track.
     pub(super) async fn record_served(
         &self,
-        note: IndexNote,
+        note: IndexNotification,
         members: Option<&Peers>,
-    ) -> Option<NotedIndex> {
+    ) -> Option<TrackedIndex> {
         let (id, mut recorded_index) = self.apply(&note)?;
         let Some(members) = members else { return Some(recorded_index) };
         let last_report = self.reported_versions.get((id, note.is_stale));
@@ -205,7 +205,7 @@ impl VersionTables {
     /// Records that `index` was served again, without moving it to the front of the most-recently-served list. The caller must therefore
     /// ensure that `index` is still the last index served for its files.
     pub(super) fn record_served_again(&self, index: &ServedIndex) {
-        index.note_served();
+        index.mark_served();
         self.validators.touch(index.validator_entry);
         index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
     }
@@ -216,8 +216,8 @@ impl VersionTables {
         &self,
         requester: (&str, Option<&HeaderValue>),
         family: &str,
-    ) -> ChangeWatch {
-        self.changes_of(requester, family).watch()
+    ) -> ChangeSnapshot {
+        self.changes_of(requester, family).snapshot()
     }
 
     fn changes_of(&self, requester: (&str, Option<&HeaderValue>), family: &str) -> &ChangeCounter {
@@ -226,14 +226,14 @@ impl VersionTables {
     }
 
     /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Fails if `note` cannot be parsed.
-    pub(crate) fn answer_member(&self, note: Value) -> serde_json::Result<Value> {
+    pub(crate) fn handle_member_call(&self, note: Value) -> serde_json::Result<Value> {
         self.apply(&serde_json::from_value(note)?);
         Ok(Value::Null)
     }
 
     /// Records a served index in this node's tables, and returns its [`ServedIndex::id`] and tracking state. Returns `None` if the index
     /// path is too long or the credentials are malformed.
-    fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
+    fn apply(&self, note: &IndexNotification) -> Option<(u64, TrackedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
         let credentials = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
         let requester = (&*note.route, credentials.as_ref());
@@ -267,7 +267,7 @@ impl VersionTables {
             (latest.id, latest.is_stale) == (id, is_stale) && latest.page == *page
         });
         let index = unchanged_index
-            .inspect(|unchanged_index| unchanged_index.note_served())
+            .inspect(|unchanged_index| unchanged_index.mark_served())
             .unwrap_or_else(|| {
                 let validator_hash = validator.map(|_| validator_hash);
                 let last_served = Instant::now().into();
@@ -294,7 +294,7 @@ impl VersionTables {
         }
         let watches = note.families.iter().map(|family| self.watch(requester, family)).collect();
         let index = Arc::downgrade(&index);
-        Some((id, NotedIndex { is_new: known.is_none(), index, watches, next_notify_in: None }))
+        Some((id, TrackedIndex { is_new: known.is_none(), index, watches, next_notify_in: None }))
     }
 
     fn set_family(

@@ -2,15 +2,15 @@
 use std::sync::Arc;
 
 use super::document_reader::DocumentReader;
-use super::lessons::LearningState;
-use super::lfs_links::RecentLinks;
-use super::page_spans::PageSpans;
+use super::lessons::PrefetchState;
+use super::lfs_links::LfsLinkCache;
+use super::page_spans::PageSpanCache;
 use super::pulls::PullTable;
-use super::recent::{RecentAnswers, ReusePolicy, StoredRevision};
-use super::recorded_lists::RecordedLists;
-use super::redirects::BodyRedirects;
-use super::revoked::DeniedLogins;
-use super::served::VersionTables;
+use super::recent::{ResultCaches, ReusePolicy, StoredRevision};
+use super::recorded_lists::RecordedListCache;
+use super::redirects::RedirectCache;
+use super::revoked::RevocationDetector;
+use super::served::IndexVersionTracker;
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
@@ -25,17 +25,17 @@ pub(crate) struct MirrorService {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
-    pub(crate) page_spans: PageSpans,
+    pub(crate) page_spans: PageSpanCache,
     pub(crate) pulls: PullTable,
-    pub(super) recent_results: RecentAnswers,
-    pub(super) recorded_lists: RecordedLists,
+    pub(super) recent_results: ResultCaches,
+    pub(super) recorded_lists: RecordedListCache,
     pub(super) tokens: TokenCache,
-    pub(super) denials: DeniedLogins,
+    pub(super) denials: RevocationDetector,
     pub(super) document_reader: DocumentReader,
-    pub(super) prefetches: LearningState,
-    pub(super) lfs_links: RecentLinks,
-    pub(super) redirects: BodyRedirects,
-    pub(crate) index_versions: VersionTables,
+    pub(super) prefetches: PrefetchState,
+    pub(super) lfs_links: LfsLinkCache,
+    pub(super) redirects: RedirectCache,
+    pub(crate) index_versions: IndexVersionTracker,
 }
 
 impl MirrorService {
@@ -45,17 +45,17 @@ impl MirrorService {
             store: cache.store.clone(),
             origins: cache.origins.clone(),
             cache,
-            page_spans: PageSpans::default(),
+            page_spans: PageSpanCache::default(),
             pulls: PullTable::default(),
-            recent_results: RecentAnswers::default(),
-            recorded_lists: RecordedLists::new(),
+            recent_results: ResultCaches::default(),
+            recorded_lists: RecordedListCache::new(),
             tokens: TokenCache::default(),
-            redirects: BodyRedirects::default(),
-            denials: DeniedLogins::default(),
+            redirects: RedirectCache::default(),
+            denials: RevocationDetector::default(),
             document_reader: DocumentReader::new(),
-            prefetches: LearningState::default(),
-            lfs_links: RecentLinks::default(),
-            index_versions: VersionTables::default(),
+            prefetches: PrefetchState::default(),
+            lfs_links: LfsLinkCache::default(),
+            index_versions: IndexVersionTracker::default(),
         }
     }
 

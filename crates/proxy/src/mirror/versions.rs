@@ -13,24 +13,24 @@ use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LA
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Class, Entry, NodeDuty, PathTies, Preset, Search};
+use straightway_mirrors::{FreshnessClass, IndexEntry, IndexRelations, PathAction, Preset, Search};
 use tokio::time::timeout;
 
 use super::fields::is_outage;
-use super::hot::AnswerBasis;
+use super::hot::ResponseDependencies;
 use super::keys;
 use super::reader::ReadFailure;
-use super::served::{IndexFinding, IndexNote, ServedIndex, route_and_credentials};
+use super::served::{IndexNotification, IndexSearchResult, ServedIndex, route_and_credentials};
 use super::service::MirrorService;
 use super::steps::StepSource;
-use super::visit::MirrorVisit;
-use super::visit::forms::OtherForm;
+use super::visit::MirrorHandler;
+use super::visit::forms::OtherFormat;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
 use crate::route::{
@@ -48,12 +48,12 @@ type Answer = Result<ProxyResponse, ProxyError>;
 impl MirrorService {
     /// Answers a request for a package index or for a file listed in an index. Tracks which index version clients have received, so that
     /// they get the files that match that version.
-    pub(super) fn visit_with_index<'a>(
+    pub(super) fn serve_with_index<'a>(
         self: &'a Arc<Self>,
         client_request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         mut located: LocatedResource,
-        ties: PathTies,
+        ties: IndexRelations,
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
             if let Some(duty) = ties.duty
@@ -77,36 +77,36 @@ impl MirrorService {
                 located.set_listing(listing);
             }
             let mut response =
-                self.visit(client_request, preset, located, StepSource::Cache).await?;
+                self.serve_resource(client_request, preset, located, StepSource::Cache).await?;
             // Do not reuse the response for a link that may be signed, because access through a signed link expires.
             let may_be_signed = !watches.is_empty() && client_request.uri.query().is_some();
             if ties.duty.is_some() || may_be_signed {
-                AnswerBasis::prevent_reuse(&mut response);
-            } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
-                basis.watch(watches);
+                ResponseDependencies::prevent_reuse(&mut response);
+            } else if let Some(basis) = ResponseDependencies::get_mut(&mut response) {
+                basis.depend_on(watches);
             }
             if let Some(mut page) =
                 page.filter(|_| matches!(response.head.status().as_u16(), 200 | 304))
             {
-                if let Some(OtherForm(accept)) = response.head.extensions().get() {
+                if let Some(OtherFormat(accept)) = response.head.extensions().get() {
                     (*accept).clone_into(&mut page.accept);
                 }
                 let page_to_refresh =
-                    (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
-                let note = IndexNote::new(client_request, ties.describes, page, &response);
+                    (ties.duty == Some(PathAction::RefreshIndexedFiles)).then(|| page.clone());
+                let note = IndexNotification::new(client_request, ties.describes, page, &response);
                 let members = self.origins.members.as_ref();
                 if let Some(recorded_index) = self.index_versions.record_served(note, members).await
                 {
                     // Do not reuse an index that belongs to several families (index groups), because the tables could evict one of those
                     // families unnoticed.
                     if recorded_index.watches.len() > 1 {
-                        AnswerBasis::prevent_reuse(&mut response);
-                    } else if let Some(basis) = AnswerBasis::get_mut(&mut response) {
-                        basis.watch(recorded_index.watches);
+                        ResponseDependencies::prevent_reuse(&mut response);
+                    } else if let Some(basis) = ResponseDependencies::get_mut(&mut response) {
+                        basis.depend_on(recorded_index.watches);
                         basis.set_served_index(recorded_index.index, recorded_index.next_notify_in);
                     }
                     if recorded_index.is_new
-                        && response.result.served != Served::Stale
+                        && response.result.served != ProxyCacheOutcome::Stale
                         && let Some(page) = page_to_refresh
                     {
                         self.refresh_listed_files(client_request, preset, page).await;
@@ -126,13 +126,13 @@ impl MirrorService {
         request: &ProxyRequest,
         mirror_request: &MirrorRequest,
         must_revalidate: bool,
-    ) -> Result<Option<Entry>, ReadFailure> {
+    ) -> Result<Option<IndexEntry>, ReadFailure> {
         let located = &mirror_request.located;
         let file_path = request.original.path_and_query.path();
         let Some(listing) = &located.listing else { return Ok(None) };
         let digest = listing.digest.as_ref().and_then(|digest| digest.parse().ok());
         let link = listing.link_id.as_ref().map(|_| file_path.to_owned());
-        let listed_entry = Entry { link, digest, ..Entry::default() };
+        let listed_entry = IndexEntry { link, digest, ..IndexEntry::default() };
         let Some(page) = listing.index.as_ref().filter(|_| listed_entry.link.is_none()) else {
             return Ok(Some(listed_entry));
         };
@@ -140,14 +140,14 @@ impl MirrorService {
         let search = || request.preset()?.search_in(&page.path, &located.place.path, file_path);
         let credentials = mirror_request.credentials.as_ref();
         let mut rule = LifetimeRule::Fresh;
-        if must_revalidate || located.resource.class == Class::Revalidate {
+        if must_revalidate || located.resource.class == FreshnessClass::Revalidate {
             let started_ms = now_ms();
             let revalidated_index = self
                 .fetch_index(request, credentials, page, LifetimeRule::Since(started_ms + 1))
                 .await
                 .ok_or_log("an index cannot be revalidated");
             if let Some((index, search)) = revalidated_index.zip(search()) {
-                let is_new = index.result.served == Served::Miss;
+                let is_new = index.result.served == ProxyCacheOutcome::Miss;
                 let entry = find_entry(index, search).await?;
                 if !is_new {
                     return Ok(entry);
@@ -173,7 +173,7 @@ impl MirrorService {
         &self,
         client_request: &ProxyRequest,
         located: &mut LocatedResource,
-        ties: &PathTies,
+        ties: &IndexRelations,
     ) {
         let file_path = &*spelling::path(client_request.original.path_and_query.path());
         for index in ties
@@ -181,7 +181,7 @@ impl MirrorService {
             .iter()
             .flat_map(|family| self.index_versions.served_indexes(client_request, family))
         {
-            if let Some((IndexFinding::Listed { digest, query: query_hash }, _)) =
+            if let Some((IndexSearchResult::Listed { digest, query: query_hash }, _)) =
                 self.index_versions.findings.get((index.id, file_path))
             {
                 return located.set_listing(self.build_listing(
@@ -220,7 +220,7 @@ impl MirrorService {
             let (request, page_resource) =
                 page_request(client_request, route_and_credentials(client_request).1, page)?;
             let (visit, _) =
-                MirrorVisit::new(self, &request, preset, *page_resource, source.clone());
+                MirrorHandler::new(self, &request, preset, *page_resource, source.clone());
             // Bypass the cache, so that the stored page is not replaced while other clients still use its links.
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
                 Ok(response) if response.head.status() == StatusCode::OK => {
@@ -255,13 +255,13 @@ impl MirrorService {
         located: &LocatedResource,
         families: &[String],
     ) -> Option<FileListing> {
-        let is_mutable = located.resource.class == Class::Revalidate;
+        let is_mutable = located.resource.class == FreshnessClass::Revalidate;
         let mut newest_index: Option<Arc<ServedIndex>> = None;
         for family in families {
             for index in self.index_versions.served_indexes(client_request, family) {
                 let finding = self.search_index(client_request, preset, located, &index).await;
                 match finding.ok_or_log("a served index cannot be searched") {
-                    Some(IndexFinding::Listed { digest, query: query_hash }) => {
+                    Some(IndexSearchResult::Listed { digest, query: query_hash }) => {
                         let listing =
                             self.build_listing(client_request, located, &index, digest, query_hash);
                         if listing.link_id.is_none()
@@ -271,7 +271,7 @@ impl MirrorService {
                         }
                         self.index_versions.forget(client_request, family, &index.page);
                     }
-                    Some(IndexFinding::Unsearchable)
+                    Some(IndexSearchResult::Unsearchable)
                         if should_revalidate(client_request, &index) =>
                     {
                         newest_index = newest_index
@@ -323,7 +323,7 @@ impl MirrorService {
         let checks_version = located.resource.digest.is_none()
             && (digest.is_some() || should_revalidate(client_request, index));
         let is_bound_to_index =
-            located.resource.class == Class::Revalidate && index.is_recently_served();
+            located.resource.class == FreshnessClass::Revalidate && index.is_recently_served();
         FileListing {
             since_ms: if checks_version { index.first_seen_ms } else { 0 },
             digest,
@@ -340,14 +340,14 @@ impl MirrorService {
         preset: &dyn Preset,
         located: &LocatedResource,
         index: &ServedIndex,
-    ) -> Result<IndexFinding, ReadFailure> {
+    ) -> Result<IndexSearchResult, ReadFailure> {
         let file_path = &*spelling::path(client_request.original.path_and_query.path());
         if let Some((cached_finding, _)) = self.index_versions.findings.get((index.id, file_path)) {
             return Ok(cached_finding);
         }
         let Some(search) = preset.search_in(&index.page.path, &located.place.path, file_path)
         else {
-            return Ok(IndexFinding::Unsearchable);
+            return Ok(IndexSearchResult::Unsearchable);
         };
         let search_future = async {
             let read = |rule| {
@@ -362,7 +362,7 @@ impl MirrorService {
             // Revalidate if the stored index is not the client's version, because the search result is cached for the client's version.
             if self.index_versions.is_other_version(index, index_response.head.headers()) {
                 index_response = read(LifetimeRule::Since(index.first_seen_ms)).await?;
-                if index_response.result.served == Served::Stale {
+                if index_response.result.served == ProxyCacheOutcome::Stale {
                     return Err(ReadFailure::Unavailable);
                 }
             }
@@ -371,7 +371,7 @@ impl MirrorService {
         let entry =
             timeout(INDEX_TIMEOUT, search_future).await.map_err(|_| ReadFailure::TimedOut)??;
         let finding = match entry {
-            Some(Entry { link, digest, .. }) => IndexFinding::Listed {
+            Some(IndexEntry { link, digest, .. }) => IndexSearchResult::Listed {
                 digest: digest.map(|digest| digest.to_string()),
                 query: link.and_then(|link| {
                     let (_, query) =
@@ -379,7 +379,7 @@ impl MirrorService {
                     Some(fingerprint(query))
                 }),
             },
-            None => IndexFinding::Unlisted,
+            None => IndexSearchResult::Unlisted,
         };
         self.index_versions.findings.insert((index.id, file_path), finding.clone());
         Ok(finding)
@@ -392,13 +392,13 @@ impl MirrorService {
         client_request: &ProxyRequest,
         preset: &dyn Preset,
         located: &LocatedResource,
-        ties: &PathTies,
-        duty: NodeDuty,
+        ties: &IndexRelations,
+        duty: PathAction,
     ) -> Option<ProxyResponse> {
         let credentials = route_and_credentials(client_request).1;
         let needs_token = client_request.client.token.is_some();
         let (page, rule) = match duty {
-            NodeDuty::ComputeChecksum => {
+            PathAction::ComputeChecksum => {
                 let indexes =
                     self.index_versions.served_indexes(client_request, ties.belongs_to.first()?);
                 (
@@ -406,21 +406,21 @@ impl MirrorService {
                     LifetimeRule::Stored,
                 )
             }
-            NodeDuty::StateLogin
+            PathAction::AdvertiseAuth
                 if needs_token
                     || credentials.is_none()
                         && client_request.route.settings.credentials.is_some() =>
             {
                 (page_of(client_request, located), LifetimeRule::Fresh)
             }
-            NodeDuty::StateLogin | NodeDuty::RenewMembers => return None,
+            PathAction::AdvertiseAuth | PathAction::RefreshIndexedFiles => return None,
         };
         let fetched = self.fetch_index(client_request, credentials, &page, rule).await;
         let mut response = fetched.ok_or_log("a document cannot be fetched")?;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
         let document = collect(body).await.ok_or_log("a document cannot be read")?;
         let headers = response.head.headers_mut();
-        let text = if duty == NodeDuty::ComputeChecksum {
+        let text = if duty == PathAction::ComputeChecksum {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
             preset.checksum(&located.place.path, &document)?
         } else {
@@ -451,10 +451,10 @@ impl MirrorService {
             page_request(client_request, credentials, page).ok_or(ReadFailure::Unavailable)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
         let preset = client_request.preset().ok_or(ReadFailure::Unavailable)?;
-        let visit = self.visit(&request, preset, *located, StepSource::Cache);
+        let visit = self.serve_resource(&request, preset, *located, StepSource::Cache);
         let mut index = Box::pin(visit).await?;
         // Do not reuse a response generated from this index, because it depends on which index version the client has received.
-        AnswerBasis::prevent_reuse(&mut index);
+        ResponseDependencies::prevent_reuse(&mut index);
         match index.head.status() {
             StatusCode::OK => Ok(index),
             status => Err(ReadFailure::Status(status)),
@@ -513,14 +513,14 @@ fn internal_request(
 async fn find_entry(
     index: ProxyResponse,
     mut search: Box<dyn Search>,
-) -> Result<Option<Entry>, ReadFailure> {
+) -> Result<Option<IndexEntry>, ReadFailure> {
     if let Some(mut body) = index.body.into_delivery() {
         while let Some(bytes) = body.next().await {
             search.feed(&bytes?);
             tokio::task::coop::consume_budget().await;
         }
     }
-    let mut entry = Entry::default();
+    let mut entry = IndexEntry::default();
     Ok(search.finish(&mut entry).then_some(entry))
 }
 

@@ -18,28 +18,28 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CACHE_CONTROL, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response};
-use straightway_mirrors::{Class, Client, Form, Origin, Preset};
+use straightway_mirrors::{Client, FreshnessClass, Origin, Preset, StorageForm};
 
-use self::passed::PassedVisit;
+use self::passed::BypassHandler;
 use self::response::{as_client, finish, local_response};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
-use super::hot::{AnswerBasis, MAX_GENERATED_PAGE_BYTES, MirrorHit};
+use super::hot::{MAX_GENERATED_PAGE_BYTES, MirrorHit, ResponseDependencies};
 use super::keys::{self, select_headers};
-use super::public_links::use_public_links_now;
+use super::public_links::use_public_links_buffered;
 use super::pulls::Pull;
-use super::reader::OwnReader;
+use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, COMPARED_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, name_grants_access,
-    set_header,
+    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, REQUESTER_VERIFIES_HEADER, SharedBodyId,
+    name_grants_access, set_header,
 };
 use crate::route::{
     CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
@@ -58,7 +58,7 @@ const OTHER_CONDITIONAL_HEADERS: [&str; 3] =
 type Answer = Result<ProxyResponse, ProxyError>;
 
 /// One client's request for a resource that the mirror caches. It is answered in *steps*, each a request to the cache.
-pub(super) struct MirrorVisit<'a> {
+pub(super) struct MirrorHandler<'a> {
     mirrors: &'a Arc<MirrorService>,
     client_request: &'a ProxyRequest,
     /// The resource and the client's credentials, used as a template for each cache request.
@@ -74,13 +74,18 @@ impl MirrorService {
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
     ) -> Answer {
-        let counters = self.node_counters();
+        let counters = self.node_change_counts();
         let mut response = self.get(request, preset, StepSource::Cache).await?;
         if let Some(counters) = counters {
-            if request.client.public_url.is_some() && AnswerBasis::get_mut(&mut response).is_some()
+            if request.client.public_url.is_some()
+                && ResponseDependencies::get_mut(&mut response).is_some()
             {
-                Box::pin(use_public_links_now(&mut response, request, MAX_GENERATED_PAGE_BYTES))
-                    .await?;
+                Box::pin(use_public_links_buffered(
+                    &mut response,
+                    request,
+                    MAX_GENERATED_PAGE_BYTES,
+                ))
+                .await?;
             }
             self.insert_hot(request, counters, &mut response);
         }
@@ -103,7 +108,7 @@ impl MirrorService {
         }
         let (step, has_credentials) = hit.refetch_step.clone()?;
         let (mut visit, _) =
-            MirrorVisit::new(self, client_request, preset, *located, StepSource::Cache);
+            MirrorHandler::new(self, client_request, preset, *located, StepSource::Cache);
         visit.mirror_request.credentials.take_if(|_| !has_credentials);
         Some(visit.request(step, None))
     }
@@ -126,8 +131,8 @@ impl MirrorService {
             }
             let mut located = match locate(request) {
                 MirrorRouting::Cached(located) => *located,
-                MirrorRouting::Passed => {
-                    let visit = PassedVisit { mirrors: self, client: request, preset, source };
+                MirrorRouting::Forwarded => {
+                    let visit = BypassHandler { mirrors: self, client: request, preset, source };
                     return Box::pin(visit.answer()).await;
                 }
                 MirrorRouting::Refused(host) => {
@@ -143,11 +148,11 @@ impl MirrorService {
                 && let Some(ties) = preset.ties(&located.place.path)
             {
                 if matches!(source, StepSource::Cache) {
-                    return self.visit_with_index(request, preset, located, ties).await;
+                    return self.serve_with_index(request, preset, located, ties).await;
                 }
                 self.add_known_listing(request, &mut located, &ties);
             }
-            self.visit(request, preset, located, source).await
+            self.serve_resource(request, preset, located, source).await
         })
     }
 
@@ -159,7 +164,7 @@ impl MirrorService {
         source: &StepSource,
     ) -> Option<ProxyResponse> {
         let reader =
-            OwnReader { mirrors: self, client_request, host: None, credentials: None, source };
+            MirrorReader { mirrors: self, client_request, host: None, credentials: None, source };
         let location = client_request.preset()?.locate(
             as_client(client_request, "").path,
             None,
@@ -191,14 +196,14 @@ impl MirrorService {
     }
 
     /// Answers a request for a resource that the mirror caches.
-    pub(super) async fn visit(
+    pub(super) async fn serve_resource(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         located: LocatedResource,
         source: StepSource,
     ) -> Answer {
-        let (visit, member_step) = MirrorVisit::new(self, request, preset, located, source);
+        let (visit, member_step) = MirrorHandler::new(self, request, preset, located, source);
         if let Some(step) = member_step {
             return visit.answer_member(step).await;
         }
@@ -214,9 +219,9 @@ impl MirrorService {
         );
         visit.count_pull(pull.as_ref());
         if request.route.settings.offline {
-            AnswerBasis::mark_derived(&mut response);
+            ResponseDependencies::mark_derived(&mut response);
         }
-        AnswerBasis::attach(&mut response, pull);
+        ResponseDependencies::attach(&mut response, pull);
         Ok(response)
     }
 }
@@ -245,7 +250,7 @@ pub(crate) fn answer_without_origin(
     Some(local_response(request, preset, preset.refusal(client.path, &message), Reason::Denied))
 }
 
-impl<'a> MirrorVisit<'a> {
+impl<'a> MirrorHandler<'a> {
     /// Creates the state for handling one request. If another cluster member sent the request, the second value says which cache entry it
     /// wants: the headers, the body or the whole response.
     pub(super) fn new(
@@ -302,14 +307,14 @@ impl<'a> MirrorVisit<'a> {
         // Do not reuse a mutable file that was found through its public name entry. A newer anonymous copy would supersede that entry
         // without changing it.
         let resource = self.mirror_request.resource();
-        if matches!((step, resource.form), (MirrorStep::Name, Form::File))
-            && resource.class == Class::Revalidate
+        if matches!((step, resource.form), (MirrorStep::Name, StorageForm::File))
+            && resource.class == FreshnessClass::Revalidate
             && self.mirror_request.credentials.is_none()
         {
-            AnswerBasis::prevent_reuse(&mut response);
+            ResponseDependencies::prevent_reuse(&mut response);
         }
         let headers = response.head.headers_mut();
-        if matches!(self.mirror_request.form(), Form::Document(_)) {
+        if matches!(self.mirror_request.form(), StorageForm::Document(_)) {
             headers.append(VARY, HeaderValue::from_static("accept, authorization"));
         }
         // Mark an authenticated response as `private`, so that caches between the node and the client do not share it.
@@ -324,8 +329,8 @@ impl<'a> MirrorVisit<'a> {
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirror_request.credentials.is_some();
         let (first_step, anonymous_step) = match self.mirror_request.form() {
-            Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
-            Form::File if is_personal || self.client_request.method == Method::HEAD => {
+            StorageForm::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
+            StorageForm::File if is_personal || self.client_request.method == Method::HEAD => {
                 (MirrorStep::Name, Some(MirrorStep::Whole))
             }
             _ => (MirrorStep::Whole, is_personal.then_some(MirrorStep::Whole)),
@@ -343,7 +348,8 @@ impl<'a> MirrorVisit<'a> {
     /// Whether a fresh anonymous response may be served without first checking the client's own access. True if the client is anonymous or
     /// the resource is immutable.
     pub(super) fn prefers_anonymous(&self) -> bool {
-        self.mirror_request.credentials.is_none() || self.mirror_request.class() == Class::Immutable
+        self.mirror_request.credentials.is_none()
+            || self.mirror_request.class() == FreshnessClass::Immutable
     }
 
     /// Requests the first cache entry needed: either the headers alone or the whole response. Returns the kind of entry, and the response.
@@ -358,7 +364,7 @@ impl<'a> MirrorVisit<'a> {
             return Ok((anonymous_request.step.clone(), response));
         }
         if matches!(first_step, MirrorStep::Whole)
-            && matches!(self.mirror_request.form(), Form::File)
+            && matches!(self.mirror_request.form(), StorageForm::File)
             && let Some(name_response) = Box::pin(self.public_name()).await
         {
             return Ok((MirrorStep::Name, name_response));
@@ -430,7 +436,7 @@ impl<'a> MirrorVisit<'a> {
     /// Returns the cached shared body that the response headers `name_headers` identify by `ETag` or digest. Returns `None` if the body is
     /// not cached, or if those headers do not grant access to it.
     async fn stored_body_of(&self, name_headers: &HeaderMap) -> Option<ProxyResponse> {
-        let step = MirrorStep::Body(BodyName::from_headers(name_headers)?);
+        let step = MirrorStep::Body(SharedBodyId::from_headers(name_headers)?);
         let body =
             self.find_stored(MirrorRequest { step, ..self.mirror_request.clone() }, false).await?;
         name_grants_access(name_headers, body.head.headers()).then_some(body)
@@ -460,8 +466,8 @@ impl<'a> MirrorVisit<'a> {
         let mut headers = self.range_and_conditions(&mirror_request.step);
         headers.insert(CACHE_CONTROL, format!("only-if-cached{stale_directive}").try_into().ok()?);
         let mut response = self.get(&self.request_with(mirror_request, headers)).await.ok()?;
-        if may_be_stale && response.result.served == Served::Hit {
-            response.override_result(Served::Stale, Reason::OriginError);
+        if may_be_stale && response.result.served == ProxyCacheOutcome::Hit {
+            response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
         }
         // Treat an outage status as a miss, because another member returns 504 if it has no cached response.
         (!is_outage(response.head.status())).then_some(response)
@@ -523,15 +529,15 @@ impl<'a> MirrorVisit<'a> {
         // its corrupt bytes.
         let had_wrong_digest = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
         let is_checked = self.client_request.client.checks_no_digest
-            && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));
+            && matches!(step, MirrorStep::Body(SharedBodyId { digest: Some(_), len: Some(_), .. }));
         let resumes_wrong_bytes = headers.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
-                && !client_headers.contains_key(COMPARED_HEADER)
+                && !client_headers.contains_key(REQUESTER_VERIFIES_HEADER)
                 && !is_checked
                 && (had_wrong_digest(&located.target.key)
                     || step.digest().is_some_and(|digest| had_wrong_digest(&digest.to_string())))
         });
-        if resumes_wrong_bytes || matches!(located.resource.form, Form::Document(_)) {
+        if resumes_wrong_bytes || matches!(located.resource.form, StorageForm::Document(_)) {
             headers.remove(RANGE);
         }
         headers

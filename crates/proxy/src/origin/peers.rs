@@ -22,13 +22,13 @@ use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
 use crate::clock::now_ms;
 use crate::redact::redacted;
-use crate::request::stripe::OPTIONAL_HEADER;
+use crate::request::stripe::MISS_EXPECTED_HEADER;
 use crate::route::{OriginAddress, Route, RouteSettings};
 use crate::upstream::{MemberIdentity, OriginBody, OriginClient, OriginError, RequestBody};
 
 /// The header that marks a request from another cluster member, so that it is not forwarded to a third member. Its value authenticates the
 /// sender.
-pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
+pub const MEMBER_AUTH_HEADER: HeaderName = HeaderName::from_static("straightway-member");
 /// The response header with the Raft log index that a member had applied before its cache lookup. The receiver uses it to detect missed
 /// purges.
 const APPLIED_INDEX_HEADER: HeaderName = HeaderName::from_static("straightway-applied");
@@ -45,12 +45,12 @@ const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a client's request waits for the other members to purge a response. The timeout is long enough for a partitioned member, which
 /// cannot receive the purge, to stop serving.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of purges running in the background after their requests were answered. The cluster separately limits how many are
 /// proposed at once.
-const MAX_REMOVALS: usize = 16 * 1024;
+const MAX_BACKGROUND_PURGES: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
-const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(5);
+const PURGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Timeout for asking a member whether it can store slices of a large body ([`ProxyCall::Stripes`]). The origin's response stays unread
 /// during the wait.
@@ -100,7 +100,7 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(cluster: Arc<dyn Membership>) -> Self {
         let last_purge_index = AtomicU64::new(cluster.applied());
-        let removal_permits = Arc::new(Semaphore::new(MAX_REMOVALS));
+        let removal_permits = Arc::new(Semaphore::new(MAX_BACKGROUND_PURGES));
         Self {
             cluster,
             last_purge_index,
@@ -203,12 +203,12 @@ impl Peers {
         candidates.filter_map(|(_, member)| route_to(&member, route)).collect()
     }
 
-    /// Sends `call` to the other members that may hold replicas, and waits up to `REMOVAL_TIMEOUT` for their replies.
+    /// Sends `call` to the other members that may hold replicas, and waits up to `PURGE_TIMEOUT` for their replies.
     pub(crate) async fn notify_holders(&self, call: ProxyCall) {
         let mut holders = self.cluster.others();
         holders.retain(|member| self.cluster.is_lasting(member.id));
         join_all(
-            holders.iter().map(|member| self.cluster.ask(member.id, call.clone(), REMOVAL_TIMEOUT)),
+            holders.iter().map(|member| self.cluster.ask(member.id, call.clone(), PURGE_TIMEOUT)),
         )
         .await;
     }
@@ -314,11 +314,11 @@ impl Peers {
         let proof = self.cluster.proof_for(owner).and_then(|proof| proof.try_into().ok());
         let mut value = proof.unwrap_or(HeaderValue::from_static("1"));
         value.set_sensitive(true);
-        headers.insert(FROM_MEMBER, value);
-        client.to_member(Arc::new(PeerIdentity { cluster: self.cluster.clone(), id: owner }))
+        headers.insert(MEMBER_AUTH_HEADER, value);
+        client.for_member(Arc::new(PeerIdentity { cluster: self.cluster.clone(), id: owner }))
     }
 
-    pub(crate) fn last_purge(&self) -> u64 {
+    pub(crate) fn last_purge_index(&self) -> u64 {
         self.last_purge_index.load(Ordering::Acquire)
     }
 
@@ -333,24 +333,24 @@ impl Peers {
     /// applied log index, so only the elapsed time shows whether they may include purged keys.
     pub(crate) fn is_purge_spreading(&self) -> bool {
         let elapsed_ms = now_ms().abs_diff(self.purged_at_ms.load(Ordering::Acquire));
-        Duration::from_millis(elapsed_ms) < REMOVAL_TIMEOUT
+        Duration::from_millis(elapsed_ms) < PURGE_TIMEOUT
     }
 
     /// Asks the other members whether they may have `key` cached, and if so purges it across the cluster. Without a majority, the purge is
     /// retried in the background, and members revalidate responses before serving them.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.cluster.others_may_keep(key).await {
-            self.remove(PurgeScope::Key, key).await;
+            self.purge(PurgeScope::Key, key).await;
         }
     }
 
-    /// Purges a key or prefix on all members. Waits up to `REMOVAL_TIMEOUT`, after which the purge continues in the background. If
-    /// `MAX_REMOVALS` purges are already pending, only logs a warning.
-    pub(crate) async fn remove(&self, scope: PurgeScope, key: &str) {
+    /// Purges a key or prefix on all members. Waits up to `PURGE_TIMEOUT`, after which the purge continues in the background. If
+    /// `MAX_BACKGROUND_PURGES` purges are already pending, only logs a warning.
+    pub(crate) async fn purge(&self, scope: PurgeScope, key: &str) {
         let Ok(permit) = self.removal_permits.clone().try_acquire_owned() else {
             tracing::warn!(
                 key = &*redacted(key),
-                "{MAX_REMOVALS} outdated responses wait for a leader; purge this one once there is one"
+                "{MAX_BACKGROUND_PURGES} outdated responses wait for a leader; purge this one once there is one"
             );
             return;
         };
@@ -360,7 +360,7 @@ impl Peers {
             purge_with_retries(&*cluster, scope, &key).await;
             drop(permit);
         });
-        if timeout(REMOVAL_TIMEOUT, removal).await.is_err() {
+        if timeout(PURGE_TIMEOUT, removal).await.is_err() {
             tracing::warn!("an outdated response could not be removed from all members in time");
         }
     }
@@ -368,7 +368,7 @@ impl Peers {
     /// Marks the responses under a key prefix as stale on all members. Returns `false` if the other members may not have applied the
     /// change.
     pub(crate) async fn purge_softly(&self, prefix: &str) -> bool {
-        timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
+        timeout(PURGE_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
 
     /// Returns the [`APPLIED_INDEX_HEADER`] header, from which another member can tell whether this member's response predates a purge.
@@ -409,7 +409,7 @@ impl MemberIdentity for PeerIdentity {
 }
 
 /// Sends an `only-if-cached` request to a member. Returns `None` if the member has no such response, or may have missed a purge.
-pub(crate) async fn ask_stored(
+pub(crate) async fn fetch_cached_from_member(
     members: &Peers,
     client: &OriginClient,
     (member, route): &(u64, Route),
@@ -417,7 +417,7 @@ pub(crate) async fn ask_stored(
 ) -> Result<Option<Response<OriginBody>>, OriginError> {
     members.wait_for_connection(*member).await;
     let client = members.authenticate_to(client, *member, outgoing.headers_mut());
-    outgoing.headers_mut().insert(OPTIONAL_HEADER, HeaderValue::from_static("1"));
+    outgoing.headers_mut().insert(MISS_EXPECTED_HEADER, HeaderValue::from_static("1"));
     let mut response = client.send(route, outgoing).await?;
     let is_found = response.status().as_u16() < 400 && response.status() != StatusCode::NO_CONTENT;
     Ok((is_found && !members.may_be_purged(response.headers_mut())).then_some(response))
@@ -426,7 +426,7 @@ pub(crate) async fn ask_stored(
 /// Purges a key or prefix on all members, retrying until the purge succeeds or this member stops.
 async fn purge_with_retries(cluster: &dyn Membership, scope: PurgeScope, key: &str) {
     while !cluster.purge(scope, key).await {
-        sleep(REMOVAL_RETRY_DELAY).await;
+        sleep(PURGE_RETRY_DELAY).await;
     }
 }
 

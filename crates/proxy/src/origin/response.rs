@@ -7,19 +7,19 @@ use straightway_caching::{
     CACHE_STATUS, ContentRange, Stored, Times, Timestamp, remove_hop_by_hop,
 };
 
-use super::verdict::AnswerVerdict;
-use crate::checksums::RightSums;
+use super::verdict::ResponseVerdict;
+use crate::checksums::VerifiedChecksums;
 use crate::extent::content_range_of;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED_HEADER;
 use crate::request::stripe::{STRIPE_LAYOUT_HEADER, StripeLayout};
 use crate::store::responses::now;
-use crate::upstream::{OriginBody, SignedIn};
+use crate::upstream::{AuthenticatedConnection, OriginBody};
 
 /// A response extension that marks that the request had a body, and so cannot be retried.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct HadBody;
+pub(crate) struct RequestHadBody;
 
 /// An origin's response, with the route's header changes applied and hop-by-hop headers removed.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct OriginResponse {
     /// Set if another member sent only the headers, because the body is split into slices across the cluster.
     pub(crate) stripes: Option<StripeLayout>,
     /// Checksums of the body, if it comes from a member that has verified it.
-    pub(crate) checksums: Option<Box<RightSums>>,
+    pub(crate) checksums: Option<Box<VerifiedChecksums>>,
 }
 
 impl OriginResponse {
@@ -51,7 +51,7 @@ impl OriginResponse {
         let verified_header =
             request.is_mirror_step().then(|| head.headers.remove(VERIFIED_HEADER)).flatten();
         let checksums =
-            owner.and(verified_header).as_ref().and_then(RightSums::parse).map(Box::new);
+            owner.and(verified_header).as_ref().and_then(VerifiedChecksums::parse).map(Box::new);
         if request.is_mirror_step() {
             request.collected_headers.take_rate_limits(&mut head.headers);
         }
@@ -67,7 +67,7 @@ impl OriginResponse {
     /// Whether the response came over a connection authenticated with NTLM or Negotiate. Such a response is private to one client,
     /// regardless of its headers.
     pub(crate) fn has_connection_auth(&self) -> bool {
-        self.head.extensions.get::<SignedIn>().is_some()
+        self.head.extensions.get::<AuthenticatedConnection>().is_some()
     }
 
     /// Whether the sending member reports the response as too large to store there.
@@ -80,8 +80,8 @@ impl OriginResponse {
     }
 
     /// Decides how this response affects the cached response for `request`.
-    pub(crate) fn verdict(&self, request: &ProxyRequest) -> AnswerVerdict {
-        AnswerVerdict::classify(request, Ok((self.head.status, &self.head.extensions)))
+    pub(crate) fn verdict(&self, request: &ProxyRequest) -> ResponseVerdict {
+        ResponseVerdict::classify(request, Ok((self.head.status, &self.head.extensions)))
     }
 
     /// The range of a 206, and the length of the whole body if that is known.

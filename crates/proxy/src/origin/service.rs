@@ -8,7 +8,7 @@ use http_body::Body as _;
 use tokio::time::timeout;
 
 use super::membership::Membership;
-use super::peers::{Peers, ask_stored};
+use super::peers::{Peers, fetch_cached_from_member};
 use super::response::OriginResponse;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -44,7 +44,7 @@ pub(crate) enum FirstHop {
     /// To the cluster member that owns the cache key, unless that is the local member.
     Owner,
     /// To the cluster member that owns the cache key. That member returns only the headers if the body is split across members.
-    OwnerOfHead,
+    OwnerAllowHeadOnly,
     Origin,
 }
 
@@ -56,7 +56,7 @@ impl OriginService {
     /// Applies new routes and TLS settings to each thread's HTTP client, and drops outdated pooled connections.
     pub(crate) fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<rustls::ClientConfig>) {
         for client in &self.clients {
-            client.prepare(routes, tls);
+            client.reconfigure(routes, tls);
         }
     }
 
@@ -76,9 +76,12 @@ impl OriginService {
     ) -> Result<OriginResponse, OriginError> {
         if first_hop != FirstHop::Origin
             && self.members.is_some()
-            && let Some(response) =
-                Box::pin(self.send_to_owner(request, &outgoing, first_hop == FirstHop::OwnerOfHead))
-                    .await
+            && let Some(response) = Box::pin(self.send_to_owner(
+                request,
+                &outgoing,
+                first_hop == FirstHop::OwnerAllowHeadOnly,
+            ))
+            .await
         {
             return Ok(response);
         }
@@ -199,8 +202,8 @@ impl OriginService {
         // Never fetch a user's private response from a previous owner. That copy would still exist after a refusal that only this member
         // has seen.
         let members = self.members.as_ref().filter(|members| {
-            !request.is_personal()
-                && !request.signs_in()
+            !request.is_private()
+                && !request.uses_connection_auth()
                 && !members.has_other_owner(&request.owner_key())
         });
         let former_owners =
@@ -229,7 +232,7 @@ impl OriginService {
         for (member, mut outgoing) in member_requests {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
             let requested_at = now();
-            let lookup = ask_stored(members, client, &member, outgoing);
+            let lookup = fetch_cached_from_member(members, client, &member, outgoing);
             let lookup =
                 timeout(MEMBER_LOOKUP_TIMEOUT, lookup).await.unwrap_or(Err(OriginError::TimedOut));
             if let Some(response) = lookup.ok_or_log("a member's copy is unavailable").flatten() {
@@ -243,7 +246,9 @@ impl OriginService {
 
     /// Returns the cluster peers if `request` may be forwarded to another member.
     pub(crate) fn members_for(&self, request: &ProxyRequest) -> Option<&Peers> {
-        self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
+        self.members
+            .as_ref()
+            .filter(|_| !request.client.is_member && !request.uses_connection_auth())
     }
 
     /// Whether this request would go to another member first.
@@ -293,7 +298,7 @@ fn build_member_request(
     if accepts_head_only && !request.stripe_role.is_slice() {
         member_request
             .headers_mut()
-            .extend(StripeRole::TakesHead.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
+            .extend(StripeRole::AcceptsHeadOnly.to_value().map(|role| (STRIPE_ROLE_HEADER, role)));
     }
     member_request
 }

@@ -1,4 +1,4 @@
-//! [`AnswerVerdict`]: decides whether an origin's response preserves or removes the cached response.
+//! [`ResponseVerdict`]: decides whether an origin's response preserves or removes the cached response.
 use http::{Extensions, Method, StatusCode};
 use straightway_caching::Failure;
 
@@ -8,18 +8,18 @@ use crate::upstream::{FromBackup, OriginError, StatusClass};
 /// What happens to a cached response when the origin's reply does not validate it. The same rules apply to client requests, background
 /// revalidation and slice fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AnswerVerdict {
+pub(crate) enum ResponseVerdict {
     /// The origin is failing. The cached response stays, and is served stale where caching rules allow.
     Outage(Failure),
     /// Access to the content was withdrawn. The cached response is removed at once, so that it cannot be served during a later outage.
-    Refusal,
+    Withdrawn,
     /// The origin's new response supersedes the cached response, which is removed even if the new response cannot be stored.
-    Successor,
+    Superseded,
     /// The origin's response only concerns this particular request or its credentials, so the cached response stays.
     Unrelated,
 }
 
-impl AnswerVerdict {
+impl ResponseVerdict {
     /// Decides how the origin's reply affects the cached response for `request`. `result` is the reply's status and extensions, or the
     /// error if the request failed.
     pub(crate) fn classify(
@@ -29,8 +29,8 @@ impl AnswerVerdict {
         let (status, extensions) = match result {
             Ok(head) => head,
             // A service may revoke a user's access by no longer listing the file, or by redirecting to its login page.
-            Err(OriginError::NotLinked(_) | OriginError::Forbidden(_)) if request.is_personal() => {
-                return Self::Refusal;
+            Err(OriginError::NotLinked(_) | OriginError::Forbidden(_)) if request.is_private() => {
+                return Self::Withdrawn;
             }
             Err(_) => return Self::Outage(Failure::Unreachable),
         };
@@ -43,7 +43,7 @@ impl AnswerVerdict {
             StatusClass::Denied
                 if status == StatusCode::FORBIDDEN
                     && is_backup()
-                    && !request.is_personal()
+                    && !request.is_private()
                     && !has_credentials() =>
             {
                 Self::Outage(Failure::Unreachable)
@@ -53,15 +53,15 @@ impl AnswerVerdict {
             // several URLs or users share.
             class if request.is_mirror_step() => match class {
                 // A successful `HEAD` does not replace the cached response, because it has no body to serve in the next outage.
-                StatusClass::Found if !is_head => Self::Successor,
+                StatusClass::Found if !is_head => Self::Superseded,
                 _ if request.is_for_shared_body() => Self::Unrelated,
-                StatusClass::Missing => Self::Successor,
-                StatusClass::Denied => Self::Refusal,
+                StatusClass::Missing => Self::Superseded,
+                StatusClass::Denied => Self::Withdrawn,
                 _ => Self::Unrelated,
             },
             _ if may_be_about_signature(request, status) => Self::Unrelated,
             _ if !(is_head && status.is_success()) && has_credentials() => Self::Unrelated,
-            _ => Self::Successor,
+            _ => Self::Superseded,
         }
     }
 }
@@ -72,8 +72,8 @@ pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool 
     match StatusClass::from_status(status) {
         StatusClass::Missing => true,
         StatusClass::Denied => {
-            !request.is_personal()
-                && !request.may_expire()
+            !request.is_private()
+                && !request.credentials_may_expire()
                 && !request.target.path_and_query.query().is_some_and(looks_signed)
                 && !may_be_about_signature(request, status)
         }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use http::StatusCode;
 use http::header::{ETAG, LINK};
 use straightway_mirrors::record::RecordKind;
-use straightway_mirrors::{ArtifactName, HubRequest, named};
+use straightway_mirrors::{ArtifactName, HubRequest, find_preset};
 
 use super::question::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, ProbeResult, ProbedHead, StoredKey,
+    CacheQuery, CacheQueryResponse, InventoryError, Probe, ProbeResult, ProbedHead, RepositoryKeys,
+    StoredKey,
 };
 use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::keys::body_key;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
-use crate::route::{KeyOwners, Route, Routes, place_of};
+use crate::route::{KeyRouteResolver, Route, Routes, place_of};
 
 use crate::store::responses::{ResponseStore, now};
 
@@ -23,7 +24,7 @@ const MAX_KEYS: usize = 4_000_000;
 /// Maximum size of a body that [`Probe::Document`] reads.
 const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
 /// A query response is cut short once the documents in it total this many bytes.
-const MAX_ANSWER_BYTES: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Answers the artifact inventory's queries about this node's cache, using a snapshot of the routes.
 #[derive(Debug, Clone)]
@@ -37,9 +38,9 @@ impl LocalCache {
     ///
     /// # Errors
     /// Fails on a disk error, if the query matches too many keys, or if it names an unknown kind of mirror.
-    pub fn answer(&self, query: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
+    pub fn run_query(&self, query: &CacheQuery) -> Result<CacheQueryResponse, InventoryError> {
         Ok(match query {
-            CacheQuestion::Keys {
+            CacheQuery::Keys {
                 kind,
                 repository,
                 is_beginning: is_prefix,
@@ -48,17 +49,17 @@ impl LocalCache {
             } => {
                 let unknown_kind =
                     || InventoryError::Refused(format!("it has no mirror for {kind}"));
-                let kind = named(kind).ok_or_else(unknown_kind)?;
+                let kind = find_preset(kind).ok_or_else(unknown_kind)?;
                 let repository = repository.clone();
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_prefix };
-                CacheAnswer::Keys {
+                CacheQueryResponse::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     coverage: self.mirrors.pulls.coverage(),
                     pulls: self.mirrors.pulls.counts_for(&name),
                 }
             }
-            CacheQuestion::Probes(probes) => CacheAnswer::Probes(self.probe_all(probes)),
+            CacheQuery::Probes(probes) => CacheQueryResponse::Probes(self.probe_all(probes)),
         })
     }
 
@@ -81,14 +82,14 @@ impl LocalCache {
         name: &ArtifactName,
         prefixes: &[String],
         is_for_unkept_names: bool,
-    ) -> Result<Vec<HeldKeys>, InventoryError> {
-        let mut owners = KeyOwners::new(&self.routes);
+    ) -> Result<Vec<RepositoryKeys>, InventoryError> {
+        let mut owners = KeyRouteResolver::new(&self.routes);
         let mut key_count = 0;
         let mut keys_by_repository: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
         let substring = key_substring_of(name);
         let scan_prefixes =
             if prefixes.is_empty() { &self.routes.key_prefixes_of(name.kind) } else { prefixes };
-        let is_scan_complete = self.store().each_key(scan_prefixes, |key| {
+        let is_scan_complete = self.store().for_each_key(scan_prefixes, |key| {
             if key_count > MAX_KEYS || !may_contain_word(key, substring) {
                 return;
             }
@@ -124,10 +125,10 @@ impl LocalCache {
             return Err(InventoryError::Unreadable);
         }
         if key_count > MAX_KEYS {
-            return Err(InventoryError::TooMany(MAX_KEYS));
+            return Err(InventoryError::TooManyKeys(MAX_KEYS));
         }
         let routes: Vec<_> = self.routes.iter().map(|route| address_of(route)).collect();
-        let to_held_keys = |((place, repository), keys): ((usize, _), _)| HeldKeys {
+        let to_held_keys = |((place, repository), keys): ((usize, _), _)| RepositoryKeys {
             route: routes[place].clone(),
             repository,
             keys,
@@ -158,7 +159,7 @@ impl LocalCache {
         });
         let prepared_probes: Vec<_> = prepared_probes.collect();
         let results = prepared_probes.into_iter().map_while(|(probe, key, complete_len)| {
-            (response_bytes < MAX_ANSWER_BYTES).then(|| {
+            (response_bytes < MAX_RESPONSE_BYTES).then(|| {
                 let result = match complete_len {
                     Some(len) => ProbeResult {
                         is_found: true,
@@ -184,7 +185,7 @@ impl LocalCache {
         let found =
             store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
         let Some((entry, body)) = found else {
-            let was_evicted = store.was_evicted(key) || is_orphan && !store.may_hold(key);
+            let was_evicted = store.was_evicted(key) || is_orphan && !store.may_contain(key);
             return ProbeResult { was_evicted, ..ProbeResult::default() };
         };
         let headers = entry.head.headers();
@@ -205,7 +206,7 @@ impl LocalCache {
         let is_name = ResponseKey::parse(key).form == KeyForm::Name;
         let len = if is_name { parse_header(headers, &LENGTH_HEADER) } else { Some(entry.len()) };
         let striped_body = entry.sliced_body().filter(|body| body.slices.is_striped);
-        let slices = striped_body.map(|body| Box::new(store.held_slices(&body)));
+        let slices = striped_body.map(|body| Box::new(store.stored_slice_set(&body)));
         let was_evicted = has_evicted_slices || is_orphan;
         ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
     }

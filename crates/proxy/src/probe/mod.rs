@@ -4,9 +4,10 @@ mod question;
 
 pub use local::{LocalCache, address_of};
 pub use question::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, ProbeResult, ProbedHead, StoredKey,
+    CacheQuery, CacheQueryResponse, InventoryError, Probe, ProbeResult, ProbedHead, RepositoryKeys,
+    StoredKey,
 };
 
-pub use crate::mirror::pulls::{PullClient, PullCount, PullCoverage, PullTable};
+pub use crate::mirror::pulls::{PullClient, PullCoverage, PullStats, PullTable};
 
 pub use crate::key::KeyForm;

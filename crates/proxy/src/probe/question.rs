@@ -1,12 +1,12 @@
 //! The queries that the artifact inventory sends to each cache, and their responses. Members exchange them as JSON.
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::Place;
+use straightway_mirrors::UpstreamLocation;
 use thiserror::Error;
 
 use crate::key::{KeyForm, ResponseKey};
-use crate::mirror::pulls::{PullCount, PullCoverage};
+use crate::mirror::pulls::{PullCoverage, PullStats};
 use crate::route::place_of;
-use crate::store::held::HeldSlices;
+use crate::store::held::SliceSet;
 
 /// Why an inventory query failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -16,7 +16,7 @@ pub enum InventoryError {
     Unreadable,
     /// The query matches more than this number of keys, so the response would use too much memory.
     #[error("more than {0} names and documents are stored below this name; give a longer one")]
-    TooMany(usize),
+    TooManyKeys(usize),
     /// A member does not support the query, or no member responded.
     #[error("{0}")]
     Refused(String),
@@ -25,7 +25,7 @@ pub enum InventoryError {
 /// A query from the artifact inventory to one node's cache.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum CacheQuestion {
+pub enum CacheQuery {
     /// Lists the cache keys of the matching repositories.
     Keys {
         /// The kind of mirror, given as the name of its preset.
@@ -46,16 +46,16 @@ pub enum CacheQuestion {
     Probes(Vec<Probe>),
 }
 
-/// One cache's response to a [`CacheQuestion`].
+/// One cache's response to a [`CacheQuery`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum CacheAnswer {
-    /// The answer to [`CacheQuestion::Keys`].
+pub enum CacheQueryResponse {
+    /// The answer to [`CacheQuery::Keys`].
     Keys {
         /// The selected repositories that have stored keys.
-        repositories: Vec<HeldKeys>,
+        repositories: Vec<RepositoryKeys>,
         /// The pull counts, by repository and version.
-        pulls: Vec<(String, String, PullCount)>,
+        pulls: Vec<(String, String, PullStats)>,
         /// The time periods in which every pull was counted in `pulls`. Earlier releases omit this field.
         #[serde(default)]
         coverage: PullCoverage,
@@ -66,7 +66,7 @@ pub enum CacheAnswer {
 
 /// One repository's keys in one node's cache.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct HeldKeys {
+pub struct RepositoryKeys {
     /// The host and the path of the mirror.
     pub route: String,
     /// The repository's name, as parsed from the URL paths in its keys.
@@ -126,7 +126,7 @@ pub struct ProbeResult {
     pub head: Option<Box<ProbedHead>>,
     /// The slices that this cache holds. Set only if the body is spread across cluster members.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) slices: Option<Box<HeldSlices>>,
+    pub(super) slices: Option<Box<SliceSet>>,
 }
 
 /// The metadata of a stored response that the artifact inventory needs.
@@ -151,7 +151,7 @@ pub struct ProbedHead {
 
 impl Probe {
     /// Estimates the probe's size in JSON. The result is an upper bound unless the key needs many escapes.
-    pub fn weight(&self) -> usize {
+    pub fn estimated_json_len(&self) -> usize {
         80 + match self {
             Self::Head(key) | Self::Document(key) => key.len(),
             Self::Body { stem, etag, .. } => stem.len() + etag.as_ref().map_or(0, String::len),
@@ -167,7 +167,7 @@ impl ProbeResult {
 
     /// Merges two caches' results for the same file. Returns the more complete or newer result, with the slices of both.
     #[must_use]
-    pub fn or(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         let rank = |result: &Self| {
             (result.is_whole(), result.is_found, result.stored_bytes, result.stored_ms())
         };
@@ -184,7 +184,7 @@ impl ProbeResult {
         };
         let (mut best, worse) = if is_better { (other, self) } else { (self, other) };
         if let Some((slices, other_slices)) = best.slices.as_mut().zip(worse.slices) {
-            slices.add(&other_slices);
+            slices.merge(&other_slices);
             best.stored_bytes = slices.bytes();
         }
         Self { was_evicted, ..best }
@@ -228,7 +228,7 @@ impl StoredKey {
     }
 
     /// The host, path and query by which a client requests this key's response.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> UpstreamLocation {
         place_of(self.url(), self.base, self.is_elsewhere)
     }
 

@@ -50,7 +50,7 @@ impl Reason {
     }
 
     /// Returns the reason for a response that the caching rule `rule` forbids storing.
-    pub(crate) fn for_refusal(
+    pub(crate) fn for_uncacheable(
         request: &ProxyRequest,
         rule: NotStored,
         response: &ResponseHead<'_>,

@@ -37,9 +37,9 @@ pub struct UnstoredResponse {
 /// Remembers why the last response for each cache key was not stored. Each entry also holds the routing table's version, to detect that the
 /// routes have been reloaded since.
 #[derive(Debug, Default)]
-pub(crate) struct RefusalTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
+pub(crate) struct UnstoredResponseTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
 
-impl RefusalTable {
+impl UnstoredResponseTable {
     /// Records why a response was not stored. A reason is recorded only if it could also apply to the next `GET`. For example, "the request
     /// was a `HEAD`" is skipped.
     pub(crate) fn record(
@@ -139,7 +139,7 @@ mod tests {
         };
         let long = "no-store, ".repeat(100).parse().unwrap();
         let fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, long)]);
-        let refusals = RefusalTable::default();
+        let refusals = UnstoredResponseTable::default();
         for number in 0..2 * MAX_KEYS {
             refusals.record(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
-pub enum Served {
+pub enum ProxyCacheOutcome {
     /// A fresh response was served from the cache.
     Hit,
     /// A stale response was served from the cache.
@@ -22,7 +22,7 @@ pub enum Served {
     Failed,
 }
 
-impl Served {
+impl ProxyCacheOutcome {
     /// All outcomes, in discriminant order.
     pub const ALL: [Self; 7] = [
         Self::Hit,

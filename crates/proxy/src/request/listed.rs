@@ -4,7 +4,7 @@ use http::StatusCode;
 use http::header::{ETAG, LAST_MODIFIED};
 use percent_encoding::percent_decode_str;
 use straightway_caching::Stored;
-use straightway_mirrors::Class;
+use straightway_mirrors::FreshnessClass;
 
 use super::ProxyRequest;
 use super::mirrored::{DIGEST_HEADER, MirrorStep};
@@ -12,19 +12,19 @@ use crate::route::LifetimeRule;
 
 /// The result of comparing a cached response with the package index that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IndexStanding {
+pub(crate) enum IndexComparison {
     /// The response matches the client's index version, so it is served even if it is stale.
-    Bound,
+    Matches,
     /// The response must be revalidated, because it predates a change to the package index. Holds the time of that change in Unix
     /// milliseconds.
-    Doubted(u64),
+    NeedsRevalidation(u64),
     /// The index lists a different digest than the stored response has.
     Replaced,
 }
 
 impl ProxyRequest {
     /// Compares a stored response with the index version that the client has received. Returns `None` if the normal freshness rules apply.
-    pub(crate) fn compare_with_index(&self, head: &Stored) -> Option<IndexStanding> {
+    pub(crate) fn compare_with_index(&self, head: &Stored) -> Option<IndexComparison> {
         let mirror_request = self.mirror_request.as_ref()?;
         let listing = mirror_request.located.listing.as_ref()?;
         let requested_ms = head.times().requested.unix_ms();
@@ -33,9 +33,10 @@ impl ProxyRequest {
             _ if matches!(mirror_request.step, MirrorStep::Body(_)) => return None,
             // The index must not override a required revalidation, which follows a purge that this member may have missed.
             _ if head.freshness().must_validate() => return None,
-            LifetimeRule::Stored => return Some(IndexStanding::Bound),
+            LifetimeRule::Stored => return Some(IndexComparison::Matches),
             LifetimeRule::Since(changed_ms) => {
-                return (requested_ms < changed_ms).then_some(IndexStanding::Doubted(changed_ms));
+                return (requested_ms < changed_ms)
+                    .then_some(IndexComparison::NeedsRevalidation(changed_ms));
             }
             _ => {}
         }
@@ -47,18 +48,19 @@ impl ProxyRequest {
             .zip(headers.get(DIGEST_HEADER).and_then(|stored_digest| stored_digest.to_str().ok()));
         match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {
             Some((listed_digest, stored_digest)) if listed_digest == stored_digest => {
-                (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
+                (listing.rule == LifetimeRule::Listed).then_some(IndexComparison::Matches)
             }
             // The digests differ. Ignore that if the cached file is newer than the index, because the index then describes an earlier
             // version.
-            Some(_) => (requested_ms <= since_ms).then_some(IndexStanding::Replaced),
+            Some(_) => (requested_ms <= since_ms).then_some(IndexComparison::Replaced),
             None => {
                 // Revalidate only if that is cheap. Files without a validator would all be downloaded again after every change to the
                 // index.
                 let is_cheap = head.status() != StatusCode::OK
                     || headers.contains_key(ETAG)
                     || headers.contains_key(LAST_MODIFIED);
-                (requested_ms < since_ms && is_cheap).then_some(IndexStanding::Doubted(since_ms))
+                (requested_ms < since_ms && is_cheap)
+                    .then_some(IndexComparison::NeedsRevalidation(since_ms))
             }
         }
     }
@@ -74,7 +76,7 @@ impl ProxyRequest {
     /// resources, such as tags, and for cached errors such as 404.
     pub(crate) fn mutable_url(&self, head: &Stored) -> Option<&str> {
         let located = &self.mirror_request.as_ref()?.located;
-        (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)
+        (located.resource.class == FreshnessClass::Revalidate || head.status() != StatusCode::OK)
             .then_some(&located.target.key)
     }
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use straightway_mirrors::{Class, Digest, Entry, Form, Hasher, Resource};
+use straightway_mirrors::{Digest, FreshnessClass, Hasher, IndexEntry, Resource, StorageForm};
 use tokio::sync::OnceCell;
 
 use crate::route::LocatedResource;
@@ -15,7 +15,7 @@ pub(crate) const LENGTH_HEADER: HeaderName = HeaderName::from_static("straightwa
 /// Internal header that records a successful digest check.
 ///
 /// For a sliced body, the value is a timestamp in milliseconds, and the check covers the slices stored up to that time. For an unsliced
-/// body, and in responses to members, the value holds the verified checksums ([`RightSums`](crate::checksums::RightSums)).
+/// body, and in responses to members, the value holds the verified checksums ([`VerifiedChecksums`](crate::checksums::RightSums)).
 ///
 /// Both formats use one header name, because earlier releases hide only the internal headers that they know from clients.
 pub(crate) const VERIFIED_HEADER: HeaderName = HeaderName::from_static("straightway-verified");
@@ -35,7 +35,8 @@ pub(crate) const IMPORTED_HEADER: HeaderName = HeaderName::from_static("straight
 pub(crate) const FORMER_VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-former");
 /// Request header stating that the requester verifies the returned range itself. After a digest mismatch, ordinary range requests for the
 /// file are refused. Requests with this header are still served.
-pub(crate) const COMPARED_HEADER: HeaderName = HeaderName::from_static("straightway-compared");
+pub(crate) const REQUESTER_VERIFIES_HEADER: HeaderName =
+    HeaderName::from_static("straightway-compared");
 /// Request header that tells another member to serve only digest-verified slices. Earlier releases ignore it.
 pub(crate) const ONLY_VERIFIED_HEADER: HeaderName =
     HeaderName::from_static("straightway-only-verified");
@@ -43,7 +44,7 @@ pub(crate) const ONLY_VERIFIED_HEADER: HeaderName =
 const STEP_HEADER: HeaderName = HeaderName::from_static("straightway-step");
 /// Request header that tells another member the `ETag` of the wanted body.
 const VERSION_HEADER: HeaderName = HeaderName::from_static("straightway-version");
-/// Request header that carries [`BodyName::versioned_path`] to another member.
+/// Request header that carries [`SharedBodyId::versioned_path`] to another member.
 const VERSIONED_PATH_HEADER: HeaderName = HeaderName::from_static("straightway-versioned-path");
 /// Request header that carries the file's index entry ([`FileListing`](crate::route::FileListing)) to another member.
 const LISTING_HEADER: HeaderName = HeaderName::from_static("straightway-listing");
@@ -57,7 +58,7 @@ pub(crate) struct MirrorRequest {
     /// instead. For a body that users share, an earlier request has already checked it.
     pub(crate) credentials: Option<HeaderValue>,
     /// The file's entry in the origin's index, looked up on first use.
-    pub(crate) index_entry: Arc<OnceCell<Entry>>,
+    pub(crate) index_entry: Arc<OnceCell<IndexEntry>>,
 }
 
 /// The cache entry that a mirror requests. A resource is stored either as one entry, or as a name entry that points to a separate body.
@@ -68,7 +69,7 @@ pub(crate) enum MirrorStep {
     /// The *name entry*: a bodiless response that points to a shared body, and proves that these credentials may read it.
     Name,
     /// The body that a [`Self::Name`] entry points to. Several URLs and users may share it.
-    Body(BodyName),
+    Body(SharedBodyId),
 }
 
 /// Whether two responses with the same digest may share a body. True if their origin fingerprints ([`WITNESS_HEADER`]) are equal, or if
@@ -99,7 +100,7 @@ pub(crate) fn seems_imported(body_headers: &HeaderMap) -> bool {
 /// Identifies a body that several users share. The value is built only from the origin's response to a request with the client's own
 /// credentials. A client therefore cannot read the body just by knowing its digest.
 #[derive(Debug, Clone)]
-pub(crate) struct BodyName {
+pub(crate) struct SharedBodyId {
     /// The body's strong `ETag`. It is made from the digest, if there is one.
     pub(crate) etag: HeaderValue,
     pub(crate) digest: Option<Digest>,
@@ -108,7 +109,7 @@ pub(crate) struct BodyName {
     pub(crate) versioned_path: Option<String>,
 }
 
-impl BodyName {
+impl SharedBodyId {
     /// Reads the body's identity from the headers of a [`MirrorStep::Name`] response. Returns `None` without a strong `ETag`, in which case
     /// the body cannot be shared.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
@@ -141,12 +142,12 @@ impl MirrorRequest {
     }
 
     /// How the resource's body is fetched and stored.
-    pub(crate) fn form(&self) -> Form {
+    pub(crate) fn form(&self) -> StorageForm {
         self.located.resource.form
     }
 
     /// The resource's freshness policy.
-    pub(crate) fn class(&self) -> Class {
+    pub(crate) fn class(&self) -> FreshnessClass {
         self.located.resource.class
     }
 
@@ -166,7 +167,7 @@ impl MirrorRequest {
     }
 
     /// Whether the response is private to the client's credentials. False for anonymous requests and for bodies shared between users.
-    pub(crate) fn is_personal(&self) -> bool {
+    pub(crate) fn is_private(&self) -> bool {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
     }
 
@@ -178,7 +179,9 @@ impl MirrorRequest {
     /// Adds the headers from which another cluster member can reconstruct this request.
     pub(crate) fn add_member_headers(&self, headers: &mut HeaderMap) {
         let step = match &self.step {
-            MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
+            MirrorStep::Whole if self.located.resource.form == StorageForm::Document(None) => {
+                "unchanged"
+            }
             MirrorStep::Whole => "whole",
             MirrorStep::Name => "name",
             MirrorStep::Body(name) => {
@@ -220,14 +223,14 @@ impl MirrorStep {
         }
         match headers.get(STEP_HEADER)?.as_bytes() {
             b"unchanged" => {
-                located.resource.form = Form::Document(None);
+                located.resource.form = StorageForm::Document(None);
                 Some(Self::Whole)
             }
             b"whole" => Some(Self::Whole),
             b"name" => Some(Self::Name),
-            b"body" => Some(Self::Body(BodyName {
+            b"body" => Some(Self::Body(SharedBodyId {
                 versioned_path: parse_header(headers, &VERSIONED_PATH_HEADER),
-                ..BodyName::with_etag(headers.get(VERSION_HEADER)?, headers)?
+                ..SharedBodyId::with_etag(headers.get(VERSION_HEADER)?, headers)?
             })),
             _ => None,
         }

@@ -3,6 +3,7 @@ mod client;
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
+mod placement;
 mod public;
 mod s3_signature;
 mod settings;
@@ -26,11 +27,13 @@ use straightway_mirrors::{Hasher, Preset};
 
 pub use self::client::ClientInfo;
 pub(crate) use self::signed::looks_signed;
-use self::signed::{is_signed, signs_fields};
+use self::signed::{is_signed, signature_covers_headers};
 use crate::redact::redacted;
-use crate::request::mirrored::{COMPARED_HEADER, MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER};
-use crate::request::own_fields::OwnFields;
-use crate::request::stripe::{OPTIONAL_HEADER, STRIPE_ROLE_HEADER, StripeRole};
+use crate::request::mirrored::{
+    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, REQUESTER_VERIFIES_HEADER,
+};
+use crate::request::own_fields::PerClientHeaders;
+use crate::request::stripe::{MISS_EXPECTED_HEADER, STRIPE_ROLE_HEADER, StripeRole};
 use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
 use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body,
@@ -44,10 +47,10 @@ pub(crate) static CONDITIONAL_HEADERS: [HeaderName; 4] =
 const NON_IDENTIFYING_HEADERS: [&str; 5] =
     ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
 /// The request header that `warm` sends. It makes the cache store a large body even if that evicts frequently used responses.
-pub const WARMING: &str = "straightway-warm";
-/// The [`WARMING`] value that stores an npm document without rewriting its links, so that it can be served under any of the node's host
+pub const WARM_HEADER: &str = "straightway-warm";
+/// The [`WARM_HEADER`] value that stores an npm document without rewriting its links, so that it can be served under any of the node's host
 /// names.
-pub const FOR_ANY_HOST: &str = "any-host";
+pub const WARM_FOR_ANY_HOST: &str = "any-host";
 /// Maximum length of a host with its port (RFC 1035 §2.3.4). The limit matters because the host is copied into every link of a rewritten
 /// document.
 const MAX_HOST_BYTES: usize = 260;
@@ -78,7 +81,7 @@ pub struct ProxyRequest {
     /// Whether the request is signed. If so, changing its `Range` or conditional headers could invalidate the signature.
     pub(crate) is_signed: bool,
     /// The `Set-Cookie` and rate-limit headers collected from all origin responses to this request.
-    pub(crate) collected_headers: OwnFields,
+    pub(crate) collected_headers: PerClientHeaders,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirror_request: Option<Box<MirrorRequest>>,
     /// The request's role in reading a striped body (one spread across cluster members). Ordinary clients cannot set it.
@@ -96,7 +99,7 @@ pub struct ProxyRequest {
     /// Where the origin has last redirected this request.
     pub(crate) last_redirect: LastRedirect,
     /// The headers to send to the origin. Built lazily, because most cache hits do not need them.
-    upstream: OnceLock<UpstreamFields>,
+    upstream: OnceLock<UpstreamHeaders>,
 }
 
 /// The host, path and query that the client requested, before they were mapped to the origin.
@@ -107,7 +110,7 @@ pub(crate) struct OriginalTarget {
 }
 
 #[derive(Debug)]
-struct UpstreamFields {
+struct UpstreamHeaders {
     forwarded: HeaderMap,
     /// A copy of `forwarded` with the route's `request_headers` setting applied. `None` if that setting is empty.
     with_route_changes: Option<HeaderMap>,
@@ -134,8 +137,10 @@ impl ProxyRequest {
             BucketSettings::retain_allowed_headers(&mut headers);
         }
         let is_query_keyed = route.settings.unkeyed_query.is_empty();
-        let query =
-            target.path_and_query.query().filter(|query| is_query_keyed || signs_fields(query));
+        let query = target
+            .path_and_query
+            .query()
+            .filter(|query| is_query_keyed || signature_covers_headers(query));
         let is_signed = is_signed(&headers, query);
         fields::remove_untrusted(&mut headers, is_signed);
         if route.settings.immutable && !is_signed && fields::is_read_only(&method, &headers) {
@@ -160,7 +165,7 @@ impl ProxyRequest {
             headers,
             client,
             is_signed,
-            collected_headers: OwnFields::default(),
+            collected_headers: PerClientHeaders::default(),
             mirror_request: None,
             stripe_role: stripe_role.flatten().unwrap_or_default(),
             needs_verified: false,
@@ -189,8 +194,8 @@ impl ProxyRequest {
         &self.target.key
     }
 
-    /// Whether the request is part of connection-based authentication, and so needs a [`LoginHandshake`](crate::LoginHandshake).
-    pub fn signs_in(&self) -> bool {
+    /// Whether the request is part of connection-based authentication, and so needs a [`ConnectionAuthHandshake`](crate::ConnectionAuthHandshake).
+    pub fn uses_connection_auth(&self) -> bool {
         uses_connection_auth(&self.headers)
     }
 
@@ -238,7 +243,7 @@ impl ProxyRequest {
             headers,
             client: self.client.clone(),
             is_signed: false,
-            collected_headers: OwnFields::default(),
+            collected_headers: PerClientHeaders::default(),
             mirror_request: self.mirror_request.clone(),
             stripe_role: StripeRole::None,
             needs_verified: false,
@@ -274,7 +279,7 @@ impl ProxyRequest {
 
     /// Whether the request has a signature or credentials that may expire soon. If so, continuing an open response is safer than making
     /// more range requests. Always false for a mirror, which refreshes its tokens and signed URLs itself.
-    pub(crate) fn may_expire(&self) -> bool {
+    pub(crate) fn credentials_may_expire(&self) -> bool {
         let query = self.target.path_and_query.query();
         !self.is_mirror_step()
             && (self.is_signed || self.head().has_credentials() || query.is_some_and(looks_signed))
@@ -292,7 +297,7 @@ impl ProxyRequest {
     }
 
     /// Returns the identifiers of a mirror request's body: its URL and, if known, its digest.
-    pub(crate) fn names_of_body(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn body_identifiers(&self) -> impl Iterator<Item = String> {
         self.mirror_request.iter().flat_map(|mirror_request| {
             [mirror_request.located.target.key.clone()]
                 .into_iter()
@@ -313,31 +318,8 @@ impl ProxyRequest {
     }
 
     /// Whether this is a mirror request whose response is private to the client's credentials.
-    pub(crate) fn is_personal(&self) -> bool {
-        self.mirror_request.as_ref().is_some_and(|mirror_request| mirror_request.is_personal())
-    }
-
-    /// The key that determines which cluster member owns the response. All cached variants of a mirror URL have the same owner.
-    pub(crate) fn placement_key(&self) -> &str {
-        match &self.mirror_request {
-            Some(mirror_request) if self.key().starts_with(&mirror_request.located.target.key) => {
-                &mirror_request.located.target.key
-            }
-            _ => self.key(),
-        }
-    }
-
-    /// Returns the key that selects the cluster member for this request. For a single slice, the key includes the slice index.
-    pub(crate) fn owner_key(&self) -> Cow<'_, str> {
-        match self.stripe_role {
-            StripeRole::Slice { index, .. } => self.slice_owner_key(index).into(),
-            _ => self.placement_key().into(),
-        }
-    }
-
-    /// Returns the key that selects the owner of the slice `index`.
-    pub(crate) fn slice_owner_key(&self, index: u64) -> String {
-        format!("{}#{index:x}", self.placement_key())
+    pub(crate) fn is_private(&self) -> bool {
+        self.mirror_request.as_ref().is_some_and(|mirror_request| mirror_request.is_private())
     }
 
     /// The URL for the log: without the query, which may hold a signature.
@@ -410,24 +392,24 @@ impl ProxyRequest {
                 )])
             })
         });
-        if self.changes_fields() || head.is_never_fresh() || head.varies() {
+        if self.route_changes_headers() || head.is_never_fresh() || head.varies() {
             return self.origin_headers();
         }
         &SCHEMES[usize::from(self.client.is_https)]
     }
 
-    fn changes_fields(&self) -> bool {
+    fn route_changes_headers(&self) -> bool {
         let changes = &self.route.settings.request_headers;
         !changes.set.is_empty() || !changes.remove.is_empty()
     }
 
     /// Whether the caching policy would allow storing `head` as the full response to a `GET` with this request's headers.
     pub(crate) fn may_store(&self, head: &Stored) -> bool {
-        self.refusal_of(head).is_none()
+        self.uncacheable_reason(head).is_none()
     }
 
     /// Returns why the caching policy forbids storing `head` as the response to a `GET`, or `None` if storing is allowed.
-    pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
+    pub(crate) fn uncacheable_reason(&self, head: &Stored) -> Option<NotStored> {
         let response = ResponseHead { status: head.status(), headers: head.headers() };
         let requested_at = head.times().requested;
         self.policy().store(&self.as_get(), &response, requested_at, requested_at).err()
@@ -435,17 +417,17 @@ impl ProxyRequest {
 
     /// Returns the headers to send to the origin, with the route's `request_headers` applied.
     pub(crate) fn origin_headers(&self) -> &HeaderMap {
-        let upstream = self.upstream();
+        let upstream = self.upstream_headers();
         upstream.with_route_changes.as_ref().unwrap_or(&upstream.forwarded)
     }
 
     /// The base headers for a request to an origin or another member. They exclude the route's `request_headers`, which the node that
     /// contacts the origin applies last.
     pub(crate) fn forwarded_headers(&self) -> HeaderMap {
-        self.upstream().forwarded.clone()
+        self.upstream_headers().forwarded.clone()
     }
 
-    fn upstream(&self) -> &UpstreamFields {
+    fn upstream_headers(&self) -> &UpstreamHeaders {
         self.upstream.get_or_init(|| {
             let settings = &self.route.settings;
             let mut forwarded = self.headers.clone();
@@ -460,12 +442,12 @@ impl ProxyRequest {
             {
                 self.add_forwarded_headers(&mut forwarded);
             }
-            let with_route_changes = self.changes_fields().then(|| {
+            let with_route_changes = self.route_changes_headers().then(|| {
                 let mut with_route_changes = forwarded.clone();
                 settings.request_headers.apply(&mut with_route_changes);
                 with_route_changes
             });
-            UpstreamFields { forwarded, with_route_changes }
+            UpstreamHeaders { forwarded, with_route_changes }
         })
     }
 
@@ -514,7 +496,7 @@ impl ProxyRequest {
 
     /// Whether the request comes from the `warm` command, whose purpose is to cache the response.
     pub(crate) fn is_warming(&self) -> bool {
-        self.headers.contains_key(WARMING)
+        self.headers.contains_key(WARM_HEADER)
     }
 
     /// Builds a request for the origin's path and query, with the given method, headers and body.
@@ -544,11 +526,11 @@ impl ProxyRequest {
         *member_request.extensions_mut() = request.extensions().clone();
         member_request.headers_mut().insert(HOST, self.original.host.clone());
         // Remove these internal headers first, because a client may have forged them.
-        for name in [STRIPE_ROLE_HEADER, OPTIONAL_HEADER] {
+        for name in [STRIPE_ROLE_HEADER, MISS_EXPECTED_HEADER] {
             member_request.headers_mut().remove(name);
         }
         if let Some(role) =
-            self.stripe_role.to_value().filter(|_| self.stripe_role != StripeRole::TakesHead)
+            self.stripe_role.to_value().filter(|_| self.stripe_role != StripeRole::AcceptsHeadOnly)
         {
             member_request.headers_mut().insert(STRIPE_ROLE_HEADER, role);
         }
@@ -557,12 +539,14 @@ impl ProxyRequest {
             mirror_request.add_member_headers(member_request.headers_mut());
             if self.needs_verified {
                 member_request.headers_mut().extend(
-                    [ONLY_VERIFIED_HEADER, OPTIONAL_HEADER]
+                    [ONLY_VERIFIED_HEADER, MISS_EXPECTED_HEADER]
                         .map(|name| (name, HeaderValue::from_static("1"))),
                 );
             }
             if self.stripe_role.is_slice() || self.client.checks_no_digest {
-                member_request.headers_mut().insert(COMPARED_HEADER, HeaderValue::from_static("1"));
+                member_request
+                    .headers_mut()
+                    .insert(REQUESTER_VERIFIES_HEADER, HeaderValue::from_static("1"));
             }
         }
         if let Some(token) = &self.client.token {

@@ -12,9 +12,9 @@ const MAX_LINES: usize = 64;
 /// The latest `Set-Cookie` and rate-limit headers that the origin sent for one client request. They are collected because one request can
 /// cause several origin responses (a 304, a slice, an error), and the origin may set a cookie only once.
 #[derive(Debug, Default)]
-pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
+pub(crate) struct PerClientHeaders(Mutex<Vec<(HeaderName, HeaderValue)>>);
 
-impl OwnFields {
+impl PerClientHeaders {
     /// Saves the `Set-Cookie` headers of `response` for this client, replacing saved cookies with the same name.
     pub(crate) fn note_cookies(&self, response: &HeaderMap) {
         let mut saved_headers = self.0.lock();

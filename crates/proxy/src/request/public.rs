@@ -27,7 +27,7 @@ impl ProxyRequest {
         };
         located.resource.rewrite().filter(|rewrite| match rewrite {
             Rewrite::Paths(_) => !public_url.prefix().is_empty(),
-            other => other.names_node(),
+            other => other.emits_absolute_urls(),
         })
     }
 

@@ -3,7 +3,7 @@ use http::{HeaderMap, HeaderName};
 
 /// Whether a presigned URL's signature covers any header besides `Host`. If not, the signature stays valid when range or conditional
 /// headers change.
-pub(super) fn signs_fields(query: &str) -> bool {
+pub(super) fn signature_covers_headers(query: &str) -> bool {
     query.split('&').filter_map(|parameter| parameter.split_once('=')).any(
         |(name, signed_headers)| {
             name.to_ascii_lowercase().ends_with("-signedheaders") && signed_headers != "host"

@@ -9,7 +9,7 @@ pub(crate) const STRIPE_ROLE_HEADER: HeaderName = HeaderName::from_static("x-for
 pub(crate) const STRIPE_LAYOUT_HEADER: HeaderName = HeaderName::from_static("straightway-striped");
 /// Request header with which a member marks an `only-if-cached` request as likely to miss. A miss then returns 204 and is not counted as an
 /// error.
-pub(crate) const OPTIONAL_HEADER: HeaderName = HeaderName::from_static("straightway-optional");
+pub(crate) const MISS_EXPECTED_HEADER: HeaderName = HeaderName::from_static("straightway-optional");
 
 /// The purpose of a request for a striped body (one whose slices are spread across cluster members).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,15 +18,15 @@ pub(crate) enum StripeRole {
     #[default]
     None,
     /// Asks for only the response headers if the body is spread across members, because the requester fetches the slices itself.
-    TakesHead,
+    AcceptsHeadOnly,
     /// Requests bytes from the slice `index`. If `is_use` is true, a hit counts as an access for the eviction policy.
     Slice { index: u64, is_use: bool },
     /// Asks which slices the member has.
-    Survey,
+    ListSlices,
     /// Asks which slices the member has, and for the checksums of the slices that have not yet passed the body's digest check.
     Checksums,
     /// Asks for the checksums of the slices that have passed the body's digest check.
-    RightSums,
+    VerifiedChecksums,
     /// Reports that a client has received corrupt bytes, so no member may let that download complete.
     Damaged,
     /// Tells the member that its slices of a body have passed the digest check. `number` is the body's ID. Slices stored after the time
@@ -52,11 +52,11 @@ pub(crate) struct StripeLayout {
 impl StripeRole {
     pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
         Some(match value.to_str().ok()? {
-            "head" => Self::TakesHead,
-            "survey" => Self::Survey,
+            "head" => Self::AcceptsHeadOnly,
+            "survey" => Self::ListSlices,
             // The value is not "checksums", because older releases use that word to request a different kind of checksum.
             "crc32c" => Self::Checksums,
-            "right-sums" => Self::RightSums,
+            "right-sums" => Self::VerifiedChecksums,
             "damaged" => Self::Damaged,
             "wrong-digest" => Self::WrongDigest,
             "outdated" => Self::Outdated,
@@ -86,10 +86,10 @@ impl StripeRole {
                 return format!("verified={number} {until_ms}").try_into().ok();
             }
             Self::Checksums => "crc32c",
-            Self::RightSums => "right-sums",
+            Self::VerifiedChecksums => "right-sums",
             Self::Damaged => "damaged",
-            Self::TakesHead => "head",
-            Self::Survey => "survey",
+            Self::AcceptsHeadOnly => "head",
+            Self::ListSlices => "survey",
             Self::WrongDigest => "wrong-digest",
             Self::Outdated => "outdated",
         }))
@@ -101,7 +101,7 @@ impl StripeRole {
 
     /// Whether this is a control request about a member's slices, rather than a read of the body.
     pub(crate) fn is_control(self) -> bool {
-        !matches!(self, Self::None | Self::TakesHead | Self::Slice { .. })
+        !matches!(self, Self::None | Self::AcceptsHeadOnly | Self::Slice { .. })
     }
 }
 
@@ -126,12 +126,12 @@ mod tests {
     #[test]
     fn members_read_what_they_write() {
         for role in [
-            StripeRole::TakesHead,
+            StripeRole::AcceptsHeadOnly,
             StripeRole::Slice { index: 7, is_use: true },
             StripeRole::Slice { index: 0, is_use: false },
-            StripeRole::Survey,
+            StripeRole::ListSlices,
             StripeRole::Checksums,
-            StripeRole::RightSums,
+            StripeRole::VerifiedChecksums,
             StripeRole::Damaged,
             StripeRole::Verified { number: u64::MAX, until_ms: 7 },
             StripeRole::WrongDigest,

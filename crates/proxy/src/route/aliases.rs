@@ -30,7 +30,9 @@ impl Route {
         let route_path = &self.settings.path;
         let requested_path = uri.path().strip_prefix(route_path).unwrap_or_default();
         // Add the path as the client wrote it, unless it names another resource without its query. A query can select the upstream host.
-        if self.place_of(requested_path) == Some((located.place.host.clone(), path.to_owned())) {
+        if self.split_host_and_path(requested_path)
+            == Some((located.place.host.clone(), path.to_owned()))
+        {
             aliases.push(requested_path.to_owned());
         }
         aliases.iter().map(|alias| format!("{route_path}{alias}")).collect()
@@ -62,7 +64,9 @@ impl Route {
             ];
             let place = Some((None, path.to_owned()));
             aliases.extend(
-                candidates.into_iter().filter(|candidate| self.place_of(candidate) == place),
+                candidates
+                    .into_iter()
+                    .filter(|candidate| self.split_host_and_path(candidate) == place),
             );
         }
         aliases.extend(self.origin_bases.iter().filter_map(|place| {
@@ -73,7 +77,7 @@ impl Route {
     }
 
     /// Splits a route-relative `path` into the upstream host and path, as the preset interprets it. The host is `None` for the origin.
-    fn place_of(&self, path: &str) -> Option<(Option<String>, String)> {
+    fn split_host_and_path(&self, path: &str) -> Option<(Option<String>, String)> {
         let mirror = self.settings.mirror.as_ref()?;
         let host = self.origin_bases.first()?.host.to_str().ok()?;
         let place = mirror.preset.locate(path, None, Origin { host, path: &mirror.origin_path });

@@ -15,7 +15,7 @@ pub(crate) enum ServerTrust {
     /// The server is an origin of the route.
     Origin,
     /// `allow_hosts` names the server.
-    Named,
+    Allowlisted,
     /// The server is not configured, but uses HTTPS. The node may connect only to its [public](is_public) IP addresses.
     Public,
 }
@@ -33,7 +33,7 @@ impl RouteSettings {
             return Some(ServerTrust::Origin);
         }
         if self.allow_hosts.iter().any(|allowed| self.allows(allowed, scheme, authority)) {
-            return Some(ServerTrust::Named);
+            return Some(ServerTrust::Allowlisted);
         }
         let address = authority.host().trim_matches(['[', ']']).parse();
         (*scheme == Scheme::HTTPS && address.ok().is_none_or(is_public))
@@ -158,12 +158,12 @@ mod tests {
             ("http://ORIGIN:81/a", Some(ServerTrust::Origin)),
             ("http://origin/a", None),
             ("https://origin:81/a", Some(ServerTrust::Public)),
-            ("http://files.example.:80/a", Some(ServerTrust::Named)),
+            ("http://files.example.:80/a", Some(ServerTrust::Allowlisted)),
             ("http://files.example:81/a", None),
-            ("https://a.cdn.example/a", Some(ServerTrust::Named)),
+            ("https://a.cdn.example/a", Some(ServerTrust::Allowlisted)),
             ("http://a.cdn.example/a", None),
-            ("http://10.0.0.5:9000/a", Some(ServerTrust::Named)),
-            ("http://[::1]/a", Some(ServerTrust::Named)),
+            ("http://10.0.0.5:9000/a", Some(ServerTrust::Allowlisted)),
+            ("http://[::1]/a", Some(ServerTrust::Allowlisted)),
             ("https://10.0.0.5/a", None),
             ("https://[::1]/a", None),
             ("https://me@other.example/a", None),

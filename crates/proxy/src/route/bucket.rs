@@ -36,7 +36,7 @@ const ALLOWED_HEADERS: [&str; 12] = [
 /// Why a request to a bucket route is not a plain read of an object inside the route. The client gets a 403.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum NoObject {
+pub enum BucketRequestError {
     /// The path may mean the bucket, or an object outside the route.
     #[error(
         "this route only reads objects of a bucket; send the name of one, in UTF-8 and without empty or dot segments"
@@ -61,27 +61,27 @@ pub(crate) struct FolderQuery {
 impl Route {
     /// Returns why a `GET` of `uri` is refused on a bucket route. Returns `None` if the request is allowed, or if this is not a bucket
     /// route.
-    pub fn bucket_refusal(&self, uri: &Uri) -> Option<NoObject> {
+    pub fn bucket_refusal(&self, uri: &Uri) -> Option<BucketRequestError> {
         self.settings.bucket.as_ref()?;
-        self.object_at(0, &self.target("", uri).path_and_query).err()
+        self.canonical_object_target(0, &self.target("", uri).path_and_query).err()
     }
 
     /// Whether every origin is limited to a single bucket. Otherwise a client could choose any bucket that the node's access key can read.
-    pub fn names_buckets(&self) -> bool {
+    pub fn has_fixed_buckets(&self) -> bool {
         let has_path = |index: usize| !self.origin_bases[index].base.trim_matches('/').is_empty();
         (0..self.origin_bases.len()).all(|index| has_path(index) || self.is_virtual_host(index))
     }
 
     /// Checks that `target` refers to an object inside the base path of the origin at `index`. Returns the target in the canonical encoding
     /// that is signed and sent.
-    pub(crate) fn object_at(
+    pub(crate) fn canonical_object_target(
         &self,
         index: usize,
         target: &PathAndQuery,
-    ) -> Result<PathAndQuery, NoObject> {
+    ) -> Result<PathAndQuery, BucketRequestError> {
         self.strip_base_path(index, target.path())
             .filter(|name| is_valid_object_name(name))
-            .ok_or(NoObject::Path)?;
+            .ok_or(BucketRequestError::Path)?;
         let mut canonical = normalize_encoding(target.path(), PATH_ENCODE_SET);
         let mut separator = "?";
         // Reject empty parameters too, because they would give the same object another cache key.
@@ -91,7 +91,7 @@ impl Route {
                 |allowed_name: &String| percent_decode_str(name).eq(allowed_name.bytes());
             if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(matches_name))
             {
-                return Err(NoObject::Query);
+                return Err(BucketRequestError::Query);
             }
             canonical.extend([
                 separator,
@@ -101,7 +101,7 @@ impl Route {
             ]);
             separator = "&";
         }
-        canonical.parse().map_err(|_| NoObject::Path)
+        canonical.parse().map_err(|_| BucketRequestError::Path)
     }
 
     /// Returns the canonical path and query to sign for the redirect target `url`. Returns `None` unless `url` refers to an object inside
@@ -113,7 +113,7 @@ impl Route {
         let target = url.path_and_query()?;
         let origins = self.settings.origins.iter().enumerate();
         let mut matching_origins = origins.filter(|(_, origin)| origin.is_at(scheme, authority));
-        matching_origins.find_map(|(index, _)| self.object_at(index, target).ok())
+        matching_origins.find_map(|(index, _)| self.canonical_object_target(index, target).ok())
     }
 
     /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `continuation` is the continuation
@@ -122,15 +122,15 @@ impl Route {
         &self,
         uri: &Uri,
         continuation: Option<&str>,
-    ) -> Result<FolderQuery, NoObject> {
+    ) -> Result<FolderQuery, BucketRequestError> {
         let target = self.target("", uri).path_and_query;
         let is_folder = |rest: &&str| {
             rest.is_empty() || rest.strip_suffix('/').is_some_and(is_valid_object_name)
         };
-        self.strip_base_path(0, target.path()).filter(is_folder).ok_or(NoObject::Path)?;
-        let path = target.path().strip_prefix('/').ok_or(NoObject::Path)?;
+        self.strip_base_path(0, target.path()).filter(is_folder).ok_or(BucketRequestError::Path)?;
+        let path = target.path().strip_prefix('/').ok_or(BucketRequestError::Path)?;
         let parts = if self.is_virtual_host(0) { Some(("", path)) } else { path.split_once('/') };
-        let (bucket, prefix) = parts.ok_or(NoObject::Path)?;
+        let (bucket, prefix) = parts.ok_or(BucketRequestError::Path)?;
         let continuation = continuation.map(|continuation| {
             format!(
                 "continuation-token={}&",
@@ -144,7 +144,7 @@ impl Route {
             normalize_encoding(prefix, QUERY_ENCODE_SET)
         );
         let prefix = percent_decode_str(prefix).decode_utf8_lossy().into_owned();
-        Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })
+        Ok(FolderQuery { target: target.parse().map_err(|_| BucketRequestError::Query)?, prefix })
     }
 
     /// Strips the base path of the origin at `index`, and the following slash, from `path`.
@@ -259,14 +259,14 @@ mod tests {
         ] {
             let route = route(path, origin);
             let query = route.folder_query(&Uri::from_static(folder), None).expect(origin);
-            assert!(route.names_buckets(), "{origin}");
+            assert!(route.has_fixed_buckets(), "{origin}");
             assert_eq!(query.target, target);
         }
         for folder in ["/m/x", "/m//", "/m/../", "/m/x/%2e%2e/"] {
             let query =
                 route("/m/", "http://store/b/p/").folder_query(&Uri::from_static(folder), None);
-            assert_eq!(query, Err(NoObject::Path), "{folder}");
+            assert_eq!(query, Err(BucketRequestError::Path), "{folder}");
         }
-        assert!(!route("/m/", "http://store/").names_buckets());
+        assert!(!route("/m/", "http://store/").has_fixed_buckets());
     }
 }

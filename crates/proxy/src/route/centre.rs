@@ -26,7 +26,7 @@ pub(crate) struct Centre {
 
 /// What a route has learned about whether its origin is another Straightway mirror.
 #[derive(Debug, Default)]
-pub(super) struct OriginFinding {
+pub(super) struct CentreProbeState {
     centre: Option<Centre>,
     /// When a response last showed whether the origin is another Straightway mirror.
     checked_at: Option<Instant>,
@@ -163,7 +163,7 @@ mod tests {
     use crate::route::RouteSettings;
 
     fn office(kind: &str, origin: &str, public: &str) -> Route {
-        let preset = straightway_mirrors::named(kind).unwrap();
+        let preset = straightway_mirrors::find_preset(kind).unwrap();
         let settings = RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap();
         let route = Route::new(settings);
         let centre =
@@ -216,7 +216,7 @@ mod tests {
     }
 
     fn unprobed(origin: &str) -> Route {
-        let preset = straightway_mirrors::named("npm").unwrap();
+        let preset = straightway_mirrors::find_preset("npm").unwrap();
         Route::new(RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap())
     }
 
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_public_service_is_never_probed() {
-        let preset = straightway_mirrors::named("docker").unwrap();
+        let preset = straightway_mirrors::find_preset("docker").unwrap();
         let route = Route::new(RouteSettings::for_mirror(preset, Vec::new()).unwrap());
         assert!(!route.needs_centre_probe());
     }

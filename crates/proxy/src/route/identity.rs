@@ -6,7 +6,7 @@ use super::{MirrorRouting, Route, Routes, spelling};
 impl Routes {
     /// Returns the normalized cache keys (or key prefixes) under which mirrors store the user-supplied URL `input`. The result excludes
     /// `input` itself.
-    pub fn identities(&self, input: &str) -> Vec<String> {
+    pub fn normalized_keys(&self, input: &str) -> Vec<String> {
         let (url, query) = input.split_once('?').unwrap_or((input, ""));
         let query = spelling::normalize_query(query).map(|query| format!("?{query}"));
         let query = query.unwrap_or_else(|| input[url.len()..].to_owned());
@@ -28,8 +28,8 @@ impl Routes {
 
 impl Route {
     /// Returns the cache key for a request without normalizing its URL. Earlier releases stored mirror responses under this key.
-    /// [`Routes::identities`] converts it to the normalized key.
-    pub fn spelled_key(&self, host: &str, uri: &Uri) -> String {
+    /// [`Routes::normalized_keys`] converts it to the normalized key.
+    pub fn unnormalized_key(&self, host: &str, uri: &Uri) -> String {
         let MirrorRouting::Cached(located) = self.locate(uri, "") else {
             return self.key(host, uri);
         };

@@ -46,7 +46,7 @@ impl Route {
 
     /// Returns the route's two ends as currently configured: the origin URL, and the host and path that clients use. Ignores any
     /// [`MirrorKeys`] inherited from an earlier configuration.
-    pub fn ends(&self) -> MirrorKeys {
+    pub fn configured_keys(&self) -> MirrorKeys {
         MirrorKeys {
             root: self.origin_url().unwrap_or_default(),
             path: self.host_and_path(),
@@ -71,7 +71,9 @@ impl Route {
     /// Decides whether the route goes on using `keys`, the key prefixes saved under an earlier configuration. Returns `None` if the current
     /// settings give the same prefixes. Also returns `None` if the route's cache keys contain the host that the client requested.
     pub(super) fn keys_to_inherit(&self, keys: Option<MirrorKeys>) -> Option<MirrorKeys> {
-        keys.filter(|keys| *keys != self.ends() && self.settings.host_header != HostHeader::Client)
+        keys.filter(|keys| {
+            *keys != self.configured_keys() && self.settings.host_header != HostHeader::Client
+        })
     }
 
     fn host_and_path(&self) -> String {

@@ -5,12 +5,14 @@ use std::time::Duration;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
+use straightway_mirrors::{Origin, Preset, Resource, UpstreamLocation, UpstreamService};
 
 use super::allow::ServerTrust;
 use super::listing::FileListing;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
-use super::{Route, Routes, Target, has_host_characters, shorten, spelling, without_default_port};
+use super::{
+    Route, Routes, Target, has_host_characters, spelling, truncate_and_hash, without_default_port,
+};
 
 /// A mirror's default freshness lifetime for 404s, and for mutable responses that state no lifetime.
 const DEFAULT_TTL: Duration = Duration::from_mins(1);
@@ -19,7 +21,7 @@ const DEFAULT_TTL: Duration = Duration::from_mins(1);
 pub(crate) enum MirrorRouting {
     Cached(Box<LocatedResource>),
     /// The request goes to the origin unchanged.
-    Passed,
+    Forwarded,
     /// The path refers to this host, which the mirror is not allowed to contact.
     Refused(String),
 }
@@ -29,7 +31,7 @@ pub(crate) enum MirrorRouting {
 pub(crate) struct LocatedResource {
     pub(crate) resource: Resource,
     /// The resource's normalized host, path and query.
-    pub(crate) place: Place,
+    pub(crate) place: UpstreamLocation,
     /// The request target for the origin, and the cache key. The path and query keep the client's encoding, because a signature may cover
     /// them. The cache key is the normalized URL. The resource's entries are stored under that key or under `key#suffix`.
     pub(crate) target: Target,
@@ -75,7 +77,7 @@ impl LocatedResource {
             // Clients cannot forge this key, because request targets never contain `#`. Only a client that has a link from the index can
             // reach it.
             let mut key = format!("{url}#link-{id}");
-            shorten(&mut key);
+            truncate_and_hash(&mut key);
             let key = std::mem::replace(&mut self.target.key, key);
             let path = &self.place.path;
             self.client_spelling
@@ -103,7 +105,7 @@ impl RouteSettings {
         else {
             return;
         };
-        if matches!(about.service, Service::Given { .. })
+        if matches!(about.service, UpstreamService::Configured { .. })
             && self.path != about.path
             && let [OriginAddress::Server { authority, .. }] = &mut self.origins[..]
         {
@@ -123,7 +125,9 @@ impl RouteSettings {
             .filter(|mirror| mirror.has_default_origin && !self.offline)?
             .preset
             .about();
-        let (name, Service::Given { found_by }) = (about.name, &about.service) else { return None };
+        let (name, UpstreamService::Configured { found_by }) = (about.name, &about.service) else {
+            return None;
+        };
         Some(format!(
             "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
         ))
@@ -142,8 +146,10 @@ impl RouteSettings {
         let about = preset.about();
         let has_default_origin = origins.is_empty();
         match about.service {
-            Service::Public { origin, .. } if has_default_origin => origins.push(origin.parse()?),
-            Service::Given { .. } if has_default_origin => {
+            UpstreamService::Public { origin, .. } if has_default_origin => {
+                origins.push(origin.parse()?);
+            }
+            UpstreamService::Configured { .. } if has_default_origin => {
                 origins.push(Self::placeholder_origin(preset)?);
             }
             _ => {}
@@ -201,7 +207,7 @@ impl Route {
     pub fn key(&self, host: &str, uri: &Uri) -> String {
         match self.locate(uri, "") {
             MirrorRouting::Cached(located) => located.target.key,
-            MirrorRouting::Passed | MirrorRouting::Refused(_) => self.target(host, uri).key,
+            MirrorRouting::Forwarded | MirrorRouting::Refused(_) => self.target(host, uri).key,
         }
     }
 
@@ -210,7 +216,7 @@ impl Route {
         let (Some(mirror), Some(OriginAddress::Server { authority, .. })) =
             (&self.settings.mirror, self.settings.origins.first())
         else {
-            return MirrorRouting::Passed;
+            return MirrorRouting::Forwarded;
         };
         let raw_path = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
         let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
@@ -225,7 +231,7 @@ impl Route {
                     preset.locate_at_origin(path, query, origin)
                 })
                 .unwrap_or(MirrorRouting::Refused(host)),
-            routing => routing.unwrap_or(MirrorRouting::Passed),
+            routing => routing.unwrap_or(MirrorRouting::Forwarded),
         }
     }
 
@@ -236,7 +242,7 @@ impl Route {
         mirror: &MirrorSettings,
         (raw_path, raw_query): (&str, Option<&str>),
         accept: &str,
-        parse_place: impl Fn(&str, Option<&str>) -> Option<Place>,
+        parse_place: impl Fn(&str, Option<&str>) -> Option<UpstreamLocation>,
     ) -> Option<MirrorRouting> {
         let preset = mirror.preset;
         let is_simple = spelling::is_simple(raw_path);
@@ -275,7 +281,7 @@ impl Route {
         let Some(mut located) =
             resource.and_then(|resource| self.locate_resource(mirror, place, resource))
         else {
-            return Some(host.map_or(MirrorRouting::Passed, MirrorRouting::Refused));
+            return Some(host.map_or(MirrorRouting::Forwarded, MirrorRouting::Refused));
         };
         if let Some(unnormalized) = client_place.and_then(|unnormalized| {
             self.locate_resource(mirror, unnormalized, located.resource.clone())
@@ -293,7 +299,7 @@ impl Route {
 
     /// A request path can name an upstream host explicitly. If the host and path in `place` lie under one of the route's own origins, this
     /// clears the host and makes the path relative to that origin.
-    pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
+    pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut UpstreamLocation) {
         let relative_path =
             place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
                 let scheme = self.scheme_of(&host.parse().ok()?);
@@ -321,13 +327,16 @@ impl Route {
         located: &LocatedResource,
         path: String,
     ) -> Option<LocatedResource> {
-        let place = Place { path, ..located.place.clone() };
+        let place = UpstreamLocation { path, ..located.place.clone() };
         self.locate_resource(self.settings.mirror.as_ref()?, place, located.resource.clone())
     }
 
     /// Returns the resource with its path spelled as the service's official clients would send it. Returns `None` if the request already
     /// uses that spelling, or if that spelling could refer to a different file.
-    pub(crate) fn in_usual_spelling(&self, located: &LocatedResource) -> Option<LocatedResource> {
+    pub(crate) fn with_canonical_spelling(
+        &self,
+        located: &LocatedResource,
+    ) -> Option<LocatedResource> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let path = &located.place.path;
         let usual_path = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
@@ -340,7 +349,7 @@ impl Route {
     fn locate_resource(
         &self,
         mirror: &MirrorSettings,
-        place: Place,
+        place: UpstreamLocation,
         resource: Resource,
     ) -> Option<LocatedResource> {
         let query = place.query.as_ref().map(|query| format!("?{query}")).unwrap_or_default();
@@ -368,7 +377,7 @@ impl Route {
         let url: Uri = key.parse().ok()?;
         self.settings.trust_for(&url)?;
         let is_preset_host = matches!(mirror.preset.about().service,
-            Service::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
+            UpstreamService::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
         let is_listed_host = is_preset_host || self.settings.allowed_scheme(&authority).is_some();
         // Require a link from the index for an unlisted host, and for a path on the origin's server outside the origin URL. Clients could
         // otherwise read any path there with the route's credentials.
@@ -379,7 +388,7 @@ impl Route {
         {
             return None;
         }
-        shorten(&mut key);
+        truncate_and_hash(&mut key);
         let path_and_query = url.path_and_query()?.clone();
         let host = host.try_into().ok()?;
         let target = Target { path_and_query, host, key };

@@ -43,12 +43,12 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::signing::KeyCache;
+use crate::signing::AccessKeyCache;
 
 pub(crate) use allow::{ServerTrust, is_public};
-pub use bucket::NoObject;
+pub use bucket::BucketRequestError;
 pub(crate) use bucket::{FolderQuery, encode_object_name};
-use centre::OriginFinding;
+use centre::CentreProbeState;
 pub(crate) use centre::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub use keys::MirrorKeys;
@@ -57,12 +57,12 @@ pub(crate) use mirror::{LocatedResource, MirrorRouting};
 pub use name_rules::{NamePattern, NameRules};
 pub use names::RouteId;
 use names::RouteNames;
-pub use owners::{KeyOwner, KeyOwners, place_of};
+pub use owners::{KeyRoute, KeyRouteResolver, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{
-    BucketKey, BucketSettings, FieldChanges, HostHeader, MirrorSettings, NextOrigin, OriginAddress,
-    QueryRule, RouteSettings,
+    BucketKey, BucketSettings, FailoverPolicy, FieldChanges, HostHeader, MirrorSettings,
+    OriginAddress, QueryRule, RouteSettings,
 };
 pub use transport::{NoProxy, OutgoingProxy, RouteTls};
 pub use typed::ResolvedKey;
@@ -117,7 +117,7 @@ pub struct Route {
     /// of [`reading::all`].
     resolved_prefixes: Vec<Vec<u8>>,
     /// The host and base path of each origin, in the order of the origins.
-    origin_bases: Vec<Place>,
+    origin_bases: Vec<OriginBase>,
     /// The cache key prefix, made of the scheme, origin address and `Host`. If the route forwards the client's `Host`, that part is
     /// appended per request.
     key_prefix: String,
@@ -127,14 +127,14 @@ pub struct Route {
     /// The servers that clients were sent to directly, bypassing the node. Recorded so that each causes only one warning.
     warned_servers: parking_lot::Mutex<Vec<String>>,
     /// What the route has learned about whether its origin is another Straightway mirror.
-    probe_state: parking_lot::Mutex<OriginFinding>,
+    probe_state: parking_lot::Mutex<CentreProbeState>,
     /// Caches the access key for the route's S3 buckets, if the key comes from the environment.
-    pub(crate) bucket_key: KeyCache,
+    pub(crate) bucket_key: AccessKeyCache,
 }
 
 /// An origin's host and base path. They replace the client's `Host` and the route's path prefix in requests to that origin.
 #[derive(Debug)]
-struct Place {
+struct OriginBase {
     host: HeaderValue,
     /// The origin's base path, which replaces the route's path.
     base: String,
@@ -222,7 +222,7 @@ impl Routes {
     }
 
     /// Returns the number of routes that have at least one origin.
-    pub fn to_origins(&self) -> usize {
+    pub fn count_with_origins(&self) -> usize {
         self.all.iter().filter(|route| !route.settings.origins.is_empty()).count()
     }
 
@@ -258,8 +258,8 @@ impl Route {
     /// Makes a route from its settings.
     pub fn new(mut settings: RouteSettings) -> Self {
         settings.make_placeholder_unique();
-        let origin_bases: Vec<Place> =
-            settings.origins.iter().map(|origin| Place::new(origin, &settings.path)).collect();
+        let origin_bases: Vec<OriginBase> =
+            settings.origins.iter().map(|origin| OriginBase::new(origin, &settings.path)).collect();
         let key_prefix = match (settings.origins.first(), &settings.host_header) {
             (Some(OriginAddress::Folder(folder)), _) => {
                 let folder = folder.to_string_lossy();
@@ -300,7 +300,7 @@ impl Route {
             inherited_keys: None,
             warned_servers: parking_lot::Mutex::default(),
             probe_state: parking_lot::Mutex::default(),
-            bucket_key: KeyCache::default(),
+            bucket_key: AccessKeyCache::default(),
         }
     }
 
@@ -369,7 +369,7 @@ impl Route {
         if let Some(inherited) = self.inherited_key(&key) {
             key = inherited;
         }
-        shorten(&mut key);
+        truncate_and_hash(&mut key);
         Target { path_and_query, host, key }
     }
 
@@ -468,7 +468,7 @@ fn name_of(settings: &RouteSettings) -> String {
     }
 }
 
-impl Place {
+impl OriginBase {
     fn new(origin: &OriginAddress, route_path: &str) -> Self {
         // Give the base path a trailing slash exactly if the route's path has one. Otherwise `/pool../x` could become `/base/../x`, or
         // `/pool/x` could become `/basex`.
@@ -500,7 +500,7 @@ fn format_as_userinfo(authority: &Authority) -> String {
 
 /// Truncates an overlong `key`, and appends `#` and the SHA-256 of the full key. The result cannot collide with a URL, because request
 /// targets never contain `#`.
-fn shorten(key: &mut String) {
+fn truncate_and_hash(key: &mut String) {
     if key.len() <= MAX_KEY_BYTES {
         return;
     }

@@ -1,5 +1,5 @@
 //! The `allow` and `deny` rules, which decide which repositories a mirror serves.
-use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
+use straightway_mirrors::{ArtifactName, Origin, Preset, UpstreamLocation};
 
 use super::pattern::PathPattern;
 
@@ -68,7 +68,7 @@ impl NamePattern {
         })
     }
 
-    fn matches(&self, preset: &dyn Preset, place: &Place, repository: &str) -> bool {
+    fn matches(&self, preset: &dyn Preset, place: &UpstreamLocation, repository: &str) -> bool {
         let is_match = |name: &str| match &self.matcher {
             Some(pattern) => pattern.fits(name.as_bytes()),
             None => self.name == name,
@@ -81,7 +81,11 @@ impl NamePattern {
 
 impl NameRules {
     /// Returns an error message if the upstream host and path in `place` belong to a repository that matches a `deny` rule.
-    pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
+    pub(super) fn deny_rule_error(
+        &self,
+        preset: &dyn Preset,
+        place: &UpstreamLocation,
+    ) -> Option<String> {
         let trimmed_place = without_slash(place);
         let subjects =
             std::iter::once(place).chain(&trimmed_place).filter_map(|place| preset.subject(place));
@@ -96,8 +100,8 @@ impl NameRules {
     }
 
     /// Checks the resource at `place` against both `allow` and `deny`. Returns an error message if it is refused.
-    pub(super) fn refusal(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
-        if let Some(message) = self.denial(preset, place) {
+    pub(super) fn refusal(&self, preset: &dyn Preset, place: &UpstreamLocation) -> Option<String> {
+        if let Some(message) = self.deny_rule_error(preset, place) {
             return Some(message);
         }
         // Distrust a name with any of these characters. A server may drop them or cut the name off there, and so serve a different
@@ -128,9 +132,9 @@ impl NameRules {
 
 /// Returns a copy of `place` whose path has no trailing slashes, because some servers ignore a slash after a file name. Returns `None` if
 /// the path does not end with a slash.
-fn without_slash(place: &Place) -> Option<Place> {
+fn without_slash(place: &UpstreamLocation) -> Option<UpstreamLocation> {
     let path = place.path.strip_suffix('/')?.trim_end_matches('/').to_owned();
-    Some(Place { path, ..place.clone() })
+    Some(UpstreamLocation { path, ..place.clone() })
 }
 
 /// Makes `name` safe for an error header by truncating it and replacing all but visible ASCII characters with `?`.

@@ -3,20 +3,20 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use http::Uri;
-use straightway_mirrors::{Place, Service};
+use straightway_mirrors::{UpstreamLocation, UpstreamService};
 
 use super::allow::ServerTrust;
 use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
 
-/// Maximum number of servers for which `KeyOwners` remembers which mirror fetches from them. Origins do not count. Cache keys of any
+/// Maximum number of servers for which `KeyRouteResolver` remembers which mirror fetches from them. Origins do not count. Cache keys of any
 /// further server are reported as having no route.
 const MAX_SERVERS: usize = 4096;
 
 /// Finds the route that a cache key belongs to.
 #[derive(Debug)]
-pub struct KeyOwners<'a> {
+pub struct KeyRouteResolver<'a> {
     routes: &'a Routes,
     /// The `(index, host pattern)` of each route. Routes with longer cache key prefixes come first, so that the most specific route is
     /// tried first.
@@ -29,7 +29,7 @@ pub struct KeyOwners<'a> {
 
 /// The route that a cache key belongs to.
 #[derive(Debug, Clone, Copy)]
-pub struct KeyOwner<'a> {
+pub struct KeyRoute<'a> {
     /// The route's index in the routing table.
     pub place: usize,
     /// The route itself.
@@ -40,7 +40,7 @@ pub struct KeyOwner<'a> {
     pub is_elsewhere: bool,
 }
 
-impl<'a> KeyOwners<'a> {
+impl<'a> KeyRouteResolver<'a> {
     /// Creates a key-to-route lookup for `routes`.
     pub fn new(routes: &'a Routes) -> Self {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
@@ -54,7 +54,7 @@ impl<'a> KeyOwners<'a> {
     }
 
     /// Finds the route that `key` belongs to. Returns `None` if no current route produces this key.
-    pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<KeyOwner<'a>> {
+    pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<KeyRoute<'a>> {
         let url = key.url;
         let routes = &self.routes.all;
         for (index, route_host) in &self.candidates {
@@ -68,7 +68,7 @@ impl<'a> KeyOwners<'a> {
                 == Some(*index)
             {
                 let base = url.len() - rest.len();
-                return Some(KeyOwner { place: *index, route, base, is_elsewhere: false });
+                return Some(KeyRoute { place: *index, route, base, is_elsewhere: false });
             }
         }
         // No origin matched, so the key may be a mirror's key for another server. Such keys always have a suffix after the URL.
@@ -81,7 +81,7 @@ impl<'a> KeyOwners<'a> {
         let route = &*routes[index];
         let base = route.settings.mirror.as_ref()?.preset.base_of_others();
         let base = url.len() - url[server.len()..].strip_prefix(base)?.len();
-        Some(KeyOwner { place: index, route, base, is_elsewhere: true })
+        Some(KeyRoute { place: index, route, base, is_elsewhere: true })
     }
 
     /// Returns the index of the mirror route that serves `url`, which is on a non-origin `server`. The lookup is slow, so the first result
@@ -96,7 +96,7 @@ impl<'a> KeyOwners<'a> {
         let parsed: Uri = url.parse().ok()?;
         let index = self.routes.all.iter().position(|route| {
             let path = route.path_for(&parsed).and_then(|path| path.parse::<Uri>().ok());
-            path.is_some_and(|path| route.spelled_key("", &path) == url)
+            path.is_some_and(|path| route.unnormalized_key("", &path) == url)
         });
         self.mirror_by_server.insert(server.to_owned(), index);
         index
@@ -179,20 +179,20 @@ impl Route {
         };
         let host = url.authority().map_or("", |authority| authority.as_str());
         let is_preset_host = matches!(mirror.preset.about().service,
-            Service::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
+            UpstreamService::Public { hosts, .. } if mirror.has_default_origin && hosts.contains(&host));
         mirror.preset.about().has_large_files
             && root[server.len()..] == *mirror.preset.base_of_others()
-            && (is_preset_host || self.settings.trust_for(&url) == Some(ServerTrust::Named))
+            && (is_preset_host || self.settings.trust_for(&url) == Some(ServerTrust::Allowlisted))
     }
 }
 
 /// Splits `url` into host, relative path and query. `base_len` is the length of the upstream base URL, to which the path is relative. Set
 /// `is_external` if the URL is on a server other than the route's origin. Otherwise the returned host is `None`.
-pub fn place_of(url: &str, base_len: usize, is_external: bool) -> Place {
+pub fn place_of(url: &str, base_len: usize, is_external: bool) -> UpstreamLocation {
     let (root, target) = url.split_at_checked(base_len).unwrap_or_default();
     let (path, query) =
         target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-    Place {
+    UpstreamLocation {
         host: is_external.then(|| host_in(root).to_owned()),
         path: path.to_owned(),
         query: query.map(str::to_owned),

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode;
 
 /// A path as a server may understand it.
-pub struct PathReading {
+pub struct PathInterpretation {
     /// The decoded and resolved path, which begins with a slash.
     pub path: Vec<u8>,
     /// Whether a `..` segment led above the root at any point.
@@ -17,16 +17,16 @@ pub struct PathReading {
 
 const DECODES_FIRST: u8 = 1;
 const MERGES_SLASHES: u8 = 2;
-const TAKES_BACKSLASHES: u8 = 4;
+const BACKSLASH_IS_SEPARATOR: u8 = 4;
 const DROPS_PARAMETERS: u8 = 8;
 const FLAG_COMBINATIONS: u8 = 16;
 
 /// Returns `path` decoded and resolved in each of the ways that servers use. The results may contain duplicates.
-pub fn all(path: &str) -> impl Iterator<Item = PathReading> {
+pub fn all(path: &str) -> impl Iterator<Item = PathInterpretation> {
     (0..FLAG_COMBINATIONS).map(move |flags| interpret_path(path.as_bytes(), flags))
 }
 
-fn interpret_path(path: &[u8], flags: u8) -> PathReading {
+fn interpret_path(path: &[u8], flags: u8) -> PathInterpretation {
     let has_flag = |flag| flags & flag != 0;
     let decoded: Cow<[u8]> =
         if has_flag(DECODES_FIRST) { percent_decode(path).into() } else { path.into() };
@@ -35,7 +35,8 @@ fn interpret_path(path: &[u8], flags: u8) -> PathReading {
     let mut escapes_root = false;
     // Whether the path ends with a slash, or with a dot segment, which means the same.
     let mut is_folder = true;
-    for segment in path.split(|byte| *byte == b'/' || *byte == b'\\' && has_flag(TAKES_BACKSLASHES))
+    for segment in
+        path.split(|byte| *byte == b'/' || *byte == b'\\' && has_flag(BACKSLASH_IS_SEPARATOR))
     {
         let segment: Cow<[u8]> =
             if has_flag(DECODES_FIRST) { segment.into() } else { percent_decode(segment).into() };
@@ -59,7 +60,7 @@ fn interpret_path(path: &[u8], flags: u8) -> PathReading {
     if is_folder && path.last() != Some(&b'/') {
         path.push(b'/');
     }
-    PathReading { path, climbs: escapes_root }
+    PathInterpretation { path, climbs: escapes_root }
 }
 
 /// Whether every server would read the first `prefix_len` bytes of `path` exactly as written. False if those bytes contain `%`, `\`, `;` or

@@ -1,7 +1,7 @@
 //! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
 use http::uri::PathAndQuery;
 use http::{Response, Uri};
-use straightway_mirrors::{Origin, Place, Preset};
+use straightway_mirrors::{Origin, Preset, UpstreamLocation};
 
 use super::aliases::normalize_host;
 use super::name_rules::NamePattern;
@@ -38,7 +38,7 @@ impl Route {
             target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
         possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
             let mut place = if is_forwarded {
-                Place { host: None, path, query: None }
+                UpstreamLocation { host: None, path, query: None }
             } else {
                 mirror.preset.locate(&path, query, origin)
             };
@@ -62,7 +62,7 @@ impl Route {
         for path in possible_paths(preset, path.strip_prefix(&self.settings.path).unwrap_or(path)) {
             // Strip `api/resolve-cache/` to find the repository. The hub redirects requests for small files to that folder.
             let path = path.strip_prefix("api/resolve-cache/").unwrap_or(&path).to_owned();
-            let place = Place { host: None, path, query: None };
+            let place = UpstreamLocation { host: None, path, query: None };
             repositories.extend(preset.subject(&place).map(|subject| subject.repository));
             repositories.extend(preset.other_repositories(&place));
         }
@@ -78,7 +78,10 @@ impl Route {
         let relative_path = self.relative_to_origin(url)?.split('?').next()?;
         let message =
             possible_paths(mirror.preset, relative_path).into_iter().find_map(|path| {
-                rules.denial(mirror.preset, &Place { host: None, path, query: None })
+                rules.deny_rule_error(
+                    mirror.preset,
+                    &UpstreamLocation { host: None, path, query: None },
+                )
             })?;
         Some(mirror.preset.refusal(relative_path, &message).map(drop))
     }

@@ -90,7 +90,7 @@ pub struct RouteSettings {
     pub no_proxy: Option<Vec<NoProxy>>,
     /// The response statuses that trigger a failover to the next origin.
     #[doc(hidden)]
-    pub next_origin: NextOrigin,
+    pub next_origin: FailoverPolicy,
     /// Maximum number of concurrent origin requests for the slices of one body. `None` uses the node-wide setting.
     #[doc(hidden)]
     pub fill_connections: Option<usize>,
@@ -153,15 +153,15 @@ impl std::fmt::Debug for BucketKey {
 /// The response statuses that trigger a failover to a route's next origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct NextOrigin {
+pub struct FailoverPolicy {
     /// Whether the next origin is asked after a 5xx or 429.
     pub after_failure: bool,
     /// Whether the next origin is asked after a 404 or 410.
     pub after_not_found: bool,
 }
 
-impl NextOrigin {
-    pub(crate) fn is_tried_after(self, status: StatusCode) -> bool {
+impl FailoverPolicy {
+    pub(crate) fn fails_over_on(self, status: StatusCode) -> bool {
         match status.as_u16() {
             429 | 500..=599 => self.after_failure,
             404 | 410 => self.after_not_found,
@@ -456,7 +456,7 @@ impl RouteSettings {
             fill_connections: None,
             allow_clients: None,
             bucket: None,
-            next_origin: NextOrigin { after_failure: true, after_not_found: false },
+            next_origin: FailoverPolicy { after_failure: true, after_not_found: false },
         }
     }
 }

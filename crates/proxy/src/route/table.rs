@@ -9,7 +9,7 @@ const MAX_NAME_BYTES: usize = 120;
 
 impl Route {
     /// Whether the route looks like one created by the `--origin` or `--mirror` flag, rather than by a configuration file.
-    pub fn may_be_of_flags(&self) -> bool {
+    pub fn may_come_from_flags(&self) -> bool {
         let settings = &self.settings;
         let path = settings.mirror.as_ref().map_or("", |mirror| mirror.preset.about().path);
         settings.host.is_none()
@@ -23,7 +23,7 @@ impl Route {
     }
 
     /// Returns the `[[route]]` TOML table equivalent to this route's `--mirror` flag. Returns `None` if the route is not a mirror.
-    pub fn mirror_table(&self) -> Option<String> {
+    pub fn mirror_route_toml(&self) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let mut table = format!("[[route]]\nmirror = \"{}\"\n", mirror.preset.about().name);
         if !mirror.has_default_origin {
@@ -39,7 +39,7 @@ impl Route {
 
     /// Generates a `[[route]]` TOML table that matches `path` with a narrow pattern, such as `/folder/name*`. The new route has this
     /// route's origins, but is not a mirror. Returns `None` if no pattern can express `path` safely.
-    pub fn narrow_table(&self, path: &str) -> Option<String> {
+    pub fn narrow_route_toml(&self, path: &str) -> Option<String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@+=,:".contains(&byte);
         let (folder, name) = path.split_at(path.rfind('/')? + 1);
         // Patterns cannot contain percent escapes, so cut the name at the first special character. The trailing `*` matches the rest.

@@ -36,7 +36,7 @@ impl RouteTls {
     /// Returns a copy of these settings that trusts the CA certificates of `default`. Returns `None` if the route configures its own CA
     /// certificates.
     #[must_use]
-    pub fn trusting(&self, default: &Self) -> Option<Self> {
+    pub fn with_default_ca(&self, default: &Self) -> Option<Self> {
         if self.has_custom_ca {
             return None;
         }

@@ -17,7 +17,7 @@ const TARGET_ENCODE_SET: &AsciiSet =
 pub struct ResolvedKey {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
-    /// The key without URL normalization, as returned by [`Route::spelled_key`].
+    /// The key without URL normalization, as returned by [`Route::unnormalized_key`].
     pub spelled_key: String,
     /// The `Host` of the request.
     pub host: String,
@@ -53,12 +53,12 @@ impl Routes {
                 && route.is_client_host(host, node_host)
                 && let Ok(uri) = path_prefix.parse::<Uri>()
             {
-                let mut prefix = route.spelled_key(host, &uri);
+                let mut prefix = route.unnormalized_key(host, &uri);
                 // If the route dropped the query, keep the `?`. Otherwise the prefix `/a?v=1` would become `/a`, and would match `/abc`.
                 if uri.query().is_some() && !prefix.contains('?') {
                     prefix.push('?');
                 }
-                prefixes.extend(self.identities(&prefix));
+                prefixes.extend(self.normalized_keys(&prefix));
                 prefixes.push(prefix);
             }
             if is_inside && route.settings.pattern.is_none() {
@@ -106,7 +106,7 @@ impl Routes {
             return None;
         }
         let key = route.key(host, &uri);
-        let spelled_key = route.spelled_key(host, &uri);
+        let spelled_key = route.unnormalized_key(host, &uri);
         Some(ResolvedKey { key, spelled_key, host: host.to_owned(), target })
     }
 }

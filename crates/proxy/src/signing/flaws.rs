@@ -2,7 +2,7 @@
 
 /// Checks an S3 access key for obvious mistakes. Returns a fragment of an error message, such as `lacks its ID or its secret`. The check is
 /// lenient, because stores other than AWS allow almost any secret.
-pub fn key_flaw(id: &str, secret: &str, has_session_token: bool) -> Option<&'static str> {
+pub fn access_key_error(id: &str, secret: &str, has_session_token: bool) -> Option<&'static str> {
     let is_stray = |char: char| !char.is_ascii_graphic() || "\"',;".contains(char);
     if id.is_empty() || secret.is_empty() {
         Some("lacks its ID or its secret; give both")

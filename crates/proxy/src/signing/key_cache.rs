@@ -1,4 +1,4 @@
-//! [`KeyCache`]: a route's current S3 access key, shared by all network threads.
+//! [`AccessKeyCache`]: a route's current S3 access key, shared by all network threads.
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -25,10 +25,10 @@ const MIN_REMAINING_LIFETIME: Duration = Duration::from_secs(15);
 
 /// Caches an S3 access key, and ensures that only one task at a time refreshes it.
 #[derive(Debug, Default)]
-pub(crate) struct KeyCache(watch::Sender<KeyState>);
+pub(crate) struct AccessKeyCache(watch::Sender<AccessKeyState>);
 
 #[derive(Debug, Default)]
-struct KeyState {
+struct AccessKeyState {
     key: Option<Arc<Credential>>,
     /// The earliest time at which the access key is loaded again. `None` means immediately.
     next_load_at: Option<Instant>,
@@ -39,7 +39,7 @@ struct KeyState {
     last_warning: String,
 }
 
-impl KeyCache {
+impl AccessKeyCache {
     /// Returns the access key to sign with, calling `load` if a refresh is due. An expiring key stays in use while its refresh is running
     /// or failing. Returns `None` if no key is available, in which case the reason is logged.
     pub(crate) async fn get_or_load<F>(&self, load: impl FnOnce() -> F) -> Option<Arc<Credential>>
@@ -69,7 +69,7 @@ impl KeyCache {
         }
         // If the current key has no expiry time, wait for the reload. The key may have been rotated long ago, and reloading it only reads a
         // file.
-        let is_ready = |state: &KeyState| {
+        let is_ready = |state: &AccessKeyState| {
             !state.is_loading || state.usable_key().is_some_and(|key| key.expires_in.is_some())
         };
         let state = timeout(LOAD_TIMEOUT + MIN_LOAD_INTERVAL, state_rx.wait_for(is_ready))
@@ -97,7 +97,7 @@ impl KeyCache {
     }
 }
 
-impl KeyState {
+impl AccessKeyState {
     fn usable_key(&self) -> Option<&Arc<Credential>> {
         self.key.as_ref().filter(|key| is_usable(key))
     }
@@ -173,7 +173,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_key_stays_in_use_until_its_renewal_has_succeeded() {
-        let cache = KeyCache::default();
+        let cache = AccessKeyCache::default();
         let hour = Some(Duration::from_hours(1));
         assert_eq!(id(cache.get_or_load(|| key("a", hour)).await), "a");
         advance(Duration::from_mins(20)).await;
@@ -190,7 +190,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_key_without_an_end_is_replaced_before_its_next_use() {
-        let cache = KeyCache::default();
+        let cache = AccessKeyCache::default();
         assert_eq!(id(cache.get_or_load(|| key("a", None)).await), "a");
         advance(REREAD_AFTER).await;
         assert_eq!(id(cache.get_or_load(|| key("b", None)).await), "b");
@@ -198,7 +198,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_key_is_read_again_after_a_pause() {
-        let cache = KeyCache::default();
+        let cache = AccessKeyCache::default();
         assert_eq!(id(cache.get_or_load(|| key("a", None)).await), "a");
         cache.note_refusal();
         assert_eq!(id(cache.get_or_load(not_due).await), "a");
@@ -210,7 +210,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_share_one_attempt_that_ends_even_if_the_source_is_silent() {
-        let cache = KeyCache::default();
+        let cache = AccessKeyCache::default();
         let both =
             tokio::join!(biased; cache.get_or_load(pending::<Loaded>), cache.get_or_load(not_due));
         assert!(both.0.is_none() && both.1.is_none());

@@ -4,7 +4,7 @@ mod key_cache;
 mod signer;
 mod sources;
 
-pub use flaws::key_flaw;
-pub(crate) use key_cache::KeyCache;
+pub use flaws::access_key_error;
+pub(crate) use key_cache::AccessKeyCache;
 pub(crate) use signer::RequestSignature;
 pub(crate) use sources::load_key_from_environment;

@@ -25,7 +25,8 @@ impl RequestSignature {
     /// Signs a bodiless request. The signature covers only the headers that S3 requires (`Host` and `x-amz-*`), because a proxy may change
     /// the others.
     pub(crate) async fn add_to(&self, head: &mut Parts) -> Result<(), Error> {
-        static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(Hashes));
+        static CONTEXT: LazyLock<Context> =
+            LazyLock::new(|| Context::new().with_crypto(SigningCrypto));
         let (mut signed_head, ()) = Request::new(()).into_parts();
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         // The signing library requires an absolute URL, but signs the `Host` header. A dummy authority is therefore enough.
@@ -48,9 +49,9 @@ impl RequestSignature {
 
 /// Provides the program's SHA-256 and HMAC to the signing library, which has no cryptography of its own.
 #[derive(Debug)]
-struct Hashes;
+struct SigningCrypto;
 
-impl CryptoProvider for Hashes {
+impl CryptoProvider for SigningCrypto {
     fn sha256(&self, input: &[u8]) -> Result<[u8; 32], Error> {
         Ok(Sha256::digest(input).into())
     }

@@ -9,7 +9,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, Error, FileRead, HttpSend, ProvideCredential as _, StaticEnv};
 use tokio::io::AsyncReadExt as _;
 
-use super::flaws::key_flaw;
+use super::flaws::access_key_error;
 use crate::encoding;
 
 /// Maximum number of bytes read from an AWS profile file or token file.
@@ -23,15 +23,17 @@ pub(crate) async fn load_key_from_environment(
     region: String,
     sts: impl HttpSend,
 ) -> Result<Credential, String> {
-    let key = first_key(region, sts).await?;
+    let key = load_from_first_source(region, sts).await?;
     // Do not require a session token here, because a route may send one in its `request_headers`.
-    let flaw = key_flaw(&key.access_key_id, &key.secret_access_key, true);
+    let flaw = access_key_error(&key.access_key_id, &key.secret_access_key, true);
     flaw.map_or(Ok(key), |flaw| Err(format!("it {flaw}")))
 }
 
-async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, String> {
-    let context =
-        Context::new().with_env(read_aws_variables()).with_file_read(Files).with_http_send(sts);
+async fn load_from_first_source(region: String, sts: impl HttpSend) -> Result<Credential, String> {
+    let context = Context::new()
+        .with_env(read_aws_variables())
+        .with_file_read(CredentialFileReader)
+        .with_http_send(sts);
     let env_var_or = |name, fallback| context.env_var(name).unwrap_or(fallback);
     let web_identity = AssumeRoleWithWebIdentityCredentialProvider::new()
         .with_regional_sts_endpoint()
@@ -78,7 +80,7 @@ fn read_aws_variables() -> StaticEnv {
 }
 
 /// Formats the log message `{source_gives} no key: {error}`, where `source_gives` is a phrase such as `the profile gives`. If the error's
-/// cause comes from [`Files`] or the HTTP client, that cause is appended. Other causes are omitted, because a parse error could quote a
+/// cause comes from [`CredentialFileReader`] or the HTTP client, that cause is appended. Other causes are omitted, because a parse error could quote a
 /// secret.
 fn format_failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
@@ -90,9 +92,9 @@ fn format_failure(source_gives: &str, error: &Error) -> String {
 }
 
 #[derive(Debug)]
-struct Files;
+struct CredentialFileReader;
 
-impl FileRead for Files {
+impl FileRead for CredentialFileReader {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         let read_error = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
         let file = tokio::fs::File::open(path).await.map_err(read_error)?;

@@ -34,7 +34,7 @@ impl ResponseStore {
     /// Rejections are recorded, so that a body that is requested repeatedly is more likely to be admitted.
     pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored_bytes: u64) -> bool {
         if !self.needs_admission(request, len)
-            || self.cache.used_bytes() + len <= self.largest_possible()
+            || self.cache.used_bytes() + len <= self.max_storable_bytes()
         {
             return true;
         }
@@ -49,7 +49,7 @@ impl ResponseStore {
         // cache.
         let available_bytes = match self.cache.kept_bytes_if_unkept(request.key()) {
             None | Some(0) => self.capacity(),
-            Some(kept_bytes) => self.largest_possible().saturating_sub(kept_bytes),
+            Some(kept_bytes) => self.max_storable_bytes().saturating_sub(kept_bytes),
         };
         if stored_bytes + len + HEADROOM_FACTOR * hot_bytes <= available_bytes {
             return true;

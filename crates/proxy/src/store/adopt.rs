@@ -9,10 +9,10 @@ use straightway_caching::Policy;
 
 use super::attributes::SliceLayout;
 use super::complete::SLOW_DISK_TIMEOUT;
-use super::held::HeldSlices;
+use super::held::SliceSet;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
-use super::verified::{SummedObject, is_slice_verified, rebuild_head, stored_sum};
+use super::verified::{ChecksumScope, is_slice_verified, rebuild_head, stored_checksum};
 use crate::request::mirrored::IMPORTED_HEADER;
 
 impl ResponseStore {
@@ -41,11 +41,11 @@ impl ResponseStore {
             outcome?;
         }
         // Check that no slice is missing. The cache may have evicted an imported slice while it also held a stored copy.
-        if !imported_body.slices.is_striped && !self.has_each_slice(&stored_body) {
+        if !imported_body.slices.is_striped && !self.has_all_slices(&stored_body) {
             return Err(CacheError::NoSpace { len: imported_body.len });
         }
         let is_striped = stored_body.slices.is_striped
-            || imported_body.slices.is_striped && !self.has_each_slice(&stored_body);
+            || imported_body.slices.is_striped && !self.has_all_slices(&stored_body);
         let slices = Some(SliceLayout { is_striped, ..stored_body.slices });
         let imported_header = imported_body.head.headers().get(IMPORTED_HEADER);
         if slices != entry.slices
@@ -56,7 +56,7 @@ impl ResponseStore {
                 &stored_body.head,
                 imported_header.map(|imported_header| (IMPORTED_HEADER, imported_header.clone())),
             );
-            self.renew(&StoredResponse { slices, ..entry }, &head).await;
+            self.update_head(&StoredResponse { slices, ..entry }, &head).await;
             if self.head_of(&stored_body).await?.is_none_or(|entry| entry.slices != slices) {
                 return Err(CacheError::PreconditionFailed {
                     key: stored_body.head_key.to_string(),
@@ -79,7 +79,7 @@ impl ResponseStore {
         &self,
         imported_body: &SlicedBody,
     ) -> Result<Option<(StoredResponse, SlicedBody)>, CacheError> {
-        let version_of = |body: &SlicedBody| HeldSlices::empty(&body.head, body.stripe_layout());
+        let version_of = |body: &SlicedBody| SliceSet::empty(&body.head, body.stripe_layout());
         let is_same = |stored_body: &SlicedBody| {
             version_of(stored_body).is_same_version(&version_of(imported_body))
         };
@@ -93,7 +93,7 @@ impl ResponseStore {
     /// layout was changed to spread it across members.
     pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
-        self.has_each_slice(body)
+        self.has_all_slices(body)
             || self.head_of(body).await.is_ok_and(|head| head.is_some_and(is_changed))
     }
 
@@ -113,7 +113,7 @@ impl ResponseStore {
     ) -> Result<(), CacheError> {
         let unreadable = || CacheError::Corrupt { key: source.slice_key(index) };
         let slice = self.try_open_slice(source, index).await?.ok_or_else(unreadable)?;
-        let sum = stored_sum(&slice);
+        let sum = stored_checksum(&slice);
         let writer =
             self.begin_slice(&destination.slice_key(index), &destination.head, slice.len()).await?;
         let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
@@ -123,7 +123,7 @@ impl ResponseStore {
             writer.write(&chunk).await?;
         }
         if let Some(sum) = sum {
-            SummedObject::RightSlice.store_sum(
+            ChecksumScope::VerifiedSlice.store_checksum(
                 &mut writer,
                 &Policy::default(),
                 &destination.head,

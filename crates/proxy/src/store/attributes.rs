@@ -53,10 +53,10 @@ pub(crate) enum DecodedAttributes {
 
 /// A slot of the decoding cache: raw attributes and their decoded form. Lookups compare the raw bytes, because object versions are not
 /// unique across caches.
-type Recent = Option<(Bytes, DecodedAttributes)>;
+type DecodeCacheSlot = Option<(Bytes, DecodedAttributes)>;
 
 thread_local! {
-    static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..HEAD_CACHE_SLOTS).map(|_| None).collect());
+    static RECENT: RefCell<Box<[DecodeCacheSlot]>> = RefCell::new((0..HEAD_CACHE_SLOTS).map(|_| None).collect());
 }
 
 /// Whether these attributes belong to a cached origin response, or to a helper object such as a list of `Vary` variants.

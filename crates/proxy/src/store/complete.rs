@@ -12,8 +12,8 @@ use super::attributes::SliceLayout;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
-use super::verified::{SummedObject, rebuild_head};
-use crate::checksums::SliceSum;
+use super::verified::{ChecksumScope, rebuild_head};
+use crate::checksums::SliceChecksum;
 use crate::clock::now_ms;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -35,7 +35,7 @@ pub(crate) struct ResponseUpload<'a> {
     /// The writer for the body, or for its current slice. `None` between slices, and while an already stored slice is skipped.
     writer: Option<TimedWriter>,
     /// The checksum of the bytes in `writer`.
-    checksum: SliceSum,
+    checksum: SliceChecksum,
     written_bytes: u64,
     /// True if a slice was skipped because the existing response already has it. The new slices must then be merged into that response.
     has_skipped_slices: bool,
@@ -55,7 +55,7 @@ impl<'a> ResponseUpload<'a> {
             let slices = store.new_slice_layout(false)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
         } else {
-            let (writer, _) = store.begin(request, &head, Some(len)).await?;
+            let (writer, _) = store.begin_write(request, &head, Some(len)).await?;
             (None, Some(writer.with_timeout(SLOW_DISK_TIMEOUT)))
         };
         Ok(Self {
@@ -64,7 +64,7 @@ impl<'a> ResponseUpload<'a> {
             head,
             sliced_body,
             writer,
-            checksum: SliceSum::new(),
+            checksum: SliceChecksum::new(),
             written_bytes: 0,
             has_skipped_slices: false,
         })
@@ -87,7 +87,7 @@ impl<'a> ResponseUpload<'a> {
             head,
             sliced_body,
             writer: None,
-            checksum: SliceSum::new(),
+            checksum: SliceChecksum::new(),
             written_bytes: 0,
             has_skipped_slices: false,
         }
@@ -143,7 +143,7 @@ impl<'a> ResponseUpload<'a> {
             {
                 let policy = self.request.policy();
                 let checksum = self.checksum.take();
-                SummedObject::Slice.store_sum(&mut writer, policy, &self.head, checksum);
+                ChecksumScope::Slice.store_checksum(&mut writer, policy, &self.head, checksum);
                 writer.finish(None).await?;
             }
         }
@@ -158,7 +158,7 @@ impl<'a> ResponseUpload<'a> {
             if self.request.is_for_shared_body() {
                 let policy = self.request.policy();
                 let checksum = self.checksum.take();
-                SummedObject::Whole.store_sum(&mut writer, policy, &self.head, checksum);
+                ChecksumScope::Whole.store_checksum(&mut writer, policy, &self.head, checksum);
             }
             return self.store.commit_replacement(writer, self.request.key(), None).await;
         };
@@ -174,8 +174,8 @@ impl<'a> ResponseUpload<'a> {
         // Do not replace an existing response if some new slices were evicted, because the commit would free the old copy. Even for a kept
         // body, a second copy is protected from eviction only while the reserved space has room.
         if !body.slices.is_striped
-            && self.store.may_hold(&body.head_key)
-            && !self.store.has_each_slice(body)
+            && self.store.may_contain(&body.head_key)
+            && !self.store.has_all_slices(body)
         {
             return Err(CacheError::NoSpace { len: body.len });
         }

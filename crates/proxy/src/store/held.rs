@@ -1,4 +1,4 @@
-//! [`HeldSlices`]: which slices of a striped body one member has, or several have together.
+//! [`SliceSet`]: which slices of a striped body one member has, or several have together.
 use http::header::{ETAG, LAST_MODIFIED};
 use serde::{Deserialize, Serialize};
 use straightway_caching::Stored;
@@ -11,7 +11,7 @@ use crate::request::stripe::StripeLayout;
 
 /// A set of slices of one version of a body. Members send it to each other as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HeldSlices {
+pub(crate) struct SliceSet {
     version: Option<String>,
     len: u64,
     slice_len: u64,
@@ -19,7 +19,7 @@ pub(crate) struct HeldSlices {
     bits: Vec<u64>,
 }
 
-impl HeldSlices {
+impl SliceSet {
     /// Creates an empty set for the body version that the response headers in `head` identify.
     pub(crate) fn empty(head: &Stored, stripes: StripeLayout) -> Self {
         let version = [DIGEST_HEADER, ETAG, LAST_MODIFIED]
@@ -29,7 +29,7 @@ impl HeldSlices {
     }
 
     /// Adds the slices of another set, if they belong to the same version.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         if self.is_same_version(other) {
             self.bits.resize(self.bits.len().max(other.bits.len()), 0);
             self.bits.iter_mut().zip(&other.bits).for_each(|(bits, other)| *bits |= other);
@@ -66,7 +66,7 @@ impl HeldSlices {
 
 impl ResponseStore {
     /// Returns the slices of `body` that this node stores. Checks only the cache index, without reading the slices.
-    pub(crate) fn held_slices(&self, body: &SlicedBody) -> HeldSlices {
+    pub(crate) fn stored_slice_set(&self, body: &SlicedBody) -> SliceSet {
         let slice_count = body.slice_count().min(MAX_SLICES);
         let word = |first_index: u64| {
             let stored_indices = (first_index..slice_count.min(first_index + 64))
@@ -74,11 +74,11 @@ impl ResponseStore {
             stored_indices.fold(0_u64, |word, index| word | (1 << (index % 64)))
         };
         let bits = (0..slice_count).step_by(64).map(word).collect();
-        HeldSlices { bits, ..HeldSlices::empty(&body.head, body.stripe_layout()) }
+        SliceSet { bits, ..SliceSet::empty(&body.head, body.stripe_layout()) }
     }
 
     /// Whether this node stores every slice of `body`. Checks only the cache index, without reading the slices.
-    pub(crate) fn has_each_slice(&self, body: &SlicedBody) -> bool {
+    pub(crate) fn has_all_slices(&self, body: &SlicedBody) -> bool {
         (0..body.slice_count()).all(|index| self.has_slice(body, index))
     }
 }
@@ -87,18 +87,18 @@ impl ResponseStore {
 mod tests {
     use super::*;
 
-    fn held(version: &str, len: u64, bits: &[u64]) -> HeldSlices {
-        HeldSlices { version: Some(version.to_owned()), len, slice_len: 10, bits: bits.to_vec() }
+    fn held(version: &str, len: u64, bits: &[u64]) -> SliceSet {
+        SliceSet { version: Some(version.to_owned()), len, slice_len: 10, bits: bits.to_vec() }
     }
 
     #[test]
     fn only_slices_of_one_version_complete_each_other() {
         for len in [645, 650] {
             let mut all = held("a", len, &[u64::MAX - 1]);
-            all.add(&held("a", len, &[2, 1]));
-            all.add(&held("b", len, &[1]));
+            all.merge(&held("a", len, &[2, 1]));
+            all.merge(&held("b", len, &[1]));
             assert_eq!((all.count(), all.bytes(), all.is_whole()), (64, len - 10, false));
-            all.add(&held("a", len, &[1]));
+            all.merge(&held("a", len, &[1]));
             assert!(all.is_whole());
         }
     }

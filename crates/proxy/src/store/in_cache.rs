@@ -6,13 +6,13 @@ use straightway_cache::{DiskWatch, Following};
 
 /// Reads an object from the cache while it is being stored.
 #[derive(Debug, Clone)]
-pub struct InCache {
+pub struct PendingObjectReader {
     pub(crate) following: Following,
     pub(super) watch: DiskWatch,
     pub(super) timeout: Duration,
 }
 
-impl Written for InCache {
+impl Written for PendingObjectReader {
     fn copy(&self, at: u64, max_len: usize) -> Copying {
         let Self { following, watch, timeout } = self.clone();
         Box::pin(async move {

@@ -11,13 +11,13 @@ pub(super) const MAX_SLICES: u64 = 1 << 20;
 
 impl ResponseStore {
     /// Calls `visit` for each key that starts with one of `prefixes`. Returns `false` if the disk fails. Blocks.
-    pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
-        self.cache.untimed().each_key(prefixes, visit)
+    pub fn for_each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
+        self.cache.untimed().for_each_key(prefixes, visit)
     }
 
     /// Starts the disk read-ahead for a later [`Self::inspect`] of `key`. Blocks.
     pub(crate) fn prefetch_for_inspect(&self, key: &str) {
-        self.cache.untimed().disk_of(key).expect_inspection(key);
+        self.cache.untimed().disk_of(key).prefetch_header(key);
     }
 
     /// Reads the response under `key`. Also returns the body if it is unsliced and 1 to `max_len` bytes long. Blocks.
@@ -33,13 +33,13 @@ impl ResponseStore {
     /// Whether the object under `key` is large enough to hold a whole body of `len` bytes, judging by the cache index alone. Returns
     /// `false` below `MAX_HEAD_BYTES`, because so small an object might hold only response headers.
     pub(crate) fn has_whole_body(&self, key: &str, len: u64) -> bool {
-        self.cache.untimed().disk_of(key).longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
+        self.cache.untimed().disk_of(key).body_len_upper_bound(key) >= Some(len.max(MAX_HEAD_BYTES))
     }
 
     /// Whether the cache index lists slice `index` of `body`.
     pub(crate) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let key = body.slice_key(index);
-        self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
+        self.cache.untimed().disk_of(&key).body_len_upper_bound(&key).is_some()
     }
 
     /// Returns how many bytes of the body are stored, and whether any of its slices was recently evicted.
@@ -50,7 +50,7 @@ impl ResponseStore {
             |(stored_bytes, was_evicted), index| {
                 let key = body.slice_key(index);
                 let range = body.slice_range(index);
-                match self.cache.untimed().disk_of(&key).longest_body(&key) {
+                match self.cache.untimed().disk_of(&key).body_len_upper_bound(&key) {
                     Some(_) => (stored_bytes + range.end - range.start, was_evicted),
                     None => (stored_bytes, was_evicted || self.was_evicted(&key)),
                 }
@@ -60,7 +60,7 @@ impl ResponseStore {
 
     /// Whether the object under `key` was recently evicted. Evictions before the last restart are not remembered.
     pub(crate) fn was_evicted(&self, key: &str) -> bool {
-        self.cache.untimed().each().any(|disk| disk.was_evicted(key))
+        self.cache.untimed().active_caches().any(|disk| disk.was_evicted(key))
     }
 
     /// Whether the cache may ever have evicted objects. True if the eviction counter is non-zero. That counter resets on restart, so this

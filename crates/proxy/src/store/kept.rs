@@ -17,21 +17,21 @@ use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 /// Marks a key prefix that other cluster members protect from eviction, but this member does not. This member adds
 /// `KEPT_ELSEWHERE + prefix` to its own list of protected prefixes. No real key starts with the marker, so the entry protects nothing
 /// locally.
-pub const KEPT_ELSEWHERE: char = '\u{2}';
+pub const KEPT_ELSEWHERE_MARKER: char = '\u{2}';
 /// Maximum number of related cache entries to examine when summarizing what is stored for a URL. These entries, such as variants, have keys
 /// of the form `URL#...`.
 const MAX_FORMS: usize = 256;
 /// If a URL has at least this many related cache keys (`URL#...`), they are purged by prefix, which is then faster than purging each key.
 const MAX_PURGED_FORMS: usize = 16;
 
-/// Maximum length of the `Link` header in a [`StemContent`] summary. One reply to another member carries many summaries, so each must stay
+/// Maximum length of the `Link` header in a [`StemSummary`] summary. One reply to another member carries many summaries, so each must stay
 /// small.
 const MAX_LINK_BYTES: usize = 2048;
 
 /// How much of a response is stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StoredPart {
+pub enum Completeness {
     /// No successful response is stored, or its body is incomplete.
     #[default]
     Nothing,
@@ -44,9 +44,9 @@ pub enum StoredPart {
 /// A summary of the successful responses cached under one *stem*: the cache key of a URL or digest, together with all keys of the form
 /// `stem#...`. It covers all users and variants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct StemContent {
+pub struct StemSummary {
     /// How much is stored of the most complete response.
-    pub part: StoredPart,
+    pub part: Completeness,
     /// Whether a request for the URL would find one of the responses. `None` if the summary came from a member on an older release, which
     /// omits this field.
     #[serde(default)]
@@ -76,7 +76,7 @@ pub struct StemContent {
     pub tags: BTreeSet<String>,
 }
 
-impl StemContent {
+impl StemSummary {
     /// The summary for a cache that cannot be read now.
     pub fn unknown() -> Self {
         Self { is_unknown: true, ..Self::default() }
@@ -84,8 +84,8 @@ impl StemContent {
 
     /// Whether a request for the URL would find one of these responses. False if only a body is stored, without the header entry that
     /// points to it.
-    pub fn opens_path(&self) -> bool {
-        self.opens_path.unwrap_or(self.part > StoredPart::Nothing || self.is_striped)
+    pub fn is_reachable_by_url(&self) -> bool {
+        self.opens_path.unwrap_or(self.part > Completeness::Nothing || self.is_striped)
     }
 
     /// Combines two summaries of the same key prefix.
@@ -96,7 +96,7 @@ impl StemContent {
         let is_striped = self.is_striped || other.is_striped;
         let is_unknown = self.is_unknown || other.is_unknown;
         let is_indivisible = self.is_indivisible || other.is_indivisible;
-        let opens_path = Some(self.opens_path() || other.opens_path());
+        let opens_path = Some(self.is_reachable_by_url() || other.is_reachable_by_url());
         let tags = &self.tags | &other.tags;
         let newest = if other.requested_ms > self.requested_ms { other } else { self };
         Self { part, opens_path, is_striped, is_indivisible, is_unknown, bytes, tags, ..newest }
@@ -111,7 +111,8 @@ impl ResponseStore {
 
     /// Whether `key` is protected from eviction on this node or on any other cluster member.
     pub fn is_kept_anywhere(&self, key: &str) -> bool {
-        self.is_kept(key) || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE}{key}"))
+        self.is_kept(key)
+            || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE_MARKER}{key}"))
     }
 
     /// Whether `object` is a cached error response that shows the origin no longer serves the resource (404, 410, 451 or 5xx). If a kept
@@ -123,8 +124,8 @@ impl ResponseStore {
 
     /// Writes a tombstone under a kept (eviction-protected) key, so that the invalidated response does not reappear when an offline disk
     /// returns.
-    pub(super) async fn leave_tombstone(&self, key: &str) -> Result<(), CacheError> {
-        if !self.is_kept(key) || self.cache.untimed().has_been_alone() {
+    pub(super) async fn write_tombstone(&self, key: &str) -> Result<(), CacheError> {
+        if !self.is_kept(key) || self.cache.untimed().was_always_single_disk() {
             return Ok(());
         }
         let mut writer = self.cache.writer(key, Some(0), hidden_options()).await?;
@@ -133,13 +134,13 @@ impl ResponseStore {
     }
 
     /// Whether a disk may be offline, and could later return with kept (eviction-protected) responses.
-    pub(crate) fn may_lack_disk(&self) -> bool {
+    pub(crate) fn may_have_offline_disk(&self) -> bool {
         self.has_keeps() && self.cache.untimed().has_lost_disk()
     }
 
     /// Returns how many bytes an import can store outside the space reserved for kept (eviction-protected) content.
     pub fn unkept_capacity(&self) -> u64 {
-        self.largest_possible().saturating_sub(self.kept_bytes())
+        self.max_storable_bytes().saturating_sub(self.kept_bytes())
     }
 
     pub(crate) fn has_keeps(&self) -> bool {
@@ -147,14 +148,14 @@ impl ResponseStore {
     }
 
     /// Summarizes the successful responses cached under the key `stem` and under keys that start with `{stem}#`.
-    pub async fn content_of(&self, stem: &str) -> Result<StemContent, StoreError> {
+    pub async fn summarize_stem(&self, stem: &str) -> Result<StemSummary, StoreError> {
         let store = self.uncounted();
         // Skip the listing for a blob (a file stored by digest), because the only keys under it are its slices.
         let related_keys = match ResponseKey::parse(stem).form {
             KeyForm::Blob => Vec::new(),
             _ => store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
         };
-        let mut content = StemContent::default();
+        let mut content = StemSummary::default();
         // Skip slices. Each slice is stored with response headers, so it would be mistaken for a whole body.
         let related_keys = related_keys
             .iter()
@@ -163,7 +164,7 @@ impl ResponseStore {
         for key in [stem].into_iter().chain(related_keys) {
             let entry = store.reopen(key).await?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
-                content = content.merged(self.stem_content_of(&entry));
+                content = content.merged(self.summarize_entry(&entry));
             }
         }
         Ok(content)
@@ -183,27 +184,28 @@ impl ResponseStore {
                 Some(related_keys) => related_keys.into_iter().map(Purge::Key).collect(),
                 None => vec![Purge::Prefix(prefix)],
             };
-        let stem_purge = self.may_hold(stem).then(|| Purge::Key(stem.to_owned()));
+        let stem_purge = self.may_contain(stem).then(|| Purge::Key(stem.to_owned()));
         let purges: Vec<_> = stem_purge.into_iter().chain(related_purges).collect();
         join_all(purges.iter().map(|purge| self.purge(purge))).await;
     }
 
-    pub(super) fn stem_content_of(&self, entry: &StoredResponse) -> StemContent {
+    pub(super) fn summarize_entry(&self, entry: &StoredResponse) -> StemSummary {
         let key = ResponseKey::parse(&entry.object.meta().key);
         let headers = entry.head.headers();
         let is_name = key.form == KeyForm::Name;
         let part = match entry.sliced_body() {
-            _ if is_name => StoredPart::Name,
+            _ if is_name => Completeness::Name,
             Some(body)
-                if !(0..body.slice_count()).all(|index| self.may_hold(&body.slice_key(index))) =>
+                if !(0..body.slice_count())
+                    .all(|index| self.may_contain(&body.slice_key(index))) =>
             {
-                StoredPart::Nothing
+                Completeness::Nothing
             }
-            _ => StoredPart::Body,
+            _ => Completeness::Body,
         };
-        StemContent {
+        StemSummary {
             part,
-            opens_path: Some(key.opens_path()),
+            opens_path: Some(key.is_looked_up_directly()),
             is_striped: entry.is_striped(),
             is_unknown: false,
             is_indivisible: !is_name && !entry.can_be_striped(),

@@ -5,14 +5,14 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// Holds the lock of a key until it is dropped.
-pub(crate) type KeyTurn = OwnedMutexGuard<()>;
+pub(crate) type KeyLockGuard = OwnedMutexGuard<()>;
 
 /// A separate async lock for each cache key. Keys never share a lock, because it may be held while a large body is copied.
 #[derive(Debug, Default)]
 pub(super) struct KeyLocks(parking_lot::Mutex<HashMap<String, Weak<Mutex<()>>>>);
 
 impl KeyLocks {
-    pub(super) async fn lock(&self, key: &str) -> KeyTurn {
+    pub(super) async fn lock(&self, key: &str) -> KeyLockGuard {
         self.lock_of(key).lock_owned().await
     }
 

@@ -1,4 +1,4 @@
-//! [`LedgerFiles`]: persists the state of Xet downloads across restarts, in a folder of small files.
+//! [`XetStateFiles`]: persists the state of Xet downloads across restarts, in a folder of small files.
 //!
 //! The state is not stored in the cache, because a full cache could evict it. If a file is lost, its downloads just cannot continue after a
 //! restart.
@@ -31,7 +31,7 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A folder that preserves the state of Xet downloads (Hugging Face's chunked protocol) across restarts. Each file holds a checksum
 /// followed by the caller's content.
 #[derive(Debug)]
-pub(crate) struct LedgerFiles {
+pub(crate) struct XetStateFiles {
     folder: PathBuf,
     /// The file contents read at startup, by file name.
     startup_contents: Mutex<HashMap<String, Vec<u8>>>,
@@ -47,7 +47,7 @@ pub(crate) enum WriteOutcome {
     Unknown,
 }
 
-impl LedgerFiles {
+impl XetStateFiles {
     /// Loads the state files in `folder`, and deletes those older than [`MAX_AGE`]. Does blocking I/O.
     pub(super) fn open(folder: PathBuf) -> Self {
         let mut startup_contents = HashMap::new();
@@ -163,7 +163,7 @@ mod tests {
             fs::write(dir.path().join(format!("flipped{at}")), flipped).unwrap();
             fs::write(dir.path().join(format!("cut{at}")), &sound[..at]).unwrap();
         }
-        let files = LedgerFiles::open(dir.path().to_owned());
+        let files = XetStateFiles::open(dir.path().to_owned());
         assert_eq!(files.take("sound").unwrap(), b"sums");
         assert!(files.startup_contents.lock().is_empty());
     }
@@ -188,7 +188,7 @@ mod tests {
         let left = || ["0", "3", "4", "5"].map(|name| dir.path().join(name).exists());
         prune(dir.path(), 4);
         assert_eq!(left(), [true, true, false, false]);
-        LedgerFiles::open(dir.path().to_owned());
+        XetStateFiles::open(dir.path().to_owned());
         assert_eq!(left(), [true, false, false, false]);
     }
 }

@@ -22,11 +22,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct PurgeMarker {
     path: PathBuf,
-    state: watch::Sender<State>,
+    state: watch::Sender<PurgeMarkerState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct PurgeMarkerState {
     /// The number of purges that have failed since all purges were last durable. The retry task runs while this is nonzero.
     failed_purges: usize,
     /// The number of failed purges by prefix, by tag or of everything. Single-key purges are not counted.
@@ -38,14 +38,14 @@ struct State {
 
 /// Tracks whether the node may have missed purges. While it may have, cached responses must not be served (see `missed.rs`).
 #[derive(Debug, Default)]
-pub(super) struct PurgeDoubt {
+pub(super) struct MissedPurgeTracker {
     /// The number of times that purges may have been missed since the store was last cleaned up. Zero means that responses may be served.
     pub(super) missed_count: AtomicU64,
     /// The path of an empty marker file that records, across a restart, that purges may have been missed.
     pub(super) marker_path: Mutex<Option<PathBuf>>,
 }
 
-impl PurgeDoubt {
+impl MissedPurgeTracker {
     pub(super) fn open(marker_path: PathBuf) -> Self {
         Self {
             missed_count: u64::from(marker_path.exists()).into(),
@@ -96,7 +96,7 @@ impl PurgeMarker {
     /// Waits until the attempt to create the marker file has succeeded or failed. Also returns once all purges are durable, because the
     /// file is then no longer needed.
     pub(super) async fn wait_for_write_attempt(&self) {
-        let is_over = |state: &State| {
+        let is_over = |state: &PurgeMarkerState| {
             state.file_exists || state.has_create_failed || state.failed_purges == 0
         };
         drop(self.state.subscribe().wait_for(is_over).await);
@@ -109,7 +109,7 @@ impl PurgeMarker {
             }
             tokio::time::sleep(RETRY_DELAY).await;
             let seen_failures = self.state.borrow().failed_purges;
-            match cache.settle_purges().await {
+            match cache.retry_failed_purges().await {
                 Ok(()) => {}
                 Err(CacheError::Closed) => return,
                 Err(_) => continue,
@@ -117,7 +117,9 @@ impl PurgeMarker {
             // Clear `file_exists` before removing the marker file, so that a purge that fails from now on waits for a new file.
             if self.change_unless_failed(seen_failures, |state| state.file_exists = false) {
                 self.remove().await;
-                if self.change_unless_failed(seen_failures, |state| *state = State::default()) {
+                if self.change_unless_failed(seen_failures, |state| {
+                    *state = PurgeMarkerState::default();
+                }) {
                     return tracing::info!("the overdue purges of responses are durable now");
                 }
             }
@@ -126,7 +128,11 @@ impl PurgeMarker {
 
     /// Applies `change` only if the count of failed purges still equals `seen_failures`, the value that the caller read earlier. Returns
     /// whether `change` was applied.
-    fn change_unless_failed(&self, seen_failures: usize, change: fn(&mut State)) -> bool {
+    fn change_unless_failed(
+        &self,
+        seen_failures: usize,
+        change: fn(&mut PurgeMarkerState),
+    ) -> bool {
         self.state.send_if_modified(|state| {
             (state.failed_purges == seen_failures).then(|| change(state)).is_some()
         })

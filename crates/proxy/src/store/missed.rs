@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
-use straightway_cache::{CacheError, Purge, SpareTest};
+use straightway_cache::{CacheError, Purge, RetainPredicate};
 use tokio::task::spawn_blocking;
 
 use super::marker::create_durably;
@@ -16,7 +16,7 @@ use super::responses::ResponseStore;
 
 /// Why purges may have been missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MissedPurges {
+pub enum MissedPurgeCause {
     /// The purges could not be written to disk.
     Overdue,
     /// The member installed a Raft snapshot, and so skipped log entries that may have contained purges.
@@ -27,11 +27,11 @@ pub enum MissedPurges {
 
 impl ResponseStore {
     /// Handles possibly missed purges. A node without kept (eviction-protected) content purges all responses. A node with kept content
-    /// removes nothing yet, and marks the store as unsafe to serve. The caller must then run [`Self::sort_out`] and [`Self::end_doubt`].
+    /// removes nothing yet, and marks the store as unsafe to serve. The caller must then run [`Self::purge_all_except`] and [`Self::clear_missed_purges`].
     ///
     /// # Errors
     /// Fails if the change cannot be written to disk. It still applies until the next restart.
-    pub fn missed_purges(&self, why: MissedPurges) -> BoxFuture<'_, io::Result<()>> {
+    pub fn handle_missed_purges(&self, why: MissedPurgeCause) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             if !self.has_keeps() {
                 if self.cache.untimed().stats().objects > 0 {
@@ -49,7 +49,7 @@ impl ResponseStore {
                 spawn_blocking(move || create_durably(&path)).await??;
             }
             // Mark all responses as stale too. The list of kept content cannot reveal which soft purges or invalidations were missed.
-            if why == MissedPurges::OtherCache {
+            if why == MissedPurgeCause::OtherCache {
                 Ok(())
             } else {
                 self.purge_softly(&Purge::All).await
@@ -58,9 +58,9 @@ impl ResponseStore {
     }
 
     /// Returns `None` if cached responses are safe to serve. Otherwise the node may have missed purges, and the result counts how often.
-    /// Pass that count to [`Self::end_doubt`] after the cleanup.
+    /// Pass that count to [`Self::clear_missed_purges`] after the cleanup.
     #[inline]
-    pub fn doubt(&self) -> Option<u64> {
+    pub fn missed_purge_count(&self) -> Option<u64> {
         Some(self.doubt.missed_count.load(Ordering::SeqCst)).filter(|count| *count > 0)
     }
 
@@ -68,18 +68,18 @@ impl ResponseStore {
     ///
     /// # Errors
     /// A disk has failed, so some responses may remain.
-    pub async fn sort_out(&self, is_spared: SpareTest) -> Result<(), CacheError> {
-        let should_retain: SpareTest =
+    pub async fn purge_all_except(&self, is_spared: RetainPredicate) -> Result<(), CacheError> {
+        let should_retain: RetainPredicate =
             Arc::new(move |key, tags| !Self::is_response_key(key) || is_spared(key, tags));
-        for disk in self.cache.untimed().each().collect::<Vec<_>>() {
+        for disk in self.cache.untimed().active_caches().collect::<Vec<_>>() {
             disk.retain("purges may have been missed", should_retain.clone()).await?;
         }
         Ok(())
     }
 
-    /// Marks the store as safe to serve again after missed purges. `seen_count` is the count that [`Self::doubt`] returned before the
+    /// Marks the store as safe to serve again after missed purges. `seen_count` is the count that [`Self::missed_purge_count`] returned before the
     /// cleanup. Does nothing if more purges have been missed since.
-    pub async fn end_doubt(&self, seen_count: u64) {
+    pub async fn clear_missed_purges(&self, seen_count: u64) {
         let marker_path = self.doubt.marker_path.lock().await;
         let reset_result = self.doubt.missed_count.compare_exchange(
             seen_count,

@@ -11,9 +11,9 @@ use futures_util::future::{BoxFuture, join_all};
 use straightway_cache::{CacheError, Purge};
 use tokio::time::timeout;
 
-use super::key_locks::KeyTurn;
-use super::marker::{PurgeDoubt, PurgeMarker};
-use super::missed::MissedPurges;
+use super::key_locks::KeyLockGuard;
+use super::marker::{MissedPurgeTracker, PurgeMarker};
+use super::missed::MissedPurgeCause;
 use super::replica::split_variant_key;
 use super::responses::ResponseStore;
 use super::soft_purges::SoftPurges;
@@ -34,12 +34,12 @@ impl ResponseStore {
     /// Uses `path` as the marker file for purges that are not yet durable. If the file already exists, the store treats those purges as
     /// missed. Call [`Self::with_soft_purges`] first.
     #[must_use]
-    pub async fn with_marker(mut self, path: PathBuf) -> Self {
-        self.doubt = Arc::new(PurgeDoubt::open(path.with_file_name("missed-purges")));
+    pub async fn with_purge_marker(mut self, path: PathBuf) -> Self {
+        self.doubt = Arc::new(MissedPurgeTracker::open(path.with_file_name("missed-purges")));
         let marker = PurgeMarker::new(path);
         if marker.exists_on_disk() {
             tracing::warn!("the node stopped while a purge was overdue");
-            if self.missed_purges(MissedPurges::Overdue).await.is_ok() {
+            if self.handle_missed_purges(MissedPurgeCause::Overdue).await.is_ok() {
                 marker.remove().await;
             } else {
                 marker.note_failure(&self.cache);
@@ -78,7 +78,7 @@ impl ResponseStore {
     }
 
     /// Removes the marker file for non-durable purges. Call it only after the cache was closed with all purges durable.
-    pub async fn remove_marker(&self) {
+    pub async fn remove_purge_marker(&self) {
         if let Some(marker) = self.purge_marker.as_ref().filter(|marker| marker.exists_on_disk()) {
             marker.remove().await;
         }
@@ -101,7 +101,10 @@ impl ResponseStore {
                 if !matches!(purge, Purge::Key(_))
                     && marker.count_failed_bulk_purge() > MAX_FAILURES
                 {
-                    drop(timeout(DISK_TIMEOUT, self.missed_purges(MissedPurges::Overdue)).await);
+                    drop(
+                        timeout(DISK_TIMEOUT, self.handle_missed_purges(MissedPurgeCause::Overdue))
+                            .await,
+                    );
                     marker.note_failure(&self.cache);
                 }
                 if timeout(MARKER_TIMEOUT, marker.wait_until_durable()).await.is_err() {
@@ -117,13 +120,13 @@ impl ResponseStore {
     }
 
     /// Handles purges that this member has missed, for example because it installed a Raft snapshot. Normally this purges all responses. If
-    /// the member has content that is protected from eviction, it instead marks the responses as unsafe to serve ([`Self::missed_purges`]).
+    /// the member has content that is protected from eviction, it instead marks the responses as unsafe to serve ([`Self::handle_missed_purges`]).
     /// Errors and timeouts are only logged.
-    pub async fn skip_purges(&self, reason: MissedPurges) {
+    pub async fn handle_skipped_purges(&self, reason: MissedPurgeCause) {
         if !self.has_keeps() {
             return self.purge(&Purge::All).await;
         }
-        let result = timeout(MARKER_TIMEOUT, self.missed_purges(reason)).await;
+        let result = timeout(MARKER_TIMEOUT, self.handle_missed_purges(reason)).await;
         if !matches!(result, Ok(Ok(()))) {
             tracing::error!(
                 "a restart now would undo the purges that this member has missed; check --data-dir"
@@ -146,7 +149,7 @@ impl ResponseStore {
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.remove(key).await {
             // The tombstone is best effort. Without it, a disk that comes back online may serve the old response until it is stale.
-            drop(Box::pin(self.leave_tombstone(key)).await);
+            drop(Box::pin(self.write_tombstone(key)).await);
         } else if let Some(marker) = &self.purge_marker {
             marker.note_failure(&self.cache);
             // Wait for the marker file with a timeout. The file may be on the stalled disk, and the client must still get the origin's
@@ -168,7 +171,7 @@ impl ResponseStore {
     /// yet.
     pub(crate) async fn remove(&self, key: &str) -> bool {
         // A removal costs a disk flush, so skip it if the key is not cached.
-        if !self.cache.may_hold(key) {
+        if !self.cache.may_contain(key) {
             return true;
         }
         Box::pin(self.prepare_removal(key)).await;
@@ -199,7 +202,7 @@ impl ResponseStore {
         }
     }
 
-    async fn lock_head_key(&self, body: &SlicedBody) -> KeyTurn {
+    async fn lock_head_key(&self, body: &SlicedBody) -> KeyLockGuard {
         self.lock_key(
             split_variant_key(&body.head_key).map_or(&body.head_key, |(list_key, ..)| list_key),
         )

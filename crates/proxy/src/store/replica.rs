@@ -12,7 +12,7 @@ use straightway_mirrors::{Digest, Hasher, HubRequest};
 
 use super::attributes::{DecodedAttributes, SliceLayout, decode_cached};
 use super::error::StoreError;
-use super::held::HeldSlices;
+use super::held::SliceSet;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
@@ -48,7 +48,7 @@ pub struct Replica {
 pub(super) struct ReplicaSlices {
     pub(super) number: u64,
     pub(super) len: u64,
-    held: HeldSlices,
+    held: SliceSet,
 }
 
 impl Replica {
@@ -59,14 +59,14 @@ impl Replica {
     }
 
     /// Whether a request for the URL finds this response directly. False for a body that is reachable only through a separate header entry.
-    pub fn opens_path(&self) -> bool {
-        ResponseKey::parse(&self.key).opens_path()
+    pub fn is_reachable_by_url(&self) -> bool {
+        ResponseKey::parse(&self.key).is_looked_up_directly()
     }
 
     /// Creates a hasher that verifies the body. `None` if the body has no digest, or only an advisory checksum.
     pub fn hasher(&self) -> Option<Hasher> {
         let digest: Digest = self.digest.as_ref()?.parse().ok()?;
-        digest.hasher(Some(self.len)).filter(Hasher::is_binding)
+        digest.hasher(Some(self.len)).filter(Hasher::is_mandatory)
     }
 
     /// The indices of all parts, including missing parts. A part is a slice, or the whole body if it is not sliced.
@@ -84,7 +84,7 @@ impl Replica {
 
     /// Returns the byte offset of the slice with the index `part`. The cluster chooses the members that store a slice by this offset.
     /// Always 0 for a body that cannot be divided among members.
-    pub fn place_of(&self, part: u64) -> u64 {
+    pub fn placement_offset(&self, part: u64) -> u64 {
         self.slices
             .as_ref()
             .filter(|_| self.is_divisible)
@@ -121,7 +121,7 @@ impl ResponseStore {
                     .then(|| key.to_owned()),
             );
         };
-        if !self.each_key(&[prefix], add) {
+        if !self.for_each_key(&[prefix], add) {
             return Err(StoreError::KeysUnreadable);
         }
         let inspect = |key: &str| self.cache.untimed().disk_of(key).try_inspect(key);
@@ -151,7 +151,7 @@ impl ResponseStore {
         if !entry.is_striped() {
             let slices =
                 Some(SliceLayout { is_striped: true, ..entry.slices.ok_or_else(not_striped)? });
-            store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
+            store.update_head(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
         }
         let body = store.open_replica(replica).await?.ok_or_else(unreadable)?.sliced_body();
         let body = body.filter(|body| body.slices.is_striped).ok_or_else(not_striped)?;
@@ -161,7 +161,7 @@ impl ResponseStore {
 
     /// Removes the corrupt slices with the indices in `parts`, so that they are replicated or fetched again. An unsliced response is
     /// removed entirely.
-    pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
+    pub async fn drop_corrupt_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
         let _key_guard = store.lock_key(replica.name().0).await;
         let Ok(Some(entry)) = store.open_replica(replica).await else { return };
@@ -207,7 +207,7 @@ impl ResponseStore {
             slices: entry.sliced_body().map(|body| ReplicaSlices {
                 number: body.slices.body_id,
                 len: body.slices.len,
-                held: self.held_slices(&body),
+                held: self.stored_slice_set(&body),
             }),
             digest: parse_header(entry.head.headers(), &DIGEST_HEADER).filter(|_| has_file),
         })

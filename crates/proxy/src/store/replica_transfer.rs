@@ -16,22 +16,22 @@ use super::responses::{ResponseStore, store_options};
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
 use super::variants::VariantList;
-use super::verified::{SummedObject, is_slice_verified, stored_sum};
-use crate::checksums::SliceSum;
+use super::verified::{ChecksumScope, is_slice_verified, stored_checksum};
+use crate::checksums::SliceChecksum;
 
 /// The disk timeout for copying a replica. It is long because no client is waiting.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Identifies one cache object to fetch from another member's replica: a slice, or the main entry with the response headers.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ReplicaObject {
+pub struct ReplicaObjectId {
     key: String,
     version: u64,
     /// The slice index. `None` selects the main entry, which holds the response headers and, if the response is not sliced, the body.
     slice: Option<u64>,
 }
 
-/// The metadata that a member sends before the bytes of a [`ReplicaObject`].
+/// The metadata that a member sends before the bytes of a [`ReplicaObjectId`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaHeader {
     /// The Raft log index up to which the sender had applied purges when it opened the object. The receiver rejects the copy if it knows of
@@ -53,7 +53,7 @@ pub type ReplicaStream = (ReplicaHeader, BoxStream<'static, Bytes>);
 /// Fetches the objects of a replica from other members.
 pub trait ReplicaSource: Sync {
     /// Starts fetching `object` from `member`. Returns `None` if the member does not send it.
-    fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>>;
+    fn pull(&self, member: u64, object: ReplicaObjectId) -> BoxFuture<'_, Option<ReplicaStream>>;
     /// The log index of the latest purge that this member has started to apply.
     fn last_purge(&self) -> u64;
 }
@@ -63,7 +63,7 @@ pub trait ReplicaSource: Sync {
 pub enum ReplicaError {
     /// Some of the response could not be fetched from any member, or arrived corrupt.
     #[error("no member has sent all of it")]
-    NotSent,
+    TransferFailed,
     /// The response may have been purged or replaced during the copy.
     #[error("it may have been purged or replaced meanwhile")]
     Outdated,
@@ -74,8 +74,8 @@ pub enum ReplicaError {
 
 impl Replica {
     /// Identifies the cache object that holds slice `part`, or the whole body if the response is not sliced.
-    pub fn object(&self, part: u64) -> ReplicaObject {
-        ReplicaObject {
+    pub fn object(&self, part: u64) -> ReplicaObjectId {
+        ReplicaObjectId {
             key: self.key.clone(),
             version: self.version,
             slice: self.slices.is_some().then_some(part),
@@ -94,7 +94,7 @@ impl ResponseStore {
     /// Returns `Ok(None)` if this member lacks the object in that version.
     pub async fn send_replica(
         &self,
-        object: &ReplicaObject,
+        object: &ReplicaObjectId,
         applied_index: u64,
     ) -> Result<Option<ReplicaStream>, CacheError> {
         let store = self.uncounted();
@@ -117,7 +117,7 @@ impl ResponseStore {
             let Some(body) = entry.sliced_body() else { return Ok(None) };
             let Some(slice) = store.try_open_slice(&body, index).await? else { return Ok(None) };
             entry.object = slice;
-            header.sum = stored_sum(&entry.object);
+            header.sum = stored_checksum(&entry.object);
             header.is_right = is_slice_verified(&body, &entry.object);
         } else if let Some((key, ..)) = split_variant_key(&object.key) {
             let Some(list) = store.cache.open_expired(key).await? else { return Ok(None) };
@@ -140,8 +140,8 @@ impl ResponseStore {
         local_replica: Option<&Replica>,
         parts: &[u64],
     ) -> Result<(), ReplicaError> {
-        let copy = ReplicaCopy { store: self.uncounted(), members, sources, local_replica };
-        let (_, source_replica) = *sources.first().ok_or(ReplicaError::NotSent)?;
+        let copy = ReplicaCopier { store: self.uncounted(), members, sources, local_replica };
+        let (_, source_replica) = *sources.first().ok_or(ReplicaError::TransferFailed)?;
         let Some(slices) = &source_replica.slices else { return copy.store_head(None).await };
         if let Some(local_replica) =
             local_replica.filter(|local_replica| local_replica.version == source_replica.version)
@@ -160,19 +160,19 @@ impl ResponseStore {
             len: source_replica.len,
         };
         copy.store_slices(&body, parts).await?;
-        let is_striped = source_replica.is_divisible && !self.has_each_slice(&body);
+        let is_striped = source_replica.is_divisible && !self.has_all_slices(&body);
         copy.store_head(Some(SliceLayout { is_striped, ..slices })).await
     }
 }
 
-struct ReplicaCopy<'a> {
+struct ReplicaCopier<'a> {
     store: ResponseStore,
     members: &'a dyn ReplicaSource,
     sources: &'a [(u64, &'a Replica)],
     local_replica: Option<&'a Replica>,
 }
 
-impl ReplicaCopy<'_> {
+impl ReplicaCopier<'_> {
     /// Fetches a slice, or the entry with the response headers if `slice` is `None`. Tries the members in turn until one sends it. To
     /// spread the load, the starting member depends on the slice index.
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
@@ -183,26 +183,26 @@ impl ReplicaCopy<'_> {
         for (member, Replica { key, version, .. }) in holders {
             if let Some(stream) = self
                 .members
-                .pull(member, ReplicaObject { key: key.clone(), version: *version, slice })
+                .pull(member, ReplicaObjectId { key: key.clone(), version: *version, slice })
                 .await
             {
                 return Ok(stream);
             }
         }
-        Err(ReplicaError::NotSent)
+        Err(ReplicaError::TransferFailed)
     }
 
     /// Returns the local cache key for the copied response. A `Vary` variant's key contains the ID of this member's variant list, so it can
     /// differ from the sender's key.
     async fn key_for(&self, header: &ReplicaHeader) -> Result<String, ReplicaError> {
-        let (key, variant) = self.sources.first().ok_or(ReplicaError::NotSent)?.1.name();
+        let (key, variant) = self.sources.first().ok_or(ReplicaError::TransferFailed)?.1.name();
         let Some(variant) = variant else { return Ok(key.to_owned()) };
         let list = header
             .variants
             .as_ref()
             .and_then(|bytes| VariantList::from_bytes(Bytes::copy_from_slice(bytes.get(1..)?)));
         let mut list_id = 0;
-        for vary in list.ok_or(ReplicaError::NotSent)?.vary_sets.iter().rev() {
+        for vary in list.ok_or(ReplicaError::TransferFailed)?.vary_sets.iter().rev() {
             list_id = self.store.ensure_variant_list(key, vary).await?.id;
         }
         Ok(format!("{key}#{list_id:016x}-{variant}"))
@@ -217,8 +217,9 @@ impl ReplicaCopy<'_> {
             let writer =
                 self.store.begin_slice(&body.slice_key(index), &body.head, header.len).await?;
             let (mut writer, checksum) = receive(writer, &header, chunks).await?;
-            let kind = if header.is_right { SummedObject::RightSlice } else { SummedObject::Slice };
-            kind.store_sum(&mut writer, &Policy::default(), &body.head, checksum);
+            let kind =
+                if header.is_right { ChecksumScope::VerifiedSlice } else { ChecksumScope::Slice };
+            kind.store_checksum(&mut writer, &Policy::default(), &body.head, checksum);
             writer.finish(None).await?;
         }
         Ok(())
@@ -232,7 +233,7 @@ impl ReplicaCopy<'_> {
         let mut writer = store.cache.writer(&key, Some(header.len), store_options(&head)).await?;
         // Reject the copy if the sender may have missed an earlier purge. The cache itself handles purges that start after the writer was
         // created.
-        if header.applied < self.members.last_purge() || store.doubt().is_some() {
+        if header.applied < self.members.last_purge() || store.missed_purge_count().is_some() {
             return Err(ReplicaError::Outdated);
         }
         writer.set_attributes(attributes::encode_response(&head, slices))?;
@@ -256,7 +257,7 @@ impl ReplicaCopy<'_> {
 
 impl ReplicaHeader {
     fn head(&self) -> Result<Stored, ReplicaError> {
-        Stored::from_bytes(self.head.clone().into()).ok_or(ReplicaError::NotSent)
+        Stored::from_bytes(self.head.clone().into()).ok_or(ReplicaError::TransferFailed)
     }
 }
 
@@ -267,7 +268,7 @@ async fn receive(
     mut chunks: BoxStream<'_, Bytes>,
 ) -> Result<(TimedWriter, u32), ReplicaError> {
     let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
-    let mut checksum = SliceSum::new();
+    let mut checksum = SliceChecksum::new();
     while let Some(chunk) = chunks.next().await {
         checksum.update(&chunk);
         writer.write(&chunk).await?;
@@ -275,5 +276,5 @@ async fn receive(
     let checksum = checksum.take();
     let is_intact =
         writer.written() == header.len && header.sum.is_none_or(|expected| expected == checksum);
-    is_intact.then_some((writer, checksum)).ok_or(ReplicaError::NotSent)
+    is_intact.then_some((writer, checksum)).ok_or(ReplicaError::TransferFailed)
 }

@@ -23,8 +23,8 @@ use crate::store::attributes::{self, DecodedAttributes, SliceLayout, decode_cach
 use crate::store::centre_file::CentreFile;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
-use crate::store::ledger_files::LedgerFiles;
-use crate::store::marker::{PurgeDoubt, PurgeMarker};
+use crate::store::ledger_files::XetStateFiles;
+use crate::store::marker::{MissedPurgeTracker, PurgeMarker};
 use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
 use crate::store::tags::{OversizeWarnings, tags};
@@ -47,12 +47,12 @@ pub struct ResponseStore {
     /// A marker file that signals purges that are not yet durable. Without the file (`None`), a restart may undo a purge that the cache
     /// failed to write.
     pub(super) purge_marker: Option<Arc<PurgeMarker>>,
-    pub(super) doubt: Arc<PurgeDoubt>,
+    pub(super) doubt: Arc<MissedPurgeTracker>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     pub(super) secrets: Arc<SharedSecrets>,
     /// The files that persist the state of Xet downloads (Hugging Face's chunked transfers). If this is `None`, such downloads do not
     /// survive a restart.
-    pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
+    pub(crate) xet_ledgers: Option<Arc<XetStateFiles>>,
     pub(crate) centres: Arc<CentreFile>,
     oversize_warnings: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
@@ -100,14 +100,14 @@ impl ResponseStore {
 
     /// Sets the maximum object size in bytes. `None` selects the default.
     #[must_use]
-    pub fn with_limit(self, max_object_bytes: Option<u64>) -> Self {
+    pub fn with_max_object_bytes(self, max_object_bytes: Option<u64>) -> Self {
         Self { max_object_bytes, has_default_limit: max_object_bytes.is_none(), ..self }
     }
 
     /// Restores the state of Xet downloads from `folder`, and saves later downloads there.
     #[must_use]
-    pub async fn with_xet_ledgers(self, folder: PathBuf) -> Self {
-        let files = tokio::task::spawn_blocking(move || LedgerFiles::open(folder)).await;
+    pub async fn with_xet_state_files(self, folder: PathBuf) -> Self {
+        let files = tokio::task::spawn_blocking(move || XetStateFiles::open(folder)).await;
         Self { xet_ledgers: files.ok().map(Arc::new), ..self }
     }
 
@@ -131,14 +131,18 @@ impl ResponseStore {
 
     /// Reopens the response that an earlier lookup identified as `handle`, without disk I/O. `list_handle` identifies the response's list
     /// of `Vary` variants, if any. Returns `None` if either object has changed, or if a disk read would be needed.
-    pub(crate) fn find_again(&self, handle: &Known, list_handle: Option<&Known>) -> Option<Object> {
+    pub(crate) fn reopen_by_handle(
+        &self,
+        handle: &Known,
+        list_handle: Option<&Known>,
+    ) -> Option<Object> {
         let is_current = list_handle.is_none_or(|list_handle| self.cache.is_current(list_handle));
         if is_current { self.cache.open_known(handle) } else { None }
     }
 
     /// Starts storing the response to `request`. Returns the body writer and the response's cache key, which differs from the request's key
     /// if the response is a `Vary` variant.
-    pub(crate) async fn begin(
+    pub(crate) async fn begin_write(
         &self,
         request: &ProxyRequest,
         head: &Stored,
@@ -178,14 +182,14 @@ impl ResponseStore {
     }
 
     /// The largest object size that the cache supports, which caps any route's limit.
-    pub(crate) fn largest_possible(&self) -> u64 {
-        self.cache.largest_possible()
+    pub(crate) fn max_storable_bytes(&self) -> u64 {
+        self.cache.max_storable_bytes()
     }
 
     /// The maximum object size for routes without their own limit.
     pub(crate) fn max_object(&self) -> u64 {
         match self.max_object_bytes {
-            Some(limit) => limit.min(self.largest_possible()),
+            Some(limit) => limit.min(self.max_storable_bytes()),
             None => self.cache.untimed().max_object(),
         }
     }
@@ -206,7 +210,7 @@ impl ResponseStore {
         slices: SliceLayout,
         is_outdated: impl Fn() -> bool,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let (mut writer, cache_key) = self.begin(request, head, Some(0)).await?;
+        let (mut writer, cache_key) = self.begin_write(request, head, Some(0)).await?;
         if is_outdated() {
             return Ok(None);
         }
@@ -240,7 +244,7 @@ impl ResponseStore {
             boxed::spawn(async move {
                 // Decode the stored headers again, because the lookup may have adapted `entry.head` to its request's `Accept-Encoding`.
                 match StoredResponse::from_object(object) {
-                    Some(entry) if is_spare => store.renew(&entry, &entry.head).await,
+                    Some(entry) if is_spare => store.update_head(&entry, &entry.head).await,
                     Some(entry) => store.cache.add_spare(&entry.object.meta().key).await,
                     None => {}
                 }
@@ -348,7 +352,7 @@ impl ResponseStore {
 
     /// Replaces a stored response's headers and tags with those of `head`, leaving the body unchanged. If that fails and the stored tags
     /// differ, removes the response, because a purge by the new tags would miss it.
-    pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
+    pub(crate) async fn update_head(&self, entry: &StoredResponse, head: &Stored) {
         let object = &entry.object;
         let attributes = attributes::encode_response(head, entry.slices);
         let tags = tags(head).map(str::to_owned).collect();
@@ -372,7 +376,7 @@ impl ResponseStore {
         }
     }
 
-    /// Opens a response by the key that [`Self::begin`] returned.
+    /// Opens a response by the key that [`Self::begin_write`] returned.
     pub(crate) async fn reopen(
         &self,
         cache_key: &str,
@@ -409,7 +413,7 @@ impl ResponseStore {
     ) {
         let keys =
             indices.into_iter().take(MAX_DISCARDED_SLICES).map(|index| body.slice_key(index));
-        let keys: Vec<_> = keys.filter(|key| self.may_hold(key)).collect();
+        let keys: Vec<_> = keys.filter(|key| self.may_contain(key)).collect();
         for keys in keys.chunks(64) {
             if let Err(error) = self.cache.discard(keys).await {
                 tracing::debug!(%error, "the slices of a removed response stay until they are evicted");
@@ -424,8 +428,8 @@ impl ResponseStore {
     }
 
     /// Whether the cache might contain `key`, or is currently writing it. Does not wait for the disk.
-    pub fn may_hold(&self, key: &str) -> bool {
-        self.cache.may_hold(key)
+    pub fn may_contain(&self, key: &str) -> bool {
+        self.cache.may_contain(key)
     }
 
     /// Returns the cache's current [`CacheRevision`]. Returns `None` while a disk is stalled, because lookups may then miss stored objects.

@@ -93,14 +93,14 @@ impl ResponseStore {
         else {
             return build_key(self.cache.secret());
         };
-        if self.may_hold(&default_key) {
+        if self.may_contain(&default_key) {
             return default_key;
         }
         self.all_secrets()
             .into_iter()
             .skip(1)
             .map(build_key)
-            .find(|key| self.may_hold(key))
+            .find(|key| self.may_contain(key))
             .unwrap_or(default_key)
     }
 }

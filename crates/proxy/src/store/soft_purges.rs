@@ -1,6 +1,6 @@
 //! Soft purges, which mark responses as stale without removing them.
 //!
-//! Stored responses are not modified. Instead, a lookup compares the time of the origin request with the purge times in [`SoftRules`]. A
+//! Stored responses are not modified. Instead, a lookup compares the time of the origin request with the purge times in [`SoftPurgeRules`]. A
 //! response that was in flight during a purge is therefore stale, and one that was revalidated afterwards is not.
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::replace::replace_file;
-use super::soft_rules::{POINTER_RULE_PREFIX, SoftRules};
+use super::soft_rules::{POINTER_RULE_PREFIX, SoftPurgeRules};
 use super::tags::tags;
 use crate::clock::now_ms;
 
@@ -28,7 +28,7 @@ const MAX_POINTER_BYTES: usize = 512;
 /// The active soft purge rules, and the file that persists them across restarts.
 #[derive(Debug, Default)]
 pub(crate) struct SoftPurges {
-    rules: ArcSwap<SoftRules>,
+    rules: ArcSwap<SoftPurgeRules>,
     /// The time of the latest soft purge, in milliseconds since the Unix epoch.
     newest_ms: AtomicU64,
     /// The number of rule updates since startup. It is incremented after the new rules become visible.
@@ -99,9 +99,9 @@ impl SoftPurges {
             .then(|| head.stale_since(Timestamp::from_unix_ms(purged_ms.min(now_ms()))))
     }
 
-    fn update_rules(&self, change: impl FnOnce(&mut SoftRules)) {
+    fn update_rules(&self, change: impl FnOnce(&mut SoftPurgeRules)) {
         let _update_guard = self.update_lock.lock();
-        let mut rules = SoftRules::clone(&self.rules.load());
+        let mut rules = SoftPurgeRules::clone(&self.rules.load());
         change(&mut rules);
         let newest_ms = rules.newest();
         self.rules.store(Arc::new(rules));
@@ -155,11 +155,11 @@ pub(crate) fn pointer_rule(url: &str) -> String {
     format!("{POINTER_RULE_PREFIX}{}", url.to_ascii_lowercase())
 }
 
-fn read(path: &Path) -> io::Result<SoftRules> {
+fn read(path: &Path) -> io::Result<SoftPurgeRules> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            Ok(SoftRules::default())
+            Ok(SoftPurgeRules::default())
         }
         Err(error) => Err(error),
     }

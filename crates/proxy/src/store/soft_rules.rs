@@ -21,14 +21,14 @@ pub(super) const POINTER_RULE_PREFIX: &str = "http://#";
 /// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SoftRules {
+pub(super) struct SoftPurgeRules {
     all: u64,
     keys: BTreeMap<String, u64>,
     prefixes: BTreeMap<String, u64>,
     tags: BTreeMap<String, u64>,
 }
 
-impl SoftRules {
+impl SoftPurgeRules {
     pub(super) fn add(&mut self, purge: &Purge, now_ms: u64) {
         self.correct_clock(now_ms);
         let purged_ms = match purge {
@@ -139,13 +139,13 @@ impl SoftRules {
 mod tests {
     use super::*;
 
-    fn newest(rules: &SoftRules, key: &str, tag: &str) -> u64 {
+    fn newest(rules: &SoftPurgeRules, key: &str, tag: &str) -> u64 {
         rules.newest_for(key, || [tag].into_iter())
     }
 
     #[test]
     fn rules_for_pointers_are_folded_into_one_that_covers_nothing_else() {
-        let mut rules = SoftRules::default();
+        let mut rules = SoftPurgeRules::default();
         for time in 1..=MAX_RULES as u64 + 2 {
             rules.add(&Purge::Prefix(format!("{POINTER_RULE_PREFIX}{time}/")), time);
         }
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_newest_rule_that_covers_a_response_counts() {
-        let mut rules = SoftRules::default();
+        let mut rules = SoftPurgeRules::default();
         let prefixes = ["a/b", "a", "a/bc", "a/a", "ä", "a/ä"];
         for (time, prefix) in (1..).zip(prefixes) {
             rules.add(&Purge::Prefix(prefix.into()), time);
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn the_oldest_rules_are_folded_and_none_is_lost() {
         for (len, kept) in [(8, MAX_RULES), (2048, MAX_BYTES / 2048)] {
-            let mut rules = SoftRules::default();
+            let mut rules = SoftPurgeRules::default();
             let last = kept as u64 + 5;
             let key = |time: u64| format!("{time:0len$}");
             for time in 1..=last {
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_rule_from_a_wrong_clock_does_not_last() {
-        let mut rules = SoftRules::default();
+        let mut rules = SoftPurgeRules::default();
         rules.add(&Purge::Key("k".into()), u64::MAX);
         rules.add(&Purge::Tag("t".into()), 10);
         assert_eq!((newest(&rules, "k", ""), rules.newest()), (10, 10));

@@ -6,7 +6,7 @@ use http::header::CONTENT_LENGTH;
 use straightway_cache::Object;
 use straightway_caching::{Stored, Timestamp};
 
-use crate::extent::is_part;
+use crate::extent::is_partial;
 use crate::request::stripe::StripeLayout;
 use crate::store::attributes::{DecodedAttributes, SliceLayout, decode_cached};
 use crate::store::tags::tags;
@@ -32,7 +32,7 @@ pub(crate) fn slice_len(max_object: u64) -> u64 {
 
 /// Whether `head` belongs to a partial response that an earlier release wrongly stored as a complete one.
 pub(super) fn is_mislabelled_partial(head: &Stored) -> bool {
-    is_part(head.status(), head.headers())
+    is_partial(head.status(), head.headers())
 }
 
 impl StoredResponse {

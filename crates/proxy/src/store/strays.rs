@@ -1,6 +1,6 @@
-//! [`StraySlices`]: slices that no response head in this cache refers to. Under a kept key prefix, they would never be evicted.
+//! [`OrphanedSlices`]: slices that no response head in this cache refers to. Under a kept key prefix, they would never be evicted.
 use super::inspect::MAX_SLICES;
-use super::kept::StoredPart;
+use super::kept::Completeness;
 use super::replica::Replica;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
@@ -8,13 +8,13 @@ use crate::key::ResponseKey;
 
 /// Orphaned slices of one body. The object with their response headers was lost or replaced, or has not arrived yet.
 #[derive(Debug)]
-pub struct StraySlices {
+pub struct OrphanedSlices {
     head_key: String,
     body_id: u64,
     keys: Vec<String>,
 }
 
-impl StraySlices {
+impl OrphanedSlices {
     /// Whether these orphaned slices are part of the body of `replica`. Slices are found through their response's headers, so copying that
     /// replica's headers to this node would make them usable.
     pub fn belong_to(&self, replica: &Replica) -> bool {
@@ -28,7 +28,7 @@ impl StraySlices {
 
 impl ResponseStore {
     /// Finds the slices under the key prefix `stem` that no stored response refers to. Returns an empty list if the cache is unreadable.
-    pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
+    pub async fn find_orphaned_slices(&self, stem: &str) -> Vec<OrphanedSlices> {
         let store = self.uncounted();
         let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
         let keys =
@@ -46,12 +46,12 @@ impl ResponseStore {
 
     /// Removes orphaned slices, unless their response has been stored since they were listed. Do not call this while response headers are
     /// being copied to this node. Errors are ignored.
-    pub async fn drop_stray_slices(&self, slices: &StraySlices) {
+    pub async fn drop_orphaned_slices(&self, slices: &OrphanedSlices) {
         let store = self.uncounted();
         let _key_guard = store.lock_key(&slices.head_key).await;
         let is_orphaned = match store.reopen(&slices.head_key).await {
             Ok(Some(head)) => !slices.belong_to_head(&head),
-            Ok(None) => !self.may_hold(&slices.head_key),
+            Ok(None) => !self.may_contain(&slices.head_key),
             Err(_) => false,
         };
         if is_orphaned {
@@ -65,7 +65,7 @@ impl ResponseStore {
     /// have only some of it. The old slices are then removed once `is_settled` reports that no more slices are arriving.
     pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let store = self.uncounted();
-        for slices in self.stray_slices(stem).await {
+        for slices in self.find_orphaned_slices(stem).await {
             if let Ok(Some(head)) = store.reopen(&slices.head_key).await
                 && !slices.belong_to_head(&head)
                 && (self.has_body(&head) || head.is_striped() && is_settled())
@@ -77,13 +77,13 @@ impl ResponseStore {
     }
 
     fn has_body(&self, head: &StoredResponse) -> bool {
-        self.stem_content_of(head).part == StoredPart::Body
+        self.summarize_entry(head).part == Completeness::Body
     }
 }
 
 /// Groups the slice keys in the sorted `keys` by body, ignoring other keys.
-fn group_by_body(keys: Vec<String>) -> Vec<StraySlices> {
-    let mut bodies = Vec::<StraySlices>::new();
+fn group_by_body(keys: Vec<String>) -> Vec<OrphanedSlices> {
+    let mut bodies = Vec::<OrphanedSlices>::new();
     for key in keys {
         let ResponseKey { head, sliced_body: Some(body_id), .. } = ResponseKey::parse(&key) else {
             continue;
@@ -91,7 +91,7 @@ fn group_by_body(keys: Vec<String>) -> Vec<StraySlices> {
         match bodies.last_mut().filter(|last| last.body_id == body_id && last.head_key == head) {
             Some(last) => last.keys.push(key),
             None => {
-                bodies.push(StraySlices { head_key: head.to_owned(), body_id, keys: vec![key] });
+                bodies.push(OrphanedSlices { head_key: head.to_owned(), body_id, keys: vec![key] });
             }
         }
     }

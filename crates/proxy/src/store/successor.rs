@@ -2,14 +2,14 @@
 use straightway_cache::CacheError;
 
 use super::attributes::SliceLayout;
-use super::key_locks::KeyTurn;
+use super::key_locks::KeyLockGuard;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use super::timed::TimedWriter;
 
 impl ResponseStore {
     /// Locks a request's key, so that one task at a time reads its response and decides whether to replace it.
-    pub(crate) async fn lock_key(&self, key: &str) -> KeyTurn {
+    pub(crate) async fn lock_key(&self, key: &str) -> KeyLockGuard {
         self.head_locks.lock(key).await
     }
 

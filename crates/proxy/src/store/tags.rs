@@ -28,7 +28,7 @@ const MAX_TAG_BYTES: usize = 1024;
 /// Maximum combined size of an object's tags and attributes.
 const MAX_METADATA_BYTES: usize = 17 * 1024;
 /// The space in an object's attributes before the response headers: at most a type byte, an 8-byte body ID and an 8-byte slice length.
-const BEFORE_HEAD_BYTES: usize = 17;
+const ATTRIBUTE_PREFIX_BYTES: usize = 17;
 
 /// Returns a response's purge tags without duplicates. Origins may repeat a tag in several headers, to support different caches.
 pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
@@ -53,7 +53,7 @@ fn tags_within_limits(head: &Stored) -> (Vec<&str>, bool) {
     for tag in optional_tags.filter(|tag| seen.insert(*tag)) {
         let used_bytes: &mut usize = used_bytes.get_or_insert_with(|| {
             let tag_bytes: usize = tags.iter().copied().map(str::len).sum();
-            BEFORE_HEAD_BYTES + head.to_bytes().len() + tag_bytes
+            ATTRIBUTE_PREFIX_BYTES + head.to_bytes().len() + tag_bytes
         });
         if tags.len() < MAX_TAGS
             && tag.len() <= MAX_TAG_BYTES

@@ -3,12 +3,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use straightway_cache::{
-    BodyBuffers, CacheError, DiskWatch, Disks, Known, Object, ObjectWriter, Purge, RawDiskCache,
-    StoreOptions,
+    BodyBufferAllocator, CacheError, DiskWatch, Disks, Known, Object, ObjectWriter, Purge,
+    RawDiskCache, StoreOptions,
 };
 
 use crate::store::error::StoreError;
-use crate::store::in_cache::InCache;
+use crate::store::in_cache::PendingObjectReader;
 
 /// Requests bypass the cache once the disk has completed no operation for this long.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ impl TimedCache {
             } else {
                 self.cache.disk_of(key)
             };
-            disk.find_expired(key, self.counts_lookups)
+            disk.find_including_expired(key, self.counts_lookups)
         })
     }
 
@@ -99,8 +99,8 @@ impl TimedCache {
     }
 
     /// Retries the failed purges to make them durable. Has no timeout, because no request waits for it.
-    pub(super) async fn settle_purges(&self) -> Result<(), CacheError> {
-        self.cache.settle_purges().await
+    pub(super) async fn retry_failed_purges(&self) -> Result<(), CacheError> {
+        self.cache.retry_failed_purges().await
     }
 
     /// Discards the objects whose keys begin with `prefix`, and counts them.
@@ -150,8 +150,8 @@ impl TimedCache {
         self.cache.is_current(known)
     }
 
-    pub(super) fn may_hold(&self, key: &str) -> bool {
-        self.cache.may_hold(key)
+    pub(super) fn may_contain(&self, key: &str) -> bool {
+        self.cache.may_contain(key)
     }
 
     pub(super) async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
@@ -159,7 +159,7 @@ impl TimedCache {
     }
 
     pub(super) fn favor(&self, key: &str) {
-        self.cache.each().for_each(|disk| disk.favor(key));
+        self.cache.active_caches().for_each(|disk| disk.favor(key));
     }
 
     /// Makes the stored objects durable. The disk timeout does not apply, because a flush can be slow on a healthy disk, so the caller must
@@ -197,12 +197,12 @@ impl TimedCache {
         (!self.cache.is_kept(key)).then(|| self.cache.kept_bytes())
     }
 
-    pub(super) fn largest_possible(&self) -> u64 {
-        self.cache.largest_possible()
+    pub(super) fn max_storable_bytes(&self) -> u64 {
+        self.cache.max_storable_bytes()
     }
 
     pub(super) fn hurry(&self) {
-        self.cache.each().for_each(RawDiskCache::hurry);
+        self.cache.active_caches().for_each(RawDiskCache::hurry);
     }
 }
 
@@ -246,8 +246,8 @@ impl TimedWriter {
     }
 
     /// Returns a handle for reading the object while it is being written. See [`ObjectWriter::follow`].
-    pub fn follow(&mut self) -> InCache {
-        InCache {
+    pub fn follow(&mut self) -> PendingObjectReader {
+        PendingObjectReader {
             following: self.writer.follow(),
             watch: self.watch.clone(),
             timeout: self.timeout,
@@ -269,7 +269,7 @@ impl TimedWriter {
         self.watch.limit(self.timeout, || self.writer.finish(digest)).await
     }
 
-    pub(crate) fn buffers(&self) -> BodyBuffers {
+    pub(crate) fn buffers(&self) -> BodyBufferAllocator {
         self.writer.buffers()
     }
 

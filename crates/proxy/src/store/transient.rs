@@ -12,15 +12,15 @@ pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 
 /// A guard that marks a sliced body as temporary. While it exists, imports and replication neither add slices to the body nor rely on it.
 #[derive(Debug)]
-pub(crate) struct TransientBody {
+pub(crate) struct TransientBodyGuard {
     registry: TransientBodies,
     body_id: u64,
 }
 
 impl TransientBodies {
-    pub(crate) fn add(&self, slices: SliceLayout) -> TransientBody {
+    pub(crate) fn add(&self, slices: SliceLayout) -> TransientBodyGuard {
         self.0.lock().push(slices.body_id);
-        TransientBody { registry: self.clone(), body_id: slices.body_id }
+        TransientBodyGuard { registry: self.clone(), body_id: slices.body_id }
     }
 
     pub(super) fn contains(&self, slices: Option<SliceLayout>) -> bool {
@@ -28,7 +28,7 @@ impl TransientBodies {
     }
 }
 
-impl Drop for TransientBody {
+impl Drop for TransientBodyGuard {
     fn drop(&mut self) {
         let mut body_ids = self.registry.0.lock();
         if let Some(index) = body_ids.iter().position(|body_id| *body_id == self.body_id) {

@@ -17,7 +17,7 @@ use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
 use super::timed::TimedWriter;
-use crate::checksums::RightSums;
+use crate::checksums::VerifiedChecksums;
 use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
 
 /// The header that records a slice's checksum. Each slice is stored with its own copy of the response headers.
@@ -28,18 +28,18 @@ const VERIFIED_CHECKSUM_HEADER: HeaderName = HeaderName::from_static("straightwa
 
 /// The kind of object that a checksum covers, which determines the header that stores the checksum.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum SummedObject {
+pub(crate) enum ChecksumScope {
     /// A whole body, which is stored only if it matches its digest.
     Whole,
     Slice,
     /// A slice whose checksum matched a verified copy.
-    RightSlice,
+    VerifiedSlice,
 }
 
-impl SummedObject {
+impl ChecksumScope {
     /// Stores the checksum `sum` in the response headers of a fully written object. If the headers would become too large, the checksum is
     /// omitted and other members must hash the body.
-    pub(crate) fn store_sum(
+    pub(crate) fn store_checksum(
         self,
         writer: &mut TimedWriter,
         policy: &Policy,
@@ -48,11 +48,10 @@ impl SummedObject {
     ) {
         let len = writer.written();
         let header = match self {
-            Self::Whole => {
-                RightSums::format(&(0..len), len, &[sum]).map(|sums| (VERIFIED_HEADER, sums))
-            }
+            Self::Whole => VerifiedChecksums::format(&(0..len), len, &[sum])
+                .map(|sums| (VERIFIED_HEADER, sums)),
             Self::Slice => Some((CHECKSUM_HEADER, sum.into())),
-            Self::RightSlice => Some((VERIFIED_CHECKSUM_HEADER, sum.into())),
+            Self::VerifiedSlice => Some((VERIFIED_CHECKSUM_HEADER, sum.into())),
         };
         drop(writer.set_attributes(attributes::encode_response(
             &rebuild_head(policy, head, header),
@@ -65,12 +64,12 @@ impl SummedObject {
 /// matched a verified copy.
 pub(crate) fn is_slice_verified(body: &SlicedBody, slice: &Object) -> bool {
     Some(slice.meta().stored_ms) <= verified_until(&body.head)
-        || sum_in(slice, &[VERIFIED_CHECKSUM_HEADER]).is_some()
+        || checksum_from_headers(slice, &[VERIFIED_CHECKSUM_HEADER]).is_some()
 }
 
 /// Returns the checksum stored with `slice`. `None` if it has none, as with slices from earlier releases.
-pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
-    sum_in(slice, &[CHECKSUM_HEADER, VERIFIED_CHECKSUM_HEADER])
+pub(crate) fn stored_checksum(slice: &Object) -> Option<u32> {
+    checksum_from_headers(slice, &[CHECKSUM_HEADER, VERIFIED_CHECKSUM_HEADER])
 }
 
 impl ResponseStore {
@@ -79,32 +78,32 @@ impl ResponseStore {
         let Ok(Some(entry)) = self.head_of(body).await else { return };
         let verified_head =
             rebuild_head(policy, &entry.head, Some((VERIFIED_HEADER, newest_ms.into())));
-        self.renew(&entry, &verified_head).await;
+        self.update_head(&entry, &verified_head).await;
     }
 
     /// The checksum of a slice, if it is stored and verified.
-    pub(crate) async fn verified_sum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
+    pub(crate) async fn verified_checksum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
         tokio::task::coop::consume_budget().await;
         if !self.has_slice(body, index) {
             return None;
         }
-        stored_sum(
+        stored_checksum(
             &self.pin_slice(body, index).await.filter(|slice| is_slice_verified(body, slice))?,
         )
     }
 
     /// The index and the checksum of each verified slice.
-    pub(crate) async fn verified_sums(&self, body: &SlicedBody) -> Vec<(usize, u32)> {
+    pub(crate) async fn verified_checksums(&self, body: &SlicedBody) -> Vec<(usize, u32)> {
         let mut sums = Vec::new();
         for (position, index) in (0..body.slice_count().min(MAX_SLICES)).enumerate() {
-            sums.extend(self.verified_sum(body, index).await.map(|sum| (position, sum)));
+            sums.extend(self.verified_checksum(body, index).await.map(|sum| (position, sum)));
         }
         sums
     }
 
-    /// Returns the [`RightSums`] header that tells another member the checksums of `range`. `None` unless the range consists of whole,
+    /// Returns the [`VerifiedChecksums`] header that tells another member the checksums of `range`. `None` unless the range consists of whole,
     /// verified slices.
-    pub(crate) fn verified_sums_header<'a>(
+    pub(crate) fn verified_checksums_header<'a>(
         &'a self,
         body: &'a SlicedBody,
         range: Range<u64>,
@@ -117,9 +116,9 @@ impl ResponseStore {
                 return None;
             }
             for index in indices {
-                sums.push(self.verified_sum(body, index).await?);
+                sums.push(self.verified_checksum(body, index).await?);
             }
-            RightSums::format(&range, body.slices.len, &sums)
+            VerifiedChecksums::format(&range, body.slices.len, &sums)
         })
     }
 
@@ -157,7 +156,8 @@ impl ResponseStore {
     /// only the unverified slices.
     pub(crate) async fn remove_corrupt(&self, body: &SlicedBody) {
         if !self.is_kept(&body.head_key)
-            || verified_until(&body.head).is_none() && self.verified_sums(body).await.is_empty()
+            || verified_until(&body.head).is_none()
+                && self.verified_checksums(body).await.is_empty()
         {
             return self.remove_sliced(body).await;
         }
@@ -183,7 +183,7 @@ pub(super) fn rebuild_head(
     Stored::restore(policy, head.status(), headers, &head.selecting(), head.times())
 }
 
-fn sum_in(slice: &Object, names: &[HeaderName]) -> Option<u32> {
+fn checksum_from_headers(slice: &Object, names: &[HeaderName]) -> Option<u32> {
     // Bypass the per-thread cache of `decode_cached`, because the many slices of one body would evict its other entries.
     let DecodedAttributes::Response(head, _) = attributes::decode(slice.attributes().clone())?
     else {

@@ -4,7 +4,7 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use straightway_cache::CacheError;
 
-use super::held::HeldSlices;
+use super::held::SliceSet;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
@@ -39,7 +39,7 @@ impl ResponseStore {
 
     /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in
     /// `held_slices`.
-    pub(crate) fn favor_slices(&self, body: &SlicedBody, held_slices: &HeldSlices) {
+    pub(crate) fn favor_slices(&self, body: &SlicedBody, held_slices: &SliceSet) {
         self.favor(&body.head_key);
         for index in (0..body.slice_count().min(MAX_SLICES)).filter(|index| held_slices.has(*index))
         {

@@ -15,12 +15,12 @@ use super::connection::TakenSocket;
 use super::error::OriginError;
 use super::filtered::FilteredBody;
 use super::folder::FileBody;
-use super::pool::ConnectionLease;
+use super::pool::PooledConnection;
 use crate::upstream::counters::OriginCounter;
 
 /// The body of an origin's response.
 ///
-/// A truncated body ends with an error, provided that truncation can be detected (see [`Self::has_certain_end`]).
+/// A truncated body ends with an error, provided that truncation can be detected (see [`Self::can_detect_truncation`]).
 #[derive(Debug)]
 pub struct OriginBody {
     source: BodySource,
@@ -41,9 +41,9 @@ pub(super) enum BodySource {
 #[derive(Debug)]
 pub(super) struct ServerBody {
     incoming: Incoming,
-    has_certain_end: bool,
+    can_detect_truncation: bool,
     /// The pooled connection. `None` once the body has been fully received or has failed.
-    lease: Option<ConnectionLease>,
+    lease: Option<PooledConnection>,
     stall_timer: StallTimer,
     /// The number of body bytes still expected. Set only if the length is known from `Content-Range` alone.
     pub(super) remaining: Option<u64>,
@@ -59,7 +59,7 @@ pub(super) struct UnframedBody {
     /// The total body length, including the bytes in `buffered_chunks`.
     pub(super) len: u64,
     pub(super) socket: TakenSocket,
-    pub(super) lease: ConnectionLease,
+    pub(super) lease: PooledConnection,
     pub(super) stall_timer: StallTimer,
     pub(super) counter: Arc<OriginCounter>,
 }
@@ -90,10 +90,10 @@ impl OriginBody {
     }
 
     /// Whether the end of the body can be distinguished from a broken connection.
-    pub fn has_certain_end(&self) -> bool {
+    pub fn can_detect_truncation(&self) -> bool {
         match &self.source {
-            BodySource::Server(body) => body.has_certain_end,
-            BodySource::Filtered(filtered) => filtered.body.has_certain_end(),
+            BodySource::Server(body) => body.can_detect_truncation,
+            BodySource::Filtered(filtered) => filtered.body.can_detect_truncation(),
             BodySource::Folder(_) | BodySource::Empty => true,
         }
     }
@@ -129,14 +129,14 @@ impl OriginBody {
 impl ServerBody {
     pub(super) fn new(
         incoming: Incoming,
-        has_certain_end: bool,
-        lease: ConnectionLease,
+        can_detect_truncation: bool,
+        lease: PooledConnection,
         stall_timeout: Duration,
     ) -> Self {
         let stall_timer = StallTimer::new(stall_timeout);
         let mut body = Self {
             incoming,
-            has_certain_end,
+            can_detect_truncation,
             lease: Some(lease),
             stall_timer,
             remaining: None,
@@ -171,7 +171,8 @@ impl ServerBody {
             let Some(bytes) = frame.into_data().ok().filter(|data| !data.is_empty()) else {
                 continue;
             };
-            let too_long = || OriginError::Refused("it is longer than its Content-Range".into());
+            let too_long =
+                || OriginError::ResponseRejected("it is longer than its Content-Range".into());
             self.remaining = Some(remaining.checked_sub(bytes.len() as u64).ok_or_else(too_long)?);
             if self.remaining != Some(0) {
                 return Poll::Ready(Some(Ok(Frame::data(bytes))));
@@ -264,7 +265,7 @@ impl Body for OriginBody {
             Some(Ok(frame)) => this.counter.received(frame.data_ref().map_or(0, Bytes::len)),
             Some(Err(error)) => {
                 if let Some(fault) = error.fault() {
-                    this.counter.broke_off(fault);
+                    this.counter.record_truncated_body(fault);
                 }
             }
             None => {}

@@ -16,13 +16,13 @@ use tokio::time::timeout;
 
 use super::body::BodySource;
 use super::bucket_answer::{
-    BucketAnswer, BucketOutage, ERROR_CODE, depends_on_code, make_shareable,
+    BucketOutage, BucketResponseKind, ERROR_CODE_HEADER, depends_on_code, make_shareable,
 };
 use super::pool::{PooledServer, ServerPool};
 use super::server::{OutgoingRequest, ServerFailure};
 use super::tokens::NODE_USER_AGENT;
 use super::upload::no_body;
-use super::{OriginBody, OriginClient, OriginError, StatusClass, ask_for_first_byte, fields};
+use super::{OriginBody, OriginClient, OriginError, StatusClass, fields, set_first_byte_range};
 use crate::route::{
     BucketKey, FolderQuery, OriginAddress, Route, RouteSettings, ServerTrust, encode_object_name,
 };
@@ -80,7 +80,7 @@ struct BucketError {
 
 /// The HTTP client that exchanges a web identity token for bucket credentials at AWS STS. It uses the route's proxy and TLS settings.
 #[derive(Debug)]
-struct TokenService {
+struct StsClient {
     pool: Arc<ServerPool>,
     settings: RouteSettings,
 }
@@ -94,13 +94,15 @@ impl OriginClient {
         (route, index): (&Route, usize),
     ) -> Result<Response<BodySource>, ServerFailure> {
         let refusal =
-            |reason| ServerFailure { error: OriginError::Refused(reason), is_final: true };
+            |reason| ServerFailure { error: OriginError::ResponseRejected(reason), is_final: true };
         let head = &outgoing.head;
         let is_read_only =
             fields::is_read_only(&head.method, &head.headers) && outgoing.is_retryable;
         let target = head.uri.path_and_query().filter(|_| is_read_only);
         let target = target.ok_or_else(|| refusal("a bucket is only read".into()))?;
-        let target = route.object_at(index, target).map_err(|reason| refusal(reason.into()))?;
+        let target = route
+            .canonical_object_target(index, target)
+            .map_err(|reason| refusal(reason.into()))?;
         self.send_signed(outgoing, target, server, route).await
     }
 
@@ -124,22 +126,23 @@ impl OriginClient {
         }
         let mut response = send_and_read_error_code(outgoing, server, settings).await?;
         let region = settings.bucket.as_ref().map_or("", |bucket| &bucket.region);
-        let message = match BucketAnswer::classify(response.status(), response.headers(), region) {
-            BucketAnswer::Object => {
-                make_shareable(response.status(), response.headers_mut());
-                return Ok(response);
-            }
-            BucketAnswer::Refusal => return Ok(response),
-            BucketAnswer::Outage(BucketOutage::Passing(status)) => {
-                *response.status_mut() = status;
-                return Ok(response);
-            }
-            BucketAnswer::Outage(BucketOutage::Key(message)) => {
-                route.bucket_key.note_refusal();
-                message
-            }
-            BucketAnswer::Outage(BucketOutage::Endpoint(message)) => message,
-        };
+        let message =
+            match BucketResponseKind::classify(response.status(), response.headers(), region) {
+                BucketResponseKind::Object => {
+                    make_shareable(response.status(), response.headers_mut());
+                    return Ok(response);
+                }
+                BucketResponseKind::Refusal => return Ok(response),
+                BucketResponseKind::Outage(BucketOutage::Transient(status)) => {
+                    *response.status_mut() = status;
+                    return Ok(response);
+                }
+                BucketResponseKind::Outage(BucketOutage::KeyRejected(message)) => {
+                    route.bucket_key.note_refusal();
+                    message
+                }
+                BucketResponseKind::Outage(BucketOutage::WrongEndpoint(message)) => message,
+            };
         route.bucket_key.warn(&format!("route {}: {message}", route.name()));
         Err(ServerFailure::retryable(OriginError::Bucket(message)))
     }
@@ -181,7 +184,7 @@ impl OriginClient {
             ))
         };
         if head.status != StatusCode::OK {
-            let code = head.headers.get(ERROR_CODE).and_then(|code| code.to_str().ok());
+            let code = head.headers.get(ERROR_CODE_HEADER).and_then(|code| code.to_str().ok());
             return Err(listing_error(format!(
                 "{} {}",
                 head.status.as_u16(),
@@ -204,8 +207,7 @@ impl OriginClient {
             })
         } else {
             let load = || {
-                let sts =
-                    TokenService { pool: self.pool.clone(), settings: route.settings.clone() };
+                let sts = StsClient { pool: self.pool.clone(), settings: route.settings.clone() };
                 load_key_from_environment(bucket.region.clone(), sts)
             };
             route.bucket_key.get_or_load(load).await?
@@ -214,7 +216,7 @@ impl OriginClient {
     }
 }
 
-impl TokenService {
+impl StsClient {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, OriginError> {
         let (mut head, body) = request.into_parts();
         let url = std::mem::take(&mut head.uri).into_parts();
@@ -225,7 +227,8 @@ impl TokenService {
         head.headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
         head.headers.insert(USER_AGENT, NODE_USER_AGENT);
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
-        let server = self.pool.server(&scheme, &authority, &self.settings, ServerTrust::Named);
+        let server =
+            self.pool.server(&scheme, &authority, &self.settings, ServerTrust::Allowlisted);
         let mut outgoing = OutgoingRequest::new(Request::from_parts(head, body));
         let response = outgoing.send_with_retry(&server, &self.settings).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
@@ -234,7 +237,7 @@ impl TokenService {
     }
 }
 
-impl HttpSend for TokenService {
+impl HttpSend for StsClient {
     async fn http_send(&self, request: Request<Bytes>) -> reqsign_core::Result<Response<Bytes>> {
         let url = request.uri().to_string();
         self.send(request).await.map_err(|error| {
@@ -260,7 +263,7 @@ async fn send_and_read_error_code(
         OutgoingRequest::new(Request::from_parts(outgoing.head.clone(), no_body()));
     get_request.head.method = Method::GET;
     get_request.signature = outgoing.signature.take();
-    ask_for_first_byte(&mut get_request.head.headers);
+    set_first_byte_range(&mut get_request.head.headers);
     let get_response =
         strip_error_body(get_request.send_with_retry(server, settings).await?, server).await?;
     Ok(if matches!(get_response.status().as_u16(), 0..=399 | 416) {
@@ -298,7 +301,7 @@ async fn strip_error_body(
     head.headers.remove(http::header::TRANSFER_ENCODING);
     head.headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
     let value = code.as_deref().and_then(|code| HeaderValue::from_str(code).ok());
-    head.headers.extend(value.map(|value| (ERROR_CODE, value)));
+    head.headers.extend(value.map(|value| (ERROR_CODE_HEADER, value)));
     Ok(Response::from_parts(head, BodySource::Empty))
 }
 

@@ -1,4 +1,4 @@
-//! [`BucketAnswer`]: the one place that says whether a bucket has answered with an object, a refusal or an outage.
+//! [`BucketResponseKind`]: the one place that says whether a bucket has answered with an object, a refusal or an outage.
 use http::header::{CACHE_CONTROL, EXPIRES, LOCATION, VARY};
 use http::{HeaderMap, HeaderName, StatusCode};
 use straightway_caching::structured::members;
@@ -7,8 +7,8 @@ use super::status::StatusClass;
 use crate::ranges::remove_checksums;
 
 /// The header that carries the S3 error code after the error response's body has been dropped.
-pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
-const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
+pub(super) const ERROR_CODE_HEADER: HeaderName = HeaderName::from_static("x-amz-error-code");
+const REGION_HEADER: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 const MAX_REGION_BYTES: usize = 64;
 /// The S3 error codes that indicate a problem with the node's credentials, region or clock, rather than with the requested object.
 const NODE_ERROR_CODES: [&str; 10] = [
@@ -33,7 +33,7 @@ const IGNORED_VARY_HEADERS: [&str; 4] = [
 
 /// The classification of a bucket's response to a signed request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum BucketAnswer {
+pub(super) enum BucketResponseKind {
     /// A successful response: full or partial content, a 304, or a redirect.
     Object,
     /// The object is missing or forbidden, or the client's range or precondition was rejected.
@@ -46,22 +46,22 @@ pub(super) enum BucketAnswer {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BucketOutage {
     /// A temporary failure, so a retry may succeed. Holds the status to send to clients.
-    Passing(StatusCode),
+    Transient(StatusCode),
     /// The bucket rejected the node's access key or signature. Holds the error message.
-    Key(String),
+    KeyRejected(String),
     /// The bucket is in another region or at another endpoint. Holds the error message.
-    Endpoint(String),
+    WrongEndpoint(String),
 }
 
-impl BucketAnswer {
-    /// Classifies a bucket's response. For an error, `headers` must have the S3 error code in [`ERROR_CODE`]. `signed_region` is the region
+impl BucketResponseKind {
+    /// Classifies a bucket's response. For an error, `headers` must have the S3 error code in [`ERROR_CODE_HEADER`]. `signed_region` is the region
     /// that the request was signed for.
     pub(super) fn classify(status: StatusCode, headers: &HeaderMap, signed_region: &str) -> Self {
         let header_text =
             |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let status_code = status.as_u16();
-        let error_code = header_text(ERROR_CODE);
-        let region = header_text(REGION).filter(|region| region.len() <= MAX_REGION_BYTES);
+        let error_code = header_text(ERROR_CODE_HEADER);
+        let region = header_text(REGION_HEADER).filter(|region| region.len() <= MAX_REGION_BYTES);
         // Treat a redirect without `Location` as an error, because clients would mistake its body for the object.
         let lacks_location =
             status.is_redirection() && status_code != 304 && !headers.contains_key(LOCATION);
@@ -71,7 +71,7 @@ impl BucketAnswer {
         {
             let location = region
                 .map_or("at another endpoint".into(), |region| format!("in the region {region}"));
-            return Self::Outage(BucketOutage::Endpoint(format!(
+            return Self::Outage(BucketOutage::WrongEndpoint(format!(
                 "the bucket answers {status_code} because it is {location}; correct origin and s3_region"
             )));
         }
@@ -80,15 +80,15 @@ impl BucketAnswer {
             _ if status_code == 401
                 || error_code.is_some_and(|error_code| NODE_ERROR_CODES.contains(&error_code)) =>
             {
-                Self::Outage(BucketOutage::Key(format!(
+                Self::Outage(BucketOutage::KeyRejected(format!(
                     "the bucket refuses the node's signature with {}; check the key, s3_region and the clock",
                     error_code.unwrap_or("401")
                 )))
             }
-            StatusClass::Outage => Self::Outage(BucketOutage::Passing(status)),
+            StatusClass::Outage => Self::Outage(BucketOutage::Transient(status)),
             // S3 reports `RequestTimeout` with status 400. The error is temporary, so turn it into a 503.
             _ if error_code == Some("RequestTimeout") => {
-                Self::Outage(BucketOutage::Passing(StatusCode::SERVICE_UNAVAILABLE))
+                Self::Outage(BucketOutage::Transient(StatusCode::SERVICE_UNAVAILABLE))
             }
             _ => Self::Refusal,
         }

@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::connection::{RequestSender, start_http1};
 use super::error::OriginError;
-use super::member_pin::{MemberPin, PIN_LIFETIME, pinned_tls_config};
+use super::member_pin::{MemberCertificatePin, PIN_LIFETIME, pinned_tls_config};
 use super::tunnel;
 use crate::route::{OutgoingProxy, RouteSettings, ServerTrust, is_public};
 
@@ -40,7 +40,7 @@ pub(super) struct ServerAddress {
     /// The name that the server's certificate must match. If this is `None`, `host` is used.
     tls_name: Option<ServerName<'static>>,
     /// The pinned certificate, if the server is a cluster member that is reached over TLS.
-    pub(super) certificate_pin: Option<MemberPin>,
+    pub(super) certificate_pin: Option<MemberCertificatePin>,
     proxy: Option<Arc<OutgoingProxy>>,
     must_be_public: bool,
 }
@@ -140,7 +140,7 @@ impl ServerAddress {
     async fn tls_handshake_with_member(
         &self,
         stream: TcpStream,
-        pin: &MemberPin,
+        pin: &MemberCertificatePin,
         tls: &Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, OriginError> {
         let config_for = |certificate: Option<Bytes>| {

@@ -21,7 +21,7 @@ use super::error::ErrorCause;
 use super::upload::UploadBody;
 
 /// Maximum number of headers in a response.
-const MAX_FIELDS: usize = 200;
+const MAX_HEADERS: usize = 200;
 /// Maximum size of a response's status line and headers, in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// Maximum size of a connection's read buffer, and therefore of each body chunk that hyper yields.
@@ -55,7 +55,7 @@ impl Connection {
 #[derive(Debug)]
 pub(super) struct RequestSender {
     requests: SendRequest<UploadBody>,
-    ending: Arc<Ending>,
+    ending: Arc<WriteShutdownSignal>,
     /// A weak reference to the connection. The background task owns the connection, so that it closes when the task ends.
     connection: Weak<Mutex<Option<Connection>>>,
     /// A handle that aborts the background task driving the connection.
@@ -109,7 +109,7 @@ impl RequestSender {
 
 /// The shared signal that asks the socket to shut down its write half.
 #[derive(Debug, Default)]
-struct Ending {
+struct WriteShutdownSignal {
     is_requested: AtomicBool,
     read_waker: AtomicWaker,
 }
@@ -118,7 +118,7 @@ struct Ending {
 /// after a write error, because the server may already have responded.
 struct Socket {
     io: Box<dyn TransportStream>,
-    shutdown: Arc<Ending>,
+    shutdown: Arc<WriteShutdownSignal>,
     is_write_closed: bool,
     /// Whether the system has accepted all bytes that hyper has tried to write.
     is_flushed: bool,
@@ -206,7 +206,7 @@ pub(super) fn start_http1(
     io: Box<dyn TransportStream>,
     opened_at: Instant,
 ) -> Result<RequestSender, ErrorCause> {
-    let shutdown = Arc::new(Ending::default());
+    let shutdown = Arc::new(WriteShutdownSignal::default());
     let io = Socket {
         io,
         shutdown: shutdown.clone(),
@@ -215,7 +215,7 @@ pub(super) fn start_http1(
         write_error: None,
     };
     let (inner, connection) = Builder::new()
-        .max_headers(MAX_FIELDS)
+        .max_headers(MAX_HEADERS)
         .max_buf_size(MAX_BUFFER_BYTES)
         .max_header_size(MAX_HEAD_BYTES)
         // Accept spaces before a header's colon, and folded header lines. A proxy must either normalize these or reject the response (RFC

@@ -17,7 +17,7 @@ const MAX_ORIGINS: usize = 32;
 const OVERFLOW_COUNTER_NAME: &str = "other";
 
 /// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket counts slower responses.
-pub const ORIGIN_BOUNDS_US: [u64; 14] = [
+pub const ORIGIN_LATENCY_BOUNDS_US: [u64; 14] = [
     1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     5_000_000, 10_000_000, 30_000_000,
 ];
@@ -39,7 +39,7 @@ pub struct OriginCounter {
     requests: AtomicU64,
     received_bytes: AtomicU64,
     faults: [AtomicU64; OriginFault::ALL.len()],
-    latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
+    latency: [AtomicU64; ORIGIN_LATENCY_BOUNDS_US.len() + 1],
     latency_sum_ns: AtomicU64,
     /// The server's recent failures. `None` if this counter does not belong to a single server.
     streak: Option<Arc<FailureStreak>>,
@@ -119,7 +119,7 @@ impl OriginCounter {
     pub fn answered(&self, status: StatusCode, latency: Duration) {
         let latency_ns = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         bump(&self.requests, 1);
-        let bucket = ORIGIN_BOUNDS_US.partition_point(|bound| bound * 1000 < latency_ns);
+        let bucket = ORIGIN_LATENCY_BOUNDS_US.partition_point(|bound| bound * 1000 < latency_ns);
         bump(&self.latency[bucket], 1);
         bump(&self.latency_sum_ns, latency_ns);
         if status.is_server_error() {
@@ -163,7 +163,11 @@ impl OriginCounter {
         bump(&self.requests, 1);
         self.count_fault(
             fault,
-            if fault == OriginFault::Broken { FailureStage::Head } else { FailureStage::Silent },
+            if fault == OriginFault::Broken {
+                FailureStage::Head
+            } else {
+                FailureStage::NoResponse
+            },
         );
     }
 
@@ -173,7 +177,7 @@ impl OriginCounter {
     }
 
     /// Counts a response body that was cut short. The request itself is counted by [`Self::answered`].
-    pub fn broke_off(&self, fault: OriginFault) {
+    pub fn record_truncated_body(&self, fault: OriginFault) {
         self.count_fault(fault, FailureStage::Body);
     }
 
@@ -204,8 +208,8 @@ pub struct OriginStats {
     pub received_bytes: u64,
     /// The number of errors of each kind, indexed by [`OriginFault`].
     pub faults: [u64; OriginFault::ALL.len()],
-    /// A histogram of the time to response headers, with one bucket per bound in [`ORIGIN_BOUNDS_US`] and an overflow bucket.
-    pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
+    /// A histogram of the time to response headers, with one bucket per bound in [`ORIGIN_LATENCY_BOUNDS_US`] and an overflow bucket.
+    pub latency: [u64; ORIGIN_LATENCY_BOUNDS_US.len() + 1],
     /// The total time spent waiting for response headers, in nanoseconds.
     pub latency_sum_ns: u64,
     /// The origin's latest failures, if it is failing.
@@ -243,7 +247,7 @@ mod tests {
         let counter = threads[1].of("http://b:81");
         counter.answered(StatusCode::BAD_GATEWAY, took);
         counter.received(100);
-        counter.broke_off(OriginFault::Broken);
+        counter.record_truncated_body(OriginFault::Broken);
         threads[1].of("http://b:81").failed(OriginFault::TimedOut);
         let mut totals = Vec::new();
         for thread in &threads {

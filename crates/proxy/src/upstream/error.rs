@@ -19,7 +19,7 @@ pub enum OriginError {
     TimedOut,
     /// The origin's connection limit was reached, and no connection became free in time.
     #[error("all connections to the origin are in use")]
-    Crowded,
+    PoolExhausted,
     /// The response broke off or is malformed.
     #[error("the response of the origin broke off")]
     Broken(#[source] ErrorCause),
@@ -41,7 +41,7 @@ pub enum OriginError {
     #[error(
         "this is not stored, and the service is never asked for an own model; import it again, or remove the model with rm"
     )]
-    OwnModel,
+    ImportedModel,
     /// The origin links or redirects to this server, which the route is not allowed to contact.
     #[error(
         "the origin leads to {0}, which is not a public https server; add it to allow_hosts if the node may ask it"
@@ -57,7 +57,7 @@ pub enum OriginError {
     WrongDigest,
     /// The node rejected the response, because it is invalid or exceeds a limit.
     #[error("the response of the origin is refused: {0}")]
-    Refused(ErrorCause),
+    ResponseRejected(ErrorCause),
     /// The outgoing proxy does not pass the request on.
     #[error(
         "the outgoing proxy refuses the request with {0}; check the settings proxy and no_proxy"
@@ -102,11 +102,11 @@ impl OriginError {
         matches!(
             self,
             Self::Offline
-                | Self::OwnModel
+                | Self::ImportedModel
                 | Self::Forbidden(_)
                 | Self::NotLinked(_)
                 | Self::WrongDigest
-                | Self::Refused(_)
+                | Self::ResponseRejected(_)
         )
     }
 

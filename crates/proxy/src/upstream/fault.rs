@@ -61,13 +61,13 @@ pub struct Outage {
 pub(super) struct FailureStreak {
     /// Whether any failure is recorded. This lets consecutive successes avoid taking the lock.
     has_failures: AtomicBool,
-    failures: Mutex<Failures>,
+    failures: Mutex<StreakState>,
     /// The origin's name in log messages, or `None` if its outages are not logged.
     name: Option<String>,
 }
 
 #[derive(Debug, Default)]
-struct Failures {
+struct StreakState {
     count: u64,
     /// The kind, stage and time of the last failure. Reset to `None` when the headers of a good response arrive.
     last: Option<(OriginFault, FailureStage, Instant)>,
@@ -77,7 +77,7 @@ struct Failures {
     log_period: Option<(Instant, u32)>,
 }
 
-impl Failures {
+impl StreakState {
     /// Returns true if the outage should be logged now, and marks it as logged. False if it was already logged or the log rate limit is
     /// reached.
     fn try_mark_logged(&mut self, now: Instant) -> bool {
@@ -97,7 +97,7 @@ impl Failures {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureStage {
     /// The origin has sent nothing.
-    Silent,
+    NoResponse,
     Head,
     /// The origin responded with 408 or 429. A single client can cause these statuses, so they do not mark the origin as failing.
     Throttled,
@@ -189,7 +189,7 @@ impl FailureStreak {
         let requests = failures.count;
         let age = failed_at.elapsed();
         let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
-        (stage == FailureStage::Silent || requests >= BAD_RESPONSE_THRESHOLD).then_some(outage)
+        (stage == FailureStage::NoResponse || requests >= BAD_RESPONSE_THRESHOLD).then_some(outage)
     }
 }
 
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn an_origin_that_comes_and_goes_is_logged_a_few_times_in_each_period() {
-        let mut failures = Failures::default();
+        let mut failures = StreakState::default();
         let start = Instant::now();
         for now in [start, start + LOG_PERIOD] {
             for outage in 0..2 * MAX_LOGGED_OUTAGES {
@@ -231,7 +231,9 @@ mod tests {
                 match event {
                     '5' => streak.record_failure(OriginFault::Status, FailureStage::Head),
                     'b' => streak.record_failure(OriginFault::Broken, FailureStage::Body),
-                    'u' => streak.record_failure(OriginFault::Unreachable, FailureStage::Silent),
+                    'u' => {
+                        streak.record_failure(OriginFault::Unreachable, FailureStage::NoResponse);
+                    }
                     _ => streak.record_response(),
                 }
             }

@@ -27,7 +27,7 @@ impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, OriginError>> {
-        let to_origin_error = |error| OriginError::Refused(Box::new(error));
+        let to_origin_error = |error| OriginError::ResponseRejected(Box::new(error));
         let mut out = Vec::new();
         while let Some(filter) = self.filter.as_mut().filter(|_| out.is_empty()) {
             if !self.pending_input.is_empty() {

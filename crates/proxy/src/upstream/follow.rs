@@ -38,7 +38,7 @@ const CROSS_SERVER_HEADERS: [&str; 11] = [
 
 /// A response extension that holds the requested URL, against which a redirect's `Location` is resolved.
 #[derive(Debug, Clone)]
-pub(crate) struct AskedUrl(pub(crate) Uri);
+pub(crate) struct RequestedUrl(pub(crate) Uri);
 
 /// The response at the end of all redirects.
 #[derive(Debug)]
@@ -67,9 +67,9 @@ pub(super) struct RedirectTarget {
 
 /// Selects which headers and credentials are sent when following redirects.
 #[derive(Clone, Copy)]
-pub(crate) enum RedirectRights<'a> {
+pub(crate) enum RedirectCredentials<'a> {
     /// Send only the headers of the original request.
-    Given,
+    OriginalRequest,
     /// Send the original request's headers, and add the route's configured headers in requests to the origin.
     Route,
     /// Add the route's configured headers in requests to the origin, and use this handler to authenticate to any server that responds with
@@ -97,16 +97,16 @@ pub(crate) trait ChallengeHandler: Sync {
 /// The result of an authentication attempt.
 pub(crate) enum LoginOutcome {
     /// The request is sent again with this `Authorization`.
-    Repeat(HeaderValue),
+    Retry(HeaderValue),
     /// Authentication is not possible, so the original 401 is returned.
     Denied,
     /// The token service rejected the request or failed. Holds its response status and headers.
-    NoToken(Response<()>),
+    TokenServiceError(Response<()>),
 }
 
 /// A response extension that marks an error response as coming from the service that issues access tokens, rather than from the origin.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NoToken;
+pub(crate) struct FromTokenService;
 
 impl std::fmt::Debug for RedirectTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -203,7 +203,7 @@ impl OriginClient {
         match result {
             Ok(mut response) => {
                 server.counter.answered(response.status(), started_at.elapsed());
-                response.extensions_mut().insert(AskedUrl(url.clone()));
+                response.extensions_mut().insert(RequestedUrl(url.clone()));
                 Ok(response.map(|body| OriginBody::new(body, server.counter.clone())))
             }
             Err(failure) => {
@@ -228,10 +228,10 @@ impl OriginClient {
         method: &Method,
         mut headers: HeaderMap,
         mut response: Response<OriginBody>,
-        rights: RedirectRights<'_>,
+        rights: RedirectCredentials<'_>,
     ) -> Result<FollowedResponse, OriginError> {
         let mut url =
-            response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
+            response.extensions_mut().remove().map(|RequestedUrl(url)| url).unwrap_or_default();
         let mut redirects = Vec::new();
         let mut later_redirects = Vec::new();
         let mut is_cross_server = false;
@@ -298,10 +298,11 @@ impl OriginClient {
             {
                 let reason =
                     "another server redirects back to the origin, which would get client_cert";
-                return Err(OriginError::Refused(reason.into()));
+                return Err(OriginError::ResponseRejected(reason.into()));
             }
             url = next_url;
-            let is_for_origin = !is_cross_server && !matches!(rights, RedirectRights::Given);
+            let is_for_origin =
+                !is_cross_server && !matches!(rights, RedirectCredentials::OriginalRequest);
             let send = |request_headers| {
                 self.send_redirected(
                     route,
@@ -311,14 +312,16 @@ impl OriginClient {
                     (is_cross_server, is_for_origin),
                 )
             };
-            response = if let RedirectRights::Login(login) = rights {
+            response = if let RedirectCredentials::Login(login) = rights {
                 let elsewhere = Some(&url).filter(|url| is_cross_server || !route.is_origin(url));
                 self.send_with_login(route, (login, elsewhere), &mut headers, send).await?
             } else {
                 send(headers.clone()).await?
             };
         }
-        Err(OriginError::Refused(format!("it redirects more than {MAX_REDIRECTS} times").into()))
+        Err(OriginError::ResponseRejected(
+            format!("it redirects more than {MAX_REDIRECTS} times").into(),
+        ))
     }
 
     /// Sends a request through `send`, and retries once if `login` can answer a 401 challenge. `elsewhere` is the server's URL if that
@@ -344,14 +347,14 @@ impl OriginClient {
         let rejected_auth = headers.get(AUTHORIZATION);
         match login.answer((self, route), elsewhere, &head.headers, rejected_auth).await? {
             LoginOutcome::Denied => Ok(Response::from_parts(head, body)),
-            LoginOutcome::Repeat(value) => {
+            LoginOutcome::Retry(value) => {
                 drain(body).await;
                 headers.insert(AUTHORIZATION, value);
                 send(headers.clone()).await
             }
-            LoginOutcome::NoToken(mut refusal) => {
+            LoginOutcome::TokenServiceError(mut refusal) => {
                 drain(body).await;
-                refusal.extensions_mut().insert(NoToken);
+                refusal.extensions_mut().insert(FromTokenService);
                 Ok(refusal.map(|()| OriginBody::empty()))
             }
         }
@@ -373,7 +376,7 @@ impl OriginClient {
         }
         // Send a one-byte `GET` instead of the `HEAD`, because a signed URL is often valid only for `GET`.
         let mut range_headers = headers.clone();
-        ask_for_first_byte(&mut range_headers);
+        set_first_byte_range(&mut range_headers);
         let response = self.send_to(route, url, Method::GET, range_headers, false).await?;
         if !refuses_first_byte(&response) {
             return Ok(response);
@@ -391,7 +394,7 @@ pub(super) fn has_client_certificate(route: &Route) -> bool {
 
 const FIRST_BYTE_RANGE: HeaderValue = HeaderValue::from_static("bytes=0-0");
 
-/// Whether the server may have rejected or mishandled the `Range` header set by [`ask_for_first_byte`].
+/// Whether the server may have rejected or mishandled the `Range` header set by [`set_first_byte_range`].
 pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
     match response.status().as_u16() {
         200 => may_be_range(&FIRST_BYTE_RANGE, response.status(), response.headers()),
@@ -401,12 +404,12 @@ pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
 }
 
 /// Sets `Range` to the first byte only, so that a `GET` can substitute for a `HEAD`.
-pub(crate) fn ask_for_first_byte(headers: &mut HeaderMap) {
+pub(crate) fn set_first_byte_range(headers: &mut HeaderMap) {
     headers.remove(IF_RANGE);
     headers.insert(RANGE, FIRST_BYTE_RANGE);
 }
 
-/// Converts the response to a one-byte `GET` (see [`ask_for_first_byte`]) into a `HEAD` response.
+/// Converts the response to a one-byte `GET` (see [`set_first_byte_range`]) into a `HEAD` response.
 pub(crate) async fn into_head_response(response: Response<OriginBody>) -> Response<OriginBody> {
     let (mut head, body) = response.into_parts();
     // A 416 counts as success too. It means that the file is empty, and so has no first byte.
@@ -483,9 +486,9 @@ fn redirect_target(url: &Uri, response: &Response<OriginBody>) -> Result<Option<
         return Ok(None);
     };
     let next_url = resolve_reference(url, location.as_bytes());
-    next_url
-        .map(Some)
-        .ok_or_else(|| OriginError::Refused("it redirects to something that is no URL".into()))
+    next_url.map(Some).ok_or_else(|| {
+        OriginError::ResponseRejected("it redirects to something that is no URL".into())
+    })
 }
 
 fn without_query(url: &Uri) -> Uri {

@@ -6,9 +6,9 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use straightway_caching::Timestamp;
 use tokio::sync::Mutex;
 
-use super::follow::{FollowedResponse, RedirectRights, RedirectTarget, drain};
+use super::follow::{FollowedResponse, RedirectCredentials, RedirectTarget, drain};
 use super::lifetime::RedirectChain;
-use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
+use super::{AuthenticatedConnection, OriginBody, OriginClient, OriginError, RequestBody, fields};
 use crate::logged::LoggedResult as _;
 use crate::route::{FieldChanges, Route};
 
@@ -60,7 +60,7 @@ impl LastRedirect {
                 }
             };
             drop(state);
-            if let Some(followed) = Box::pin(ask_target(client, route, &target, headers))
+            if let Some(followed) = Box::pin(send_to_target(client, route, &target, headers))
                 .await
                 .ok_or_log("the target of the last redirect has failed")
             {
@@ -92,10 +92,11 @@ impl OriginClient {
         let method = request.method().clone();
         let headers = request.headers().clone();
         let origin_request = async {
-            let first_response = self.ask_origins(route, request, &FieldChanges::default()).await?;
-            let signed_in = first_response.extensions().get::<SignedIn>().copied();
+            let first_response =
+                self.send_with_failover(route, request, &FieldChanges::default()).await?;
+            let signed_in = first_response.extensions().get::<AuthenticatedConnection>().copied();
             let mut followed = self
-                .follow(route, &method, headers.clone(), first_response, RedirectRights::Route)
+                .follow(route, &method, headers.clone(), first_response, RedirectCredentials::Route)
                 .await?;
             if let Some(signed_in) = signed_in {
                 followed.response.extensions_mut().insert(signed_in);
@@ -120,7 +121,7 @@ impl OriginClient {
 }
 
 /// Sends a range request directly to a remembered redirect target. Fails unless the status is 206 or 429.
-async fn ask_target(
+async fn send_to_target(
     client: &OriginClient,
     route: &Route,
     target: &RedirectTarget,
@@ -142,7 +143,7 @@ async fn ask_target(
     // healthy server. Reject a 200 as well, because it may be a login page.
     if !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
         drain(response.into_body()).await;
-        return Err(OriginError::Refused(format!("its status is {status}").into()));
+        return Err(OriginError::ResponseRejected(format!("its status is {status}").into()));
     }
     Ok(target.wrap_response(response))
 }

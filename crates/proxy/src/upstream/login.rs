@@ -14,19 +14,19 @@ use super::connection::RequestSender;
 ///
 /// Each client connection has its own value, which is passed in the request extensions.
 #[derive(Debug, Clone, Default)]
-pub struct LoginHandshake(Arc<Mutex<Option<Challenged>>>);
+pub struct ConnectionAuthHandshake(Arc<Mutex<Option<ReservedConnection>>>);
 
 #[derive(Debug)]
-struct Challenged {
+struct ReservedConnection {
     /// The server's key in the connection pool.
     server: String,
     sender: RequestSender,
 }
 
-impl LoginHandshake {
+impl ConnectionAuthHandshake {
     /// Saves the connection to `server` for the next step of the authentication handshake, closing any previously saved connection.
     pub(super) fn save_connection(&self, server: String, sender: RequestSender) {
-        *self.0.lock() = Some(Challenged { server, sender });
+        *self.0.lock() = Some(ReservedConnection { server, sender });
     }
 
     /// Takes the saved connection, if it is connected to `server` and ready for a request.

@@ -31,19 +31,19 @@ pub(crate) trait MemberIdentity: Debug + Send + Sync {
 
 /// Caches a cluster member's TLS certificate, for certificate pinning.
 #[derive(Debug)]
-pub(super) struct MemberPin {
+pub(super) struct MemberCertificatePin {
     member: Arc<dyn MemberIdentity>,
     /// The last certificate received from the member. The lock is held during a refresh, so that concurrent connections share one request.
-    last_response: Mutex<LastAnswer>,
+    last_response: Mutex<CachedCertificate>,
 }
 
 #[derive(Debug, Default)]
-struct LastAnswer {
+struct CachedCertificate {
     requested_at: Option<Instant>,
     certificate: Option<Bytes>,
 }
 
-impl MemberPin {
+impl MemberCertificatePin {
     pub(super) fn new(member: Arc<dyn MemberIdentity>) -> Self {
         Self { member, last_response: Mutex::default() }
     }
@@ -58,7 +58,7 @@ impl MemberPin {
             // Keep the previous certificate if the member does not answer, because it may just be busy.
             let certificate =
                 self.member.certificate().await.or_else(|| last_response.certificate.take());
-            *last_response = LastAnswer { requested_at, certificate };
+            *last_response = CachedCertificate { requested_at, certificate };
         }
         last_response.certificate.clone()
     }

@@ -43,12 +43,12 @@ pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 pub(crate) use follow::{
-    AskedUrl, FollowedResponse, NoToken, RedirectRights, ask_for_first_byte, into_head_response,
-    refuses_first_byte,
+    FollowedResponse, FromTokenService, RedirectCredentials, RequestedUrl, into_head_response,
+    refuses_first_byte, set_first_byte_range,
 };
 pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{IMMUTABLE_LIFETIME, make_error_private, make_immutable};
-pub use login::LoginHandshake;
+pub use login::ConnectionAuthHandshake;
 pub(crate) use login::uses_connection_auth;
 pub(crate) use member_pin::MemberIdentity;
 pub(crate) use reader::BodyReader;
@@ -57,7 +57,7 @@ pub use tls::{route_tls, tls_config};
 pub(crate) use tokens::{NODE_USER_AGENT, TokenCache, TokenLogin};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
-pub use verifier::ListedVerifier;
+pub use verifier::AllowlistCertVerifier;
 
 use crate::route::Route;
 use crate::route::{FieldChanges, OriginAddress, RouteSettings};
@@ -68,12 +68,12 @@ use server::{OutgoingRequest, ServerFailure};
 
 /// A response extension that marks the connection as authenticated to the origin with NTLM or Negotiate.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SignedIn;
+pub(crate) struct AuthenticatedConnection;
 
 /// Sends requests to the origins of routes.
 ///
 /// Clones share a connection pool, and each connection runs on the event loop that opened it. Each network thread therefore needs its own
-/// client ([`Self::another`]).
+/// client ([`Self::for_another_thread`]).
 #[derive(Debug, Clone)]
 pub struct OriginClient {
     pool: Arc<ServerPool>,
@@ -91,7 +91,7 @@ impl OriginClient {
 
     /// Creates a client for another network thread of this node, with a separate connection pool.
     #[must_use]
-    pub fn another(&self) -> Self {
+    pub fn for_another_thread(&self) -> Self {
         Self::with_pool(self.pool.for_another_thread())
     }
 
@@ -100,7 +100,7 @@ impl OriginClient {
     }
 
     /// Returns a client that sends requests to the cluster member `member`. These requests are not counted in the origin statistics.
-    pub(crate) fn to_member(&self, member: Arc<dyn MemberIdentity>) -> Self {
+    pub(crate) fn for_member(&self, member: Arc<dyn MemberIdentity>) -> Self {
         Self {
             pool: self.member_pool.clone(),
             member_pool: self.member_pool.clone(),
@@ -110,7 +110,7 @@ impl OriginClient {
 
     /// Applies a new configuration, with `tls` as the default TLS settings. A pooled connection stays open only if it is plain HTTP, has
     /// default settings, and leads to an origin that `routes` still use.
-    pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
+    pub fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         self.pool.reconfigure(routes, tls);
         self.member_pool.reconfigure(&[], tls);
     }
@@ -142,7 +142,7 @@ impl OriginClient {
         route: &'a Route,
         request: Request<RequestBody>,
     ) -> impl Future<Output = Result<Response<OriginBody>, OriginError>> + 'a {
-        self.ask_origins(route, request, &route.settings.response_headers)
+        self.send_with_failover(route, request, &route.settings.response_headers)
     }
 
     /// Sets the headers and the HTTP version that every origin of the route receives.
@@ -160,7 +160,7 @@ impl OriginClient {
     }
 
     /// Tries the route's origins in order, as described at [`Self::send`], and applies `changes` to the response headers.
-    async fn ask_origins(
+    async fn send_with_failover(
         &self,
         route: &Route,
         request: Request<RequestBody>,
@@ -208,7 +208,7 @@ impl OriginClient {
                     OriginAddress::Folder(folder) => {
                         let counter = self.pool.counters.of(&folder.to_string_lossy());
                         let may_change = route.settings.policy.default_lifetime.is_none();
-                        let result = folder::answer(folder, &outgoing.head, may_change);
+                        let result = folder::serve(folder, &outgoing.head, may_change);
                         let result = Box::pin(result).await;
                         let result = result.map(|response| response.map(BodySource::Folder));
                         (counter, result.map_err(ServerFailure::retryable))
@@ -219,7 +219,7 @@ impl OriginClient {
                         counter.answered(response.status(), started_at.elapsed());
                         if route.settings.follow_redirects || route.settings.mirror.is_some() {
                             let url = origin.url_of(&outgoing.head.uri);
-                            response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
+                            response.extensions_mut().insert(RequestedUrl(url.unwrap_or_default()));
                         }
                         let status = response.status();
                         fields::apply_response_headers(status, response.headers_mut(), changes);
@@ -233,7 +233,7 @@ impl OriginClient {
                         }
                         let should_fail_over = origins.len() > 1
                             && outgoing.is_retryable
-                            && route.settings.next_origin.is_tried_after(status);
+                            && route.settings.next_origin.fails_over_on(status);
                         if supersedes(status, fallback_response.as_deref().map(Response::status)) {
                             if !should_fail_over {
                                 let is_from_backup =
@@ -285,7 +285,7 @@ pub(crate) fn attribute_to_origin(
 ) -> Response<OriginBody> {
     let url =
         route.settings.origins.first().and_then(|origin| origin.url_of(&target.clone().into()));
-    response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
+    response.extensions_mut().insert(RequestedUrl(url.unwrap_or_default()));
     response
 }
 

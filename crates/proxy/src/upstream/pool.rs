@@ -15,8 +15,8 @@ use super::connect::ServerAddress;
 use super::connection::{RequestSender, TakenSocket, start_http1};
 use super::error::OriginError;
 use super::fields::generate_via;
-use super::login::LoginHandshake;
-use super::member_pin::{MemberIdentity, MemberPin};
+use super::login::ConnectionAuthHandshake;
+use super::member_pin::{MemberCertificatePin, MemberIdentity};
 use crate::route::{OriginAddress, RouteSettings, ServerTrust};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
@@ -71,7 +71,7 @@ pub(super) struct PooledServer {
     pub(super) counter: Arc<OriginCounter>,
     connection_permits: Arc<Semaphore>,
     start_permits: Semaphore,
-    idle: Mutex<Idle>,
+    idle: Mutex<IdleConnections>,
     /// Until when the server is skipped because it could not be reached.
     skipped_until: Mutex<Option<Instant>>,
     /// When a warning about reaching the connection limits was last logged, for rate limiting.
@@ -80,7 +80,7 @@ pub(super) struct PooledServer {
 
 /// The connections that are kept for later requests.
 #[derive(Debug, Default)]
-struct Idle {
+struct IdleConnections {
     /// The idle connections, the most recently used last.
     connections: Vec<IdleConnection>,
     /// Whether the background task that closes expired idle connections is running.
@@ -95,7 +95,7 @@ struct IdleConnection {
 
 /// A connection checked out of the pool for one request. It is reused only if it is explicitly given back.
 #[derive(Debug)]
-pub(super) struct ConnectionLease {
+pub(super) struct PooledConnection {
     pub(super) sender: RequestSender,
     /// Whether the connection was used for an earlier request. The server may close such a connection just as a new request is sent.
     pub(super) is_reused: bool,
@@ -104,17 +104,17 @@ pub(super) struct ConnectionLease {
     /// Whether the request has a body, which hyper may still be sending during the response.
     pub(super) is_upload: bool,
     /// Which request may use the connection next.
-    pub(super) next_user: NextUser,
+    pub(super) next_user: ReusableBy,
     permit: ConnectionPermit,
 }
 
 /// Who may use a connection after its response.
 #[derive(Debug)]
-pub(super) enum NextUser {
+pub(super) enum ReusableBy {
     /// Any request.
     Any,
     /// Only the client that is partway through an NTLM or Negotiate handshake on the connection.
-    Client(LoginHandshake),
+    Client(ConnectionAuthHandshake),
     /// The connection must not be reused, because it may be authenticated as one user.
     None,
 }
@@ -138,7 +138,7 @@ pub(super) enum ConnectionReuse {
     /// Reuse any idle connection, because the request can be retried if the connection turns out to be closed.
     Any,
     /// Only a connection that was used so recently that the server is unlikely to have closed it.
-    SurelyOpen,
+    RecentlyUsed,
     /// Open a new connection instead of reusing an idle one.
     Never,
 }
@@ -173,7 +173,7 @@ impl ServerPool {
     }
 
     /// Applies a new configuration: sets the default TLS settings, and drops the pool entries that may be outdated. See
-    /// [`super::OriginClient::prepare`].
+    /// [`super::OriginClient::reconfigure`].
     pub(super) fn reconfigure(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         *self.tls.lock() = tls.clone();
         let is_configured = |authority: &str| {
@@ -259,10 +259,10 @@ impl ServerPool {
             others.remove(&oldest.key);
         }
         let mut address = ServerAddress::new(scheme, authority, settings, trust, &self.tls.lock());
-        address.certificate_pin = member.cloned().map(MemberPin::new);
+        address.certificate_pin = member.cloned().map(MemberCertificatePin::new);
         let counter = match trust {
             ServerTrust::Origin => self.counters.of(&address.to_string()),
-            ServerTrust::Named | ServerTrust::Public => {
+            ServerTrust::Allowlisted | ServerTrust::Public => {
                 self.counters.for_other_server(&address.to_string())
             }
         };
@@ -339,7 +339,7 @@ impl PooledServer {
                 .await
                 .ok()
                 .flatten()
-                .ok_or(OriginError::Crowded)?
+                .ok_or(OriginError::PoolExhausted)?
         };
         Ok((
             ConnectionPermit { server: self.clone(), _permit: connection_permit },
@@ -358,13 +358,13 @@ impl PooledServer {
         }
     }
 
-    fn store_for_reuse(self: &Arc<Self>, sender: RequestSender, next_user: NextUser) {
+    fn store_for_reuse(self: &Arc<Self>, sender: RequestSender, next_user: ReusableBy) {
         match next_user {
-            NextUser::Any => {}
-            NextUser::Client(handshake) => {
+            ReusableBy::Any => {}
+            ReusableBy::Client(handshake) => {
                 return handshake.save_connection(self.key.clone(), sender);
             }
-            NextUser::None => return,
+            ReusableBy::None => return,
         }
         let mut idle = self.idle.lock();
         if idle.connections.len() >= MAX_IDLE {
@@ -405,13 +405,13 @@ impl ConnectionPermit {
     pub(super) async fn connect(
         self,
         reuse: ConnectionReuse,
-        handshake: Option<&LoginHandshake>,
+        handshake: Option<&ConnectionAuthHandshake>,
         timeout: Duration,
-    ) -> Result<ConnectionLease, OriginError> {
+    ) -> Result<PooledConnection, OriginError> {
         let handshake_sender =
             handshake.and_then(|handshake| handshake.take_connection(&self.server.key));
         if let Some(sender) = handshake_sender.or_else(|| self.take_idle(reuse)) {
-            return Ok(self.lease(sender, true));
+            return Ok(self.into_connection(sender, true));
         }
         // Box the future. Connections are rarely opened, and this state is larger than all the rest of a request's future.
         let attempt = Box::pin(self.server.address.open());
@@ -421,7 +421,7 @@ impl ConnectionPermit {
             Ok(Ok(sender)) => {
                 *skipped_until = None;
                 drop(skipped_until);
-                return Ok(self.lease(sender, false));
+                return Ok(self.into_connection(sender, false));
             }
             Ok(Err(error @ OriginError::Forbidden(_))) => return Err(error),
             Ok(Err(error)) => error,
@@ -435,13 +435,13 @@ impl ConnectionPermit {
         Err(error)
     }
 
-    fn lease(self, sender: RequestSender, is_reused: bool) -> ConnectionLease {
-        ConnectionLease {
+    fn into_connection(self, sender: RequestSender, is_reused: bool) -> PooledConnection {
+        PooledConnection {
             sender,
             is_reused,
             will_close: false,
             is_upload: false,
-            next_user: NextUser::Any,
+            next_user: ReusableBy::Any,
             permit: self,
         }
     }
@@ -449,7 +449,7 @@ impl ConnectionPermit {
     fn take_idle(&self, reuse: ConnectionReuse) -> Option<RequestSender> {
         let max_idle_time = match reuse {
             ConnectionReuse::Any => IDLE_TIMEOUT,
-            ConnectionReuse::SurelyOpen => MAX_SAFE_IDLE_TIME,
+            ConnectionReuse::RecentlyUsed => MAX_SAFE_IDLE_TIME,
             ConnectionReuse::Never => return None,
         };
         let mut idle = self.server.idle.lock();
@@ -465,7 +465,7 @@ impl ConnectionPermit {
     }
 }
 
-impl ConnectionLease {
+impl PooledConnection {
     pub(super) fn address(&self) -> &ServerAddress {
         &self.permit.server.address
     }
@@ -521,7 +521,7 @@ mod tests {
             pool.server(&Scheme::HTTPS, &host.parse().expect("a host"), &settings, reach)
         };
         let busy = server("a.example", ServerTrust::Public);
-        for reach in [ServerTrust::Origin, ServerTrust::Named] {
+        for reach in [ServerTrust::Origin, ServerTrust::Allowlisted] {
             assert!(!Arc::ptr_eq(&busy, &server("a.example", reach)));
         }
         for number in 0..3 * MAX_OTHER_SERVERS {

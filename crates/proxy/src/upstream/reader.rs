@@ -17,7 +17,7 @@ use tokio::io::AsyncReadExt as _;
 use super::body::{OriginBody, StallTimer, UnframedBody};
 use super::connection::TakenSocket;
 use super::error::OriginError;
-use super::pool::ConnectionLease;
+use super::pool::PooledConnection;
 use crate::upstream::counters::OriginCounter;
 
 /// Minimum body size for reading directly from the socket, bypassing hyper. For smaller bodies, copying is cheaper than handing the socket
@@ -31,27 +31,27 @@ const CHUNK_BYTES: usize = 768 * 1024;
 pub(crate) struct BodyReader {
     /// Bytes that have been received but not yet returned to the caller.
     unread: VecDeque<Bytes>,
-    source: Rest,
+    source: ReadSource,
 }
 
 /// Where a [`BodyReader`] gets more data once its buffered bytes are consumed.
-enum Rest {
+enum ReadSource {
     Frames(OriginBody),
     /// Reads directly from the socket. Boxed to keep the enum small, because most bodies are short and never use this variant.
-    Socket(Box<Direct>),
-    Nothing,
+    Socket(Box<SocketReader>),
+    Finished,
     /// The socket has failed, and is closed.
     Broken,
 }
 
 /// A body that is read from its socket. Dropping it closes the connection.
-struct Direct {
+struct SocketReader {
     socket: TakenSocket,
     /// Bytes of the body that the socket has not delivered yet.
     remaining: u64,
     /// The buffer from which chunks are split off. Its memory is reused once earlier chunks have been dropped.
     buffer: BytesMut,
-    lease: ConnectionLease,
+    lease: PooledConnection,
     stall_timer: StallTimer,
     counter: Arc<OriginCounter>,
 }
@@ -79,7 +79,7 @@ impl BodyReader {
             remaining -= body_bytes as u64;
         }
         buffered_chunks.retain(|bytes| !bytes.is_empty());
-        let direct = Box::new(Direct {
+        let direct = Box::new(SocketReader {
             socket,
             remaining,
             buffer: BytesMut::new(),
@@ -87,23 +87,23 @@ impl BodyReader {
             stall_timer,
             counter,
         });
-        let mut reader = Self { unread: buffered_chunks, source: Rest::Socket(direct) };
+        let mut reader = Self { unread: buffered_chunks, source: ReadSource::Socket(direct) };
         reader.release_if_complete();
         reader
     }
 
     /// Creates a reader that reads through hyper rather than directly from the socket, for callers that use [`Self::poll_chunk`].
     pub(crate) fn framed(body: OriginBody) -> Self {
-        Self { unread: VecDeque::new(), source: Rest::Frames(body) }
+        Self { unread: VecDeque::new(), source: ReadSource::Frames(body) }
     }
 
     /// Whether the body is known to be fully read. `false` does not guarantee that more bytes follow.
     pub(crate) fn is_at_end(&self) -> bool {
         self.unread.is_empty()
             && match &self.source {
-                Rest::Frames(body) => body.is_end_stream(),
-                Rest::Socket(_) | Rest::Broken => false,
-                Rest::Nothing => true,
+                ReadSource::Frames(body) => body.is_end_stream(),
+                ReadSource::Socket(_) | ReadSource::Broken => false,
+                ReadSource::Finished => true,
             }
     }
 
@@ -115,13 +115,13 @@ impl BodyReader {
     ) -> Poll<Result<usize, OriginError>> {
         let mut bytes = match (self.unread.pop_front(), &mut self.source) {
             (Some(bytes), _) => bytes,
-            (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
-            (None, Rest::Socket(direct)) => {
+            (None, ReadSource::Frames(body)) => ready!(poll_data(body, cx))?,
+            (None, ReadSource::Socket(direct)) => {
                 let result = ready!(direct.poll_read(cx, buffer));
                 return Poll::Ready(self.after_read(result));
             }
-            (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
-            (None, Rest::Nothing) => return Poll::Ready(Ok(0)),
+            (None, ReadSource::Broken) => return Poll::Ready(Err(early_eof_error())),
+            (None, ReadSource::Finished) => return Poll::Ready(Ok(0)),
         };
         let copied = copy_counted(buffer, &bytes, Reason::Ingest);
         bytes.advance(copied);
@@ -139,13 +139,13 @@ impl BodyReader {
     ) -> Poll<Result<Option<Bytes>, OriginError>> {
         let mut bytes = match (self.unread.pop_front(), &mut self.source) {
             (Some(bytes), _) => bytes,
-            (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
-            (None, Rest::Socket(direct)) => {
+            (None, ReadSource::Frames(body)) => ready!(poll_data(body, cx))?,
+            (None, ReadSource::Socket(direct)) => {
                 let result = ready!(direct.poll_chunk(cx, max_len));
                 self.after_read(result)?
             }
-            (None, Rest::Broken) => return Poll::Ready(Err(early_eof_error())),
-            (None, Rest::Nothing) => Bytes::new(),
+            (None, ReadSource::Broken) => return Poll::Ready(Err(early_eof_error())),
+            (None, ReadSource::Finished) => Bytes::new(),
         };
         if bytes.len() as u64 > max_len {
             self.unread.push_front(bytes.split_off(clamp_len(bytes.len(), max_len)));
@@ -165,22 +165,23 @@ impl BodyReader {
     fn after_read<T>(&mut self, result: Result<T, OriginError>) -> Result<T, OriginError> {
         match result {
             Ok(_) => self.release_if_complete(),
-            Err(_) => self.source = Rest::Broken,
+            Err(_) => self.source = ReadSource::Broken,
         }
         result
     }
 
     /// Returns the connection to the pool if the whole body has been read from the socket.
     fn release_if_complete(&mut self) {
-        if matches!(&self.source, Rest::Socket(direct) if direct.remaining == 0)
-            && let Rest::Socket(direct) = std::mem::replace(&mut self.source, Rest::Nothing)
+        if matches!(&self.source, ReadSource::Socket(direct) if direct.remaining == 0)
+            && let ReadSource::Socket(direct) =
+                std::mem::replace(&mut self.source, ReadSource::Finished)
         {
             direct.lease.release_socket(direct.socket);
         }
     }
 }
 
-impl Direct {
+impl SocketReader {
     fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,
@@ -220,7 +221,7 @@ impl Direct {
             }
         };
         if let Some(fault) = error.fault() {
-            self.counter.broke_off(fault);
+            self.counter.record_truncated_body(fault);
         }
         Poll::Ready(Err(error))
     }

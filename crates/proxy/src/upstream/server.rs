@@ -11,10 +11,10 @@ use hyper::body::Incoming;
 use super::body::{BodySource, ServerBody};
 use super::error::OriginError;
 use super::framing::{self, ChunkedCoding};
-use super::login::{self, LoginHandshake};
-use super::pool::{ConnectionLease, ConnectionReuse, NextUser, PooledServer};
+use super::login::{self, ConnectionAuthHandshake};
+use super::pool::{ConnectionReuse, PooledConnection, PooledServer, ReusableBy};
 use super::upload::UploadBody;
-use super::{RequestBody, SignedIn};
+use super::{AuthenticatedConnection, RequestBody};
 use crate::extent;
 use crate::route::RouteSettings;
 use crate::signing::RequestSignature;
@@ -73,10 +73,14 @@ impl OutgoingRequest {
         settings: &RouteSettings,
     ) -> Result<Response<BodySource>, ServerFailure> {
         let mut reuse =
-            if self.is_retryable { ConnectionReuse::Any } else { ConnectionReuse::SurelyOpen };
+            if self.is_retryable { ConnectionReuse::Any } else { ConnectionReuse::RecentlyUsed };
         let has_connection_auth = login::uses_connection_auth(&self.head.headers);
-        let handshake =
-            self.head.extensions.get::<LoginHandshake>().filter(|_| has_connection_auth).cloned();
+        let handshake = self
+            .head
+            .extensions
+            .get::<ConnectionAuthHandshake>()
+            .filter(|_| has_connection_auth)
+            .cloned();
         loop {
             let (connection_permit, start_permit) = server
                 .acquire_permits(settings.response_timeout)
@@ -98,10 +102,10 @@ impl OutgoingRequest {
                     }
                     server.mark_reachable();
                     if has_connection_auth {
-                        response.extensions_mut().insert(SignedIn);
+                        response.extensions_mut().insert(AuthenticatedConnection);
                         let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
                         let handshake = handshake.filter(|_| is_challenge);
-                        lease.next_user = handshake.map_or(NextUser::None, NextUser::Client);
+                        lease.next_user = handshake.map_or(ReusableBy::None, ReusableBy::Client);
                     }
                     let has_switched = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                     if has_switched && !self.head.headers.contains_key(UPGRADE) {
@@ -126,7 +130,7 @@ impl OutgoingRequest {
     /// Sends the request on one connection and waits for the head of the response.
     async fn send(
         &mut self,
-        lease: &mut ConnectionLease,
+        lease: &mut PooledConnection,
         settings: &RouteSettings,
     ) -> Result<Response<Incoming>, OriginError> {
         let body = if self.is_retryable { Some(UploadBody::default()) } else { self.body.take() };
@@ -202,7 +206,7 @@ async fn sign_head(
 fn receive(
     request: &request::Parts,
     response: Response<Incoming>,
-    mut lease: ConnectionLease,
+    mut lease: PooledConnection,
     settings: &RouteSettings,
 ) -> Result<Response<BodySource>, OriginError> {
     let (mut head, incoming) = response.into_parts();
@@ -222,7 +226,7 @@ fn receive(
     let mut body = ServerBody::new(incoming, has_certain_end, lease, settings.stall_timeout);
     if matches!(request.method, Method::GET | Method::HEAD) {
         let len = extent::normalize_range(&request.headers, &mut head, settings.mirror.is_none());
-        let len = len.map_err(|error| OriginError::Refused(error.into()))?;
+        let len = len.map_err(|error| OriginError::ResponseRejected(error.into()))?;
         body.remaining = len.filter(|_| request.method == Method::GET);
     }
     Ok(Response::from_parts(head, BodySource::Server(Box::new(body))))

@@ -10,7 +10,7 @@ use rustls_platform_verifier::Verifier;
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use super::verifier::ListedVerifier;
+use super::verifier::AllowlistCertVerifier;
 use crate::route::{OriginAddress, RouteSettings, RouteTls};
 
 /// Why the certificates of origins cannot be checked.
@@ -109,11 +109,11 @@ fn read_ssl_cert_file() -> Vec<CertificateDer<'static>> {
 fn build_verifier(
     extra_roots: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,
-) -> Result<ListedVerifier, rustls::Error> {
+) -> Result<AllowlistCertVerifier, rustls::Error> {
     let system_verifier = match extra_roots {
         [] => Verifier::new(provider)?,
         _ => Verifier::new_with_extra_roots(extra_roots.to_vec(), provider)?,
     };
     let listed_certificates = [read_ssl_cert_file().as_slice(), extra_roots].concat();
-    Ok(ListedVerifier::for_origins(Arc::new(system_verifier), listed_certificates))
+    Ok(AllowlistCertVerifier::for_origins(Arc::new(system_verifier), listed_certificates))
 }

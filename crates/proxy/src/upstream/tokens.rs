@@ -13,7 +13,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
-use super::follow::{ChallengeHandler, LoginOutcome, RedirectRights, has_client_certificate};
+use super::follow::{ChallengeHandler, LoginOutcome, RedirectCredentials, has_client_certificate};
 use super::status::{StatusClass, advisory_headers};
 use super::{OriginClient, OriginError};
 use crate::bounded_table::BoundedTable;
@@ -25,7 +25,7 @@ pub(crate) const NODE_USER_AGENT: HeaderValue =
 /// Maximum number of cached registry tokens.
 const MAX_TOKENS: usize = 1024;
 /// Maximum size in bytes of a token service's response.
-const MAX_ANSWER_BYTES: usize = 32 * 1024;
+const MAX_RESPONSE_BYTES: usize = 32 * 1024;
 /// The lifetime assumed for a token without `expires_in`.
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
 /// Maximum time for which a token is cached, because a token may stay valid after its user's permissions are revoked.
@@ -58,7 +58,7 @@ struct GrantedToken {
 pub(crate) struct TokenCache(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
 
 #[derive(Deserialize)]
-struct Granted {
+struct TokenResponse {
     token: Option<String>,
     access_token: Option<String>,
     expires_in: Option<u64>,
@@ -111,7 +111,7 @@ impl<'a> TokenLogin<'a> {
             return Ok(if was_rejected {
                 LoginOutcome::Denied
             } else {
-                LoginOutcome::Repeat(value)
+                LoginOutcome::Retry(value)
             });
         }
         let is_forbidden = match elsewhere {
@@ -126,7 +126,7 @@ impl<'a> TokenLogin<'a> {
             _ if is_forbidden || login_count == MAX_LOGINS => return Ok(LoginOutcome::Denied),
             (Some(url), _) => match request_token(client, route, url, credentials).await? {
                 Ok(token) => token,
-                Err(refusal) => return Ok(LoginOutcome::NoToken(refusal)),
+                Err(refusal) => return Ok(LoginOutcome::TokenServiceError(refusal)),
             },
             (None, Some(login)) if rejected_auth != Some(login) => (login.clone(), MAX_LIFETIME),
             (None, _) => return Ok(LoginOutcome::Denied),
@@ -134,7 +134,7 @@ impl<'a> TokenLogin<'a> {
         value.set_sensitive(true);
         self.cache.0.insert(key, (key, value.clone(), lifetime));
         self.granted_tokens.lock().push(GrantedToken { key, service_url, value: value.clone() });
-        Ok(LoginOutcome::Repeat(value))
+        Ok(LoginOutcome::Retry(value))
     }
 }
 
@@ -194,7 +194,7 @@ async fn request_token(
     headers.extend(credentials.map(|credentials| (AUTHORIZATION, credentials.clone())));
     let first_response = client.send_to(route, url, Method::GET, headers.clone(), false).await?;
     let response = client
-        .follow(route, &Method::GET, headers, first_response, RedirectRights::Given)
+        .follow(route, &Method::GET, headers, first_response, RedirectCredentials::OriginalRequest)
         .await?
         .response;
     let status = response.status();
@@ -206,17 +206,19 @@ async fn request_token(
         *refusal.headers_mut() = advisory_headers(response.headers());
         return Ok(Err(refusal));
     }
-    let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect();
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
     let body =
         timeout(route.settings.response_timeout, body).await.map_err(|_| OriginError::TimedOut)?;
     let token_response =
         serde_json::from_slice(&body.map_err(OriginError::Broken)?.to_bytes()).ok();
-    let token = token_response.and_then(|Granted { token, access_token, expires_in }| {
+    let token = token_response.and_then(|TokenResponse { token, access_token, expires_in }| {
         let token = token.filter(|token| !token.is_empty()).or(access_token)?;
         let lifetime = expires_in.map_or(DEFAULT_LIFETIME, Duration::from_secs).min(MAX_LIFETIME);
         Some((format!("Bearer {token}").try_into().ok()?, lifetime))
     });
     token.map(Ok).ok_or_else(|| {
-        OriginError::Refused(format!("its token service answers {status} without a token").into())
+        OriginError::ResponseRejected(
+            format!("its token service answers {status} without a token").into(),
+        )
     })
 }

@@ -22,10 +22,10 @@ pub(crate) fn no_body() -> RequestBody {
 
 /// A request body that records its upload progress. Holds `None` if the request has no body.
 #[derive(Debug, Default)]
-pub(super) struct UploadBody(Option<Sending>);
+pub(super) struct UploadBody(Option<TrackedUpload>);
 
 #[derive(Debug)]
-struct Sending {
+struct TrackedUpload {
     body: RequestBody,
     progress: Arc<UploadProgress>,
 }
@@ -42,7 +42,10 @@ impl UploadBody {
         if body.is_end_stream() {
             return Self(None);
         }
-        Self(Some(Sending { body, progress: Arc::new(UploadProgress::started_at(Instant::now())) }))
+        Self(Some(TrackedUpload {
+            body,
+            progress: Arc::new(UploadProgress::started_at(Instant::now())),
+        }))
     }
 
     /// The progress of the upload; `None` if there is no body.
@@ -86,7 +89,7 @@ impl Body for UploadBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ErrorCause>>> {
-        let Some(Sending { body, progress }) = &mut self.get_mut().0 else {
+        let Some(TrackedUpload { body, progress }) = &mut self.get_mut().0 else {
             return Poll::Ready(None);
         };
         let frame = Pin::new(body).poll_frame(cx);

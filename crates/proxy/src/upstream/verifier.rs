@@ -12,7 +12,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 /// The list is needed because `openssl req -x509` marks self-signed certificates as CAs, and standard verifiers reject a CA certificate as
 /// a server certificate.
 #[derive(Debug)]
-pub struct ListedVerifier {
+pub struct AllowlistCertVerifier {
     inner: Arc<dyn ServerCertVerifier>,
     certificates: Vec<CertificateDer<'static>>,
     server_kind: ServerKind,
@@ -24,7 +24,7 @@ enum ServerKind {
     Node,
 }
 
-impl ListedVerifier {
+impl AllowlistCertVerifier {
     /// Creates a verifier for origins. A certificate in `certificates` needs no trusted issuer, but must match the host name.
     pub(super) fn for_origins(
         inner: Arc<dyn ServerCertVerifier>,
@@ -38,7 +38,7 @@ impl ListedVerifier {
     ///
     /// If such a certificate has no `subjectAltName`, it is accepted for any host name, because the node proves that it holds a trusted
     /// CA's key.
-    pub fn of_nodes(
+    pub fn for_nodes(
         inner: Arc<dyn ServerCertVerifier>,
         certificates: Vec<CertificateDer<'static>>,
     ) -> Self {
@@ -46,7 +46,7 @@ impl ListedVerifier {
     }
 }
 
-impl ServerCertVerifier for ListedVerifier {
+impl ServerCertVerifier for AllowlistCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use straightway_mirrors::Preset;
 
 use super::largest::LargestPrefixes;
-use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
+use super::survey::{CacheUsage, MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow};
 use crate::key::{BLOB_SEPARATOR, KeyForm, ResponseKey, SCHEMES};
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
-use crate::route::{KeyOwner, KeyOwners, Routes, place_of};
+use crate::route::{KeyRoute, KeyRouteResolver, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
 /// Maximum size of each of the two tables that attribute blobs to repositories: one of blobs, and one of references to blobs. Blobs beyond
@@ -28,7 +28,7 @@ const FIRST_ROUTE_GROUP: usize = 2;
 #[derive(Debug)]
 pub struct UsageCounter<'a> {
     routes: &'a Routes,
-    owners: KeyOwners<'a>,
+    owners: KeyRouteResolver<'a>,
     node_host: &'a str,
     /// The key prefixes to count. They do not overlap.
     prefixes: Vec<String>,
@@ -54,7 +54,7 @@ impl<'a> UsageCounter<'a> {
         prefixes.extend(user_prefix.strip_prefix('/').map(str::to_owned));
         Self {
             routes,
-            owners: KeyOwners::new(routes),
+            owners: KeyRouteResolver::new(routes),
             node_host,
             prefixes: remove_nested_prefixes(prefixes),
             mirror_prefixes: routes.relative_to_mirrors(user_prefix, node_host),
@@ -67,7 +67,7 @@ impl<'a> UsageCounter<'a> {
     }
 
     /// Returns the non-overlapping key prefixes to scan. The caller must pass each object under them to [`Self::add`].
-    pub fn ranges(&self) -> Vec<String> {
+    pub fn prefixes_to_scan(&self) -> Vec<String> {
         let mut ranges = self.prefixes.clone();
         // Scan all responses, because a mirror's blobs and its files from other servers are not keyed by the path that clients request.
         if self.routes.has_mirror() && ranges.iter().any(|range| is_response(range)) {
@@ -78,7 +78,7 @@ impl<'a> UsageCounter<'a> {
 
     /// Whether [`Self::add`] needs the attributes of the object with this key.
     pub fn needs_attributes(key: &str) -> bool {
-        ResponseKey::of_response(key).is_some_and(|key| key.form == KeyForm::Name)
+        ResponseKey::parse_if_response(key).is_some_and(|key| key.form == KeyForm::Name)
     }
 
     /// Counts a stored object, unless it lies outside the prefix.
@@ -138,12 +138,12 @@ impl<'a> UsageCounter<'a> {
             .unwrap_or_else(|| row_of(key, url, matched_len, start));
         self.largest_prefixes.add(group, row, amount);
         if parsed_key.form == KeyForm::Name {
-            self.add_name(&url[..owner.base], attributes, group, row);
+            self.add_blob_reference(&url[..owner.base], attributes, group, row);
         }
     }
 
     /// Finishes counting, and returns the usage totals for this cache.
-    pub fn finish(self) -> UsageSurvey {
+    pub fn finish(self) -> CacheUsage {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
             let Some(route) = group.checked_sub(FIRST_ROUTE_GROUP).map(|index| routes[index])
@@ -173,12 +173,12 @@ impl<'a> UsageCounter<'a> {
         let labels = labels.into_iter().map(|((group, prefix), _)| label(group, prefix)).collect();
         let blobs = self.blobs.into_iter();
         let blobs = blobs.map(|(number, (sum, label))| (number, sum.bytes, sum.objects, label));
-        UsageSurvey { rows, labels, blobs: blobs.collect(), names: self.names }
+        CacheUsage { rows, labels, blobs: blobs.collect(), names: self.names }
     }
 
     /// Matches the requested prefix against a `url` that a mirror fetched from a server other than its origin. Returns the length of the
     /// matched part of `url`, or `None` if it does not match.
-    fn match_on_other_server(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
+    fn match_on_other_server(&self, owner: KeyRoute<'_>, url: &str) -> Option<usize> {
         let prefix = self.mirror_prefixes[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
         let server_path = owner.route.path_for_other_server(&url[..owner.base])?;
         match prefix.strip_prefix(&server_path) {
@@ -201,7 +201,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    fn add_name(&mut self, root: &str, attributes: &[u8], group: usize, row: &str) {
+    fn add_blob_reference(&mut self, root: &str, attributes: &[u8], group: usize, row: &str) {
         let Some(DecodedAttributes::Response(head, _)) = decode(Bytes::copy_from_slice(attributes))
         else {
             return;
@@ -232,7 +232,7 @@ impl<'a> UsageCounter<'a> {
 
 /// Returns the package that `url` belongs to, such as `pypi:PROJECT`. Returns `None` if there is no such package, or if the mirror stores
 /// digest-addressed blobs.
-fn package_of(preset: &dyn Preset, url: &str, owner: KeyOwner<'_>) -> Option<String> {
+fn package_of(preset: &dyn Preset, url: &str, owner: KeyRoute<'_>) -> Option<String> {
     let subject = preset
         .subject(&place_of(url, owner.base, owner.is_elsewhere))
         .filter(|_| !preset.has_blobs())?;

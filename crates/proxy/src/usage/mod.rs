@@ -15,4 +15,4 @@ mod tests;
 
 pub use counting::UsageCounter;
 pub use report::{RouteUsage, UsageReport};
-pub use survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
+pub use survey::{CacheUsage, MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow};

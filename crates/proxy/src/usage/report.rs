@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::{UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
+use super::survey::{CacheUsage, UsageAmount, UsageKind, UsageLabel, UsageRow};
 
 /// The space used on a node or in a cluster, by key prefix and by route.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub struct RouteUsage {
 
 impl UsageReport {
     /// Merges the usage data of several caches into one report with at most `max_rows` rows.
-    pub fn of(surveys: &[UsageSurvey], max_rows: usize) -> Self {
+    pub fn of(surveys: &[CacheUsage], max_rows: usize) -> Self {
         let mut blob_labels: HashMap<u64, &UsageLabel> = HashMap::new();
         for survey in surveys {
             for (blob, _, label) in &survey.names {

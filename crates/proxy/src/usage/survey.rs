@@ -1,4 +1,4 @@
-//! [`UsageSurvey`], the space that one cache's objects take. Members send it to each other.
+//! [`CacheUsage`], the space that one cache's objects take. Members send it to each other.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -64,26 +64,26 @@ pub struct UsageRow {
 
 /// The space that the objects of one cache take, before blobs are assigned to repositories.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct UsageSurvey {
+pub struct CacheUsage {
     /// The usage by prefix, excluding the blobs listed in `blobs`.
     pub(super) rows: Vec<UsageRow>,
     /// The labels of the rows that blobs can be attributed to. `blobs` and `names` hold indices into this list.
     pub(super) labels: Vec<UsageLabel>,
     pub(super) blobs: Vec<BlobAmount>,
-    pub(super) names: Vec<BlobName>,
+    pub(super) names: Vec<BlobReference>,
 }
 
 /// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. The fallback label selects the report row for a blob that no cached
 /// URL refers to. If the label is `None`, such a blob is not counted. The type is a tuple to keep the JSON short.
 pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
 /// A reference from a cached URL to a blob: `(blob ID, blob length, label index)`.
-pub(super) type BlobName = (u64, u64, usize);
+pub(super) type BlobReference = (u64, u64, usize);
 
-impl UsageSurvey {
+impl CacheUsage {
     /// Shrinks the survey's three lists (rows, blobs and blob references) to their `max_rows` largest entries each. The sizes of dropped
     /// rows and blobs go into summary rows, so each route's total stays the same. There is one exception: a blob without a fallback label
     /// has no summary row. If that blob or its reference is dropped, its size goes uncounted.
-    pub fn shorten(&mut self, max_rows: usize) {
+    pub fn retain_largest(&mut self, max_rows: usize) {
         let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));
         for (_, bytes, objects, label) in self.blobs.drain(max_rows.min(self.blobs.len())..) {

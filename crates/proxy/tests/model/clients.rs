@@ -8,8 +8,8 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use straightway_cache::{Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
-    CacheResult, ClientInfo, HotBody, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest,
-    ProxyResponse, PublicUrl, ResponseStore, Route, Served, use_public_links,
+    CacheResult, ClientInfo, HotBody, HotHit, Proxy, ProxyBody, ProxyCacheOutcome, ProxyError,
+    ProxyRequest, ProxyResponse, PublicUrl, ResponseStore, Route, use_public_links,
 };
 use tokio::sync::watch;
 
@@ -119,9 +119,13 @@ impl Node {
             HotBody::Stored(object, range) => proxy
                 .stored_body(request, of_mirror.as_deref(), object, range)
                 .map_or(ProxyBody::Empty, ProxyBody::Stored),
-            HotBody::Made(bytes) => ProxyBody::Bytes(bytes),
+            HotBody::Generated(bytes) => ProxyBody::Bytes(bytes),
         };
-        let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
+        let result = CacheResult {
+            status: CacheStatus::hit(0),
+            served: ProxyCacheOutcome::Hit,
+            reason: None,
+        };
         Ok(ProxyResponse { head, body, result })
     }
 

@@ -126,7 +126,7 @@ impl Driver {
         self.settle().await;
         let proxy = self.node.proxy.clone();
         let stopped = self.recorder.tick();
-        let stores = tokio::spawn(async move { proxy.stores_finished().await });
+        let stores = tokio::spawn(async move { proxy.wait_for_pending_writes().await });
         let mut step = MAX_STEP;
         let began = Instant::now();
         self.quiet().await;

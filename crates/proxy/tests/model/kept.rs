@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use straightway_cache::{IoMode, Keep, KeepStem, Purge, RawDiskCache};
-use straightway_proxy::keep::{KeepablePath, StemContent};
+use straightway_proxy::keep::{KeepablePath, StemSummary};
 use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{
     ClientInfo, OriginClient, Proxy, ProxyRequest, ResponseStore, Routes, tls_config,
@@ -191,10 +191,10 @@ impl Mirror {
             KeepablePath::new(&self.proxy.routes.load(), HOST, path).expect("a stored path")
         };
         let files = [false, true].map(|by_branch| place(&path(number, by_branch)));
-        let companions = files.iter().flat_map(|file| file.companions(&StemContent::default()));
+        let companions = files.iter().flat_map(|file| file.companions(&StemSummary::default()));
         let stems = (companions.map(|path| place(&path).stem()))
             .chain(files.iter().map(KeepablePath::stem))
-            .chain(files[0].blob(Some(&format!("sha256:{}", digest(seed, 0)))));
+            .chain(files[0].blob_key(Some(&format!("sha256:{}", digest(seed, 0)))));
         let stems = stems.map(|stem| KeepStem { stem, bytes: 1000 }).collect();
         let keep =
             Keep { name: number.to_string(), until_ms: Keep::FOREVER, stems, note: "".into() };
@@ -256,7 +256,7 @@ impl Mirror {
                 tokio::task::yield_now().await;
                 std::thread::yield_now();
             }
-            self.proxy.stores_finished().await;
+            self.proxy.wait_for_pending_writes().await;
         };
         tokio::time::timeout(PATIENCE, idle).await.expect("an idle proxy");
         (response.head.status().as_u16(), pieces.concat())
@@ -384,7 +384,7 @@ impl Model {
 
 /// A proxy that asks the hub about every request.
 fn proxy(hub: &Origin, store: &ResponseStore) -> Proxy {
-    let preset = straightway_mirrors::named("huggingface").expect("a preset");
+    let preset = straightway_mirrors::find_preset("huggingface").expect("a preset");
     let origins = vec![hub.url().parse().expect("an origin")];
     let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
     route.policy.default_lifetime = Some(Duration::ZERO);

@@ -144,6 +144,6 @@ async fn ask(proxy: &Proxy, path: &str, fields: &[(&str, &str)]) -> Option<Vec<u
         Some(body.try_collect::<Vec<_>>().await.ok()?.concat())
     };
     let body = Box::pin(body).await;
-    tokio::time::timeout(PATIENCE, proxy.stores_finished()).await.expect("an idle proxy");
+    tokio::time::timeout(PATIENCE, proxy.wait_for_pending_writes()).await.expect("an idle proxy");
     body
 }

@@ -25,7 +25,7 @@ fn probes_are_answered() {
         ("GET /b/?object-lock=", BucketProbe::ObjectLock, 404),
     ] {
         assert_eq!(operation(text), Ok(Operation::Probe("b".to_owned(), probe)));
-        assert_eq!(probe.answer().status(), status);
+        assert_eq!(probe.response().status(), status);
     }
 }
 

@@ -13,7 +13,7 @@ use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
 use super::history::StatsHistory;
-use super::messages::{AnswerBody, answer_liveness, full_body, json_response, text_response};
+use super::messages::{AdminBody, answer_liveness, full_body, json_response, text_response};
 use super::table::StatsSnapshot;
 use super::{
     artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
@@ -84,7 +84,7 @@ pub(super) async fn answer(
     scope: ListenerScope,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Response<AnswerBody> {
+) -> Response<AdminBody> {
     let response = if scope == ListenerScope::Admin || MONITOR_PATHS.contains(&request.uri().path())
     {
         route(node, history, request, peer).boxed().await
@@ -96,7 +96,7 @@ pub(super) async fn answer(
     };
     let mut response =
         response.unwrap_or_else(|problem| problem.into_response::<Bytes>().map(full_body));
-    date::stamp(response.headers_mut());
+    date::insert_if_missing(response.headers_mut());
     response
 }
 
@@ -105,7 +105,7 @@ async fn route(
     history: &StatsHistory,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     if !is_read {
@@ -199,7 +199,7 @@ async fn route(
 }
 
 /// Handles `/health/ready`: success if the node takes requests, or else the reason why not.
-fn answer_readiness(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
+fn answer_readiness(node: &NodeState) -> Result<Response<AdminBody>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
     }
@@ -217,13 +217,15 @@ fn answer_readiness(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
     }
     // A lost cache file makes the node unready only if it has a single disk. With several disks, only that disk's objects are affected.
     let disks = node.storage.disk_reports();
-    match cache_watch::loss_message(cache_watch::presence(&disks)).filter(|_| disks.len() == 1) {
+    match cache_watch::loss_message(cache_watch::first_lost_presence(&disks))
+        .filter(|_| disks.len() == 1)
+    {
         Some(loss_message) => Err(Problem::busy(loss_message)),
         None => Ok(text_response(StatusCode::OK, "text/plain; charset=utf-8", "ready\n".into())),
     }
 }
 
-fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
+fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AdminBody>, Problem> {
     let rendered = metrics::render(StatsSnapshot::capture(node), headers);
     let (content_type, body) = rendered.map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written")
@@ -232,14 +234,15 @@ fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answ
 }
 
 /// Handles `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
-fn answer_stats(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
+fn answer_stats(node: &NodeState, headers: &HeaderMap) -> Result<Response<AdminBody>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let snapshot = StatsSnapshot::capture(node);
     if node.feed.fallback().negotiate_accept(accept) == Encoding::Json {
         return json_response(&snapshot.to_json());
     }
     let encoder = &node.feed.encoder().encoder;
-    let stamp = Stamp { offset: node.feed.head(), time_us: now_ms() * 1000, ..Stamp::default() };
+    let stamp =
+        Stamp { offset: node.feed.next_offset(), time_us: now_ms() * 1000, ..Stamp::default() };
     // Requests at about the same time share one encoding.
     let message = encoder
         .cached::<Stats>(0, STATS_CACHE_TTL, || {

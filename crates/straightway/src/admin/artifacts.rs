@@ -14,7 +14,7 @@ use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
 };
 
-use super::messages::{AnswerBody, json_response};
+use super::messages::{AdminBody, json_response};
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
@@ -34,7 +34,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (parts, _) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default();
     match parts.method {
@@ -67,14 +67,14 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         }
     }
     let name = (includes_files || !raw_name.is_empty())
-        .then(|| node.artifacts.required_name(&raw_name, !includes_files))
+        .then(|| node.artifacts.parse_required_name(&raw_name, !includes_files))
         .transpose()?;
     if node.proxy().is_none() {
         return Ok(ArtifactList::default());
     }
     let name = match name {
         // Expand an abbreviated revision, except for model hubs, where the list may show every commit with that prefix.
-        Some(name) if !name.kind.is_hub() => Some(node.artifacts.with_whole_revision(&name).await?),
+        Some(name) if !name.kind.is_hub() => Some(node.artifacts.expand_revision(&name).await?),
         other => other,
     };
     let kept_versions = node.artifacts.keeps.versions();
@@ -82,7 +82,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         let mut list = ArtifactList::default();
         let all_names = || inventory.kinds().into_iter().map(ArtifactName::all).collect();
         for name in name.map_or_else(all_names, |name| vec![name]) {
-            inventory.each(&name, |artifact| {
+            inventory.for_each_artifact(&name, |artifact| {
                 if search.is_empty() || matches_search(&artifact, &search) {
                     list.total += 1;
                     list.artifacts.extend((list.total <= limit).then(|| {
@@ -119,7 +119,7 @@ async fn delete(
     headers: &HeaderMap,
     query: &str,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, headers, GuardedAction::Purge)?;
     let mut raw_name = String::new();
     let mut is_beginning = false;
@@ -134,7 +134,7 @@ async fn delete(
             (name, _) => return Err(unknown_parameter(name, "name, beginning, soft and dry_run")),
         }
     }
-    let name = node.artifacts.required_name(&raw_name, is_beginning)?;
+    let name = node.artifacts.parse_required_name(&raw_name, is_beginning)?;
     if is_dry_run {
         let kept_names =
             if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
@@ -160,7 +160,7 @@ pub(super) async fn usage(
     with_inventory(node, move |inventory| {
         let mut counted_keys = HashSet::new();
         let mut usage_by_repository = BTreeMap::<_, UsageAmount>::new();
-        inventory.each(&name, |artifact| {
+        inventory.for_each_artifact(&name, |artifact| {
             let repository = ArtifactName { version: None, ..artifact.name.clone() }.to_string();
             let sum = usage_by_repository
                 .entry((artifact.route.name().to_string(), repository))

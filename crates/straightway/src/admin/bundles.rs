@@ -16,7 +16,7 @@ use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::ImportReport;
 use straightway_artifacts::commands::{ExportRequest, ImportRequest, PreparedExport};
 use straightway_artifacts::keep::messages::KeepSummary;
-use straightway_artifacts::warm::KeepTime;
+use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
 use straightway_mirrors::record::encoded_path;
 use straightway_proxy::Proxy;
@@ -25,14 +25,14 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use super::keeps::member_token;
-use super::messages::{AnswerBody, json_response, read_json_up_to, text_response};
-use super::pulse::{Pulse, with_pulse};
+use super::messages::{AdminBody, json_response, read_json_up_to, text_response};
+use super::pulse::{ActivityCounter, with_keepalive};
 use super::query::{bad_request, parameters, unknown_parameter};
 use crate::artifacts::export_fields::{
     EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
     WARNING_HEADER,
 };
-use crate::artifacts::stock::OfflineStock;
+use crate::artifacts::stock::OfflineSnapshot;
 use crate::auth::GuardedAction;
 use crate::boxed;
 use crate::http::authorize::authorize;
@@ -61,7 +61,7 @@ const NOT_KEPT_WARNING: &str = "the import is not kept, so it may be evicted, an
 
 /// The response to an import.
 #[derive(Serialize)]
-struct ImportAnswer {
+struct ImportResponse {
     #[serde(flatten)]
     report: ImportReport,
     /// The artifact versions that were evicted from offline mirrors to make room for the import.
@@ -73,7 +73,7 @@ struct ImportAnswer {
 pub(super) async fn export(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
     let export_request: ExportRequest =
@@ -83,8 +83,8 @@ pub(super) async fn export(
     }
     let preparation = node.artifacts.export(proxy, &operator, export_request);
     let PreparedExport { bundle, left_out, missing_members, mut warnings } =
-        Box::pin(with_pulse(&head.extensions, preparation)).await?;
-    let artifacts = bundle.artifacts();
+        Box::pin(with_keepalive(&head.extensions, preparation)).await?;
+    let artifacts = bundle.artifact_count();
     let bytes = bundle.archive_len();
     let (sender, mut receiver) = mpsc::channel(4);
     boxed::spawn(async move {
@@ -94,9 +94,9 @@ pub(super) async fn export(
             Err(error) => tracing::warn!(%error, "an export has failed"),
         }
     });
-    let pulse = head.extensions.get::<Arc<Pulse>>().cloned().unwrap_or_default();
+    let pulse = head.extensions.get::<Arc<ActivityCounter>>().cloned().unwrap_or_default();
     let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(move |bytes| {
-        pulse.beat();
+        pulse.mark_active();
         Ok(Frame::data(bytes))
     });
     let mut response = text_response(StatusCode::OK, "application/x-tar", Bytes::new());
@@ -129,10 +129,10 @@ pub(super) async fn import(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (head, mut body) = request.into_parts();
     let response =
-        with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
+        with_keepalive(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
     tokio::spawn(timeout(
         LINGER_TIMEOUT,
         async move { while let Some(Ok(_)) = body.frame().await {} },
@@ -145,7 +145,7 @@ async fn store(
     head: &Parts,
     body: &mut Incoming,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let mut mode = ImportMode::Artifacts;
     let mut keep_time = None;
@@ -164,7 +164,8 @@ async fn store(
             }
         }
     }
-    if keep_time == Some(KeepTime::Release) || keep_time.is_some() && mode == ImportMode::Blobs {
+    if keep_time == Some(KeepDuration::Release) || keep_time.is_some() && mode == ImportMode::Blobs
+    {
         return Err(bad_request(
             "keep takes a time above 0 or forever, and needs names, so not blobs=true",
         ));
@@ -173,11 +174,11 @@ async fn store(
         match timeout(IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => Ok(Some((frame.into_data().unwrap_or_default(), body))),
             Ok(None) => Ok(None),
-            Ok(Some(Err(_))) | Err(_) => Err(TransferError::from(BundleError::Cut)),
+            Ok(Some(Err(_))) | Err(_) => Err(TransferError::from(BundleError::Truncated)),
         }
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
-    let stock_before = if is_offline { Some(OfflineStock::capture(node).await) } else { None };
+    let stock_before = if is_offline { Some(OfflineSnapshot::capture(node).await) } else { None };
     let request =
         ImportRequest { operator: &operator, requester, mode, keep: keep_time, skips_missing };
     let import_result = node.artifacts.import(proxy, request, bundle.boxed()).await;
@@ -209,7 +210,7 @@ async fn store(
         .chain(is_at_risk.then(|| NOT_KEPT_WARNING.to_owned()))
         .chain(replica_warnings)
         .collect();
-    json_response(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
+    json_response(&ImportResponse { report, evicted: evicted.unwrap_or_default(), warnings })
 }
 
 fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String> {

@@ -78,7 +78,7 @@ fn log_presence_change(path: &Path, previous: Presence, current: Presence) {
 }
 
 /// Returns the state of the first cache file that was deleted, replaced or truncated, or `InPlace` if there is no such file.
-pub(super) fn presence(disks: &[DiskReport]) -> Presence {
+pub(super) fn first_lost_presence(disks: &[DiskReport]) -> Presence {
     let mut presences = disks.iter().map(|disk| disk.presence);
     presences.find(|presence| *presence != Presence::InPlace).unwrap_or(Presence::InPlace)
 }

@@ -11,9 +11,9 @@ use serde::Deserialize;
 use serde_json::json;
 use straightway_cluster::{Cluster, JoinRole};
 
-use super::messages::{AnswerBody, json_response, read_json};
-use super::pulse::with_pulse;
-use crate::http::authorize::require_token;
+use super::messages::{AdminBody, json_response, read_json};
+use super::pulse::with_keepalive;
+use crate::http::authorize::require_admin_token;
 use crate::http::problem::Problem;
 use crate::objects::ObjectError;
 use crate::state::NodeState;
@@ -25,7 +25,7 @@ const MAX_TICKET_LIFETIME: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Wanted {
+struct IssueTicketRequest {
     lifetime_s: Option<u64>,
     role: Option<Role>,
 }
@@ -39,7 +39,7 @@ enum Role {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Member {
+struct MemberIdRequest {
     id: u64,
 }
 
@@ -47,7 +47,7 @@ struct Member {
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let action = request.uri().path().trim_start_matches("/api/cluster").to_owned();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     match (action.as_str(), is_read) {
@@ -64,11 +64,11 @@ pub(super) async fn answer(
         ("/add" | "/remove" | "/transfer", false) => {
             let cluster = authorized_cluster(node, &request)?;
             let extensions = request.extensions().clone();
-            let Member { id } = read_json(request).await?;
+            let MemberIdRequest { id } = read_json(request).await?;
             let result = match action.as_str() {
                 "/add" => cluster.add(id).await,
                 "/remove" => {
-                    with_pulse(&extensions, node.artifacts.keeps.drain(id)).await?;
+                    with_keepalive(&extensions, node.artifacts.keeps.drain(id)).await?;
                     cluster.remove_member(id).await
                 }
                 _ => cluster.transfer(id).await,
@@ -88,12 +88,15 @@ fn authorized_cluster<'a>(
     node: &'a NodeState,
     request: &Request<Incoming>,
 ) -> Result<&'a Cluster, Problem> {
-    require_token(node, request.headers())?;
+    require_admin_token(node, request.headers())?;
     let detail = "this node is in no cluster; start it with --cluster, or with --join TICKET";
     node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
 }
 
-async fn issue_ticket(cluster: &Cluster, request: Wanted) -> Result<Response<AnswerBody>, Problem> {
+async fn issue_ticket(
+    cluster: &Cluster,
+    request: IssueTicketRequest,
+) -> Result<Response<AdminBody>, Problem> {
     let lifetime = request.lifetime_s.map_or(DEFAULT_TICKET_LIFETIME, Duration::from_secs);
     if lifetime > MAX_TICKET_LIFETIME {
         let detail =

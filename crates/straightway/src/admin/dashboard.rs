@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderValue, Response};
 
-use super::messages::{AnswerBody, full_body};
+use super::messages::{AdminBody, full_body};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -39,7 +39,7 @@ const FILES: &[(&str, &str, &str)] = files! {
 };
 
 /// Returns a response with the dashboard file at `path`, or `None` if there is no such file.
-pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
+pub(super) fn file(path: &str) -> Option<Response<AdminBody>> {
     let path = if path == "/" { "/index.html" } else { path };
     let &(_, content_type, text) = FILES.iter().find(|(file_path, ..)| *file_path == path)?;
     let mut response = Response::new(full_body(Bytes::from_static(text.as_bytes())));
@@ -55,7 +55,7 @@ pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
 
 #[cfg(test)]
 mod tests {
-    use straightway_proxy::{Reason, Served};
+    use straightway_proxy::{ProxyCacheOutcome, Reason};
 
     #[test]
     fn the_page_loads_its_files_below_any_prefix() {
@@ -73,7 +73,7 @@ mod tests {
             assert!(reasons.contains(&format!("\"{name}\": ")), "explain {name} in reasons.js");
         }
         let results = include_str!("dashboard/results.js");
-        for name in Served::ALL.map(Served::name) {
+        for name in ProxyCacheOutcome::ALL.map(ProxyCacheOutcome::name) {
             assert!(results.contains(&format!("\"{name}\"")), "add {name} to results.js");
         }
     }

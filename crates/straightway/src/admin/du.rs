@@ -20,7 +20,7 @@ const USAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The response to `/api/du`.
 #[derive(Debug, Serialize)]
-pub(super) struct UsageAnswer {
+pub(super) struct DiskUsageResponse {
     #[serde(flatten)]
     usage: UsageReport,
     /// The cluster members that did not report their usage, so their cached responses are not counted.
@@ -29,11 +29,11 @@ pub(super) struct UsageAnswer {
 }
 
 /// Handles `/api/du` with the given query string.
-pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer, Problem> {
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<DiskUsageResponse, Problem> {
     let (prefix_and_host, limit) = parse(query)?;
     if let Some(name) = parse_name_unless_key(node, &prefix_and_host.0, true).await? {
         let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
-        return Ok(UsageAnswer { usage, missing_members });
+        return Ok(DiskUsageResponse { usage, missing_members });
     }
     let run_survey = async {
         if let Some(cluster) = node.cluster() {
@@ -48,7 +48,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer,
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")
     })?;
     let (surveys, missing_members) = survey_result.map_err(Problem::busy)?;
-    Ok(UsageAnswer { usage: UsageReport::of(&surveys, limit), missing_members })
+    Ok(DiskUsageResponse { usage: UsageReport::of(&surveys, limit), missing_members })
 }
 
 /// Parses the query into `((prefix, host), limit)`.

@@ -28,13 +28,14 @@ use straightway_codec::{Agreed, Encoding, JSON_SUBPROTOCOL};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::messages::{AnswerBody, full_body};
+use super::messages::{AdminBody, full_body};
 use super::origin;
-use super::pulse::Pulse;
+use super::pulse::ActivityCounter;
 use crate::auth::GuardedAction;
 use crate::boxed;
 use crate::feed::{
-    Feed, FeedPermit, Filter, RequestFilter, RequestWatcher, StreamSeat, Subscriber, from_query,
+    Feed, Filter, RequestFilter, RequestWatcher, StreamPermit, Subscriber, TokenValidity,
+    from_query,
 };
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -53,7 +54,7 @@ pub(super) fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     if request.method() != Method::GET {
         return Err(Problem::method("GET"));
     }
@@ -71,12 +72,18 @@ pub(super) fn answer(
     let is_websocket =
         header_items(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if is_websocket {
-        return upgrade(Source::new(node, request_filter)?, request, subscription, peer, permit);
+        return upgrade(
+            FeedSource::new(node, request_filter)?,
+            request,
+            subscription,
+            peer,
+            permit,
+        );
     }
     if header_items(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
-        let pulse = request.extensions().get::<Arc<Pulse>>().cloned().unwrap_or_default();
+        let pulse = request.extensions().get::<Arc<ActivityCounter>>().cloned().unwrap_or_default();
         return start_event_stream(
-            Source::new(node, request_filter)?,
+            FeedSource::new(node, request_filter)?,
             headers,
             &subscription,
             pulse,
@@ -88,12 +95,12 @@ pub(super) fn answer(
 }
 
 /// The feed that a client subscribes to: the filtered feed of HTTP requests if `request_feed` is set, or else the node's main event feed.
-struct Source {
+struct FeedSource {
     node: Arc<NodeState>,
     request_feed: Option<(Arc<Feed>, RequestFilter)>,
 }
 
-impl Source {
+impl FeedSource {
     fn new(node: &Arc<NodeState>, request_filter: Option<RequestFilter>) -> Result<Self, Problem> {
         let node = node.clone();
         let Some(filter) = request_filter else { return Ok(Self { node, request_feed: None }) };
@@ -171,12 +178,12 @@ fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn upgrade(
-    source: Source,
+    source: FeedSource,
     mut request: Request<Incoming>,
     subscription: Subscribe,
     peer: Option<IpAddr>,
-    permit: Option<FeedPermit>,
-) -> Result<Response<AnswerBody>, Problem> {
+    permit: Option<TokenValidity>,
+) -> Result<Response<AdminBody>, Problem> {
     let headers = request.headers();
     let has_upgrade_token =
         header_items(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
@@ -211,7 +218,7 @@ fn upgrade(
     let mut reservation =
         reservation.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
     reservation.set_watcher(source.watch_requests()?);
-    reservation.set_permit(permit);
+    reservation.set_token_validity(permit);
     let on_upgrade = hyper::upgrade::on(&mut request);
     let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -267,12 +274,12 @@ async fn take_upgraded_socket(
 
 /// Starts a response of server-sent events. In each event, `id` is `EPOCH-OFFSET`, `event` is the kind, and `data` is the JSON.
 fn start_event_stream(
-    source: Source,
+    source: FeedSource,
     headers: &HeaderMap,
     subscription: &Subscribe,
-    pulse: Arc<Pulse>,
-    permit: Option<FeedPermit>,
-) -> Result<Response<AnswerBody>, Problem> {
+    pulse: Arc<ActivityCounter>,
+    permit: Option<TokenValidity>,
+) -> Result<Response<AdminBody>, Problem> {
     let filter = source.filter(subscription)?;
     let last_event_id = headers
         .get(LAST_EVENT_ID)
@@ -290,15 +297,15 @@ fn start_event_stream(
         // The client's position is from another run of the node, so report a gap and then send all buffered events.
         Some((Some(epoch), _)) if epoch != feed.epoch() => (0, GapReason::Restarted),
         // Treat an offset beyond the newest event as coming from another run too.
-        Some((_, from)) if from > feed.head() => (0, GapReason::Restarted),
+        Some((_, from)) if from > feed.next_offset() => (0, GapReason::Restarted),
         Some((_, from)) => (from, GapReason::Expired),
-        None if source.request_feed.is_some() => (feed.head(), GapReason::Lagging),
-        None => (feed.head(), GapReason::Expired),
+        None if source.request_feed.is_some() => (feed.next_offset(), GapReason::Lagging),
+        None => (feed.next_offset(), GapReason::Expired),
     };
     let stream_slot = feed
         .reserve_stream()
         .ok_or_else(|| Problem::busy("there is no room for another stream"))?;
-    let reader = Reading {
+    let reader = SseStream {
         filter,
         cursor,
         gap_reason,
@@ -323,8 +330,8 @@ fn start_event_stream(
 }
 
 /// The state of one stream of server-sent events, which reads the feed's ring buffer.
-struct Reading {
-    source: Source,
+struct SseStream {
+    source: FeedSource,
     filter: Filter,
     cursor: u64,
     /// The reason to report in the next `gap` event, which tells the client that it has missed events.
@@ -333,22 +340,22 @@ struct Reading {
     /// The last position that was sent to the client.
     sent_position: Option<u64>,
     head_receiver: watch::Receiver<u64>,
-    pulse: Arc<Pulse>,
-    permit: Option<FeedPermit>,
-    _stream_slot: StreamSeat,
+    pulse: Arc<ActivityCounter>,
+    permit: Option<TokenValidity>,
+    _stream_slot: StreamPermit,
     _watcher: Option<RequestWatcher>,
 }
 
-impl Reading {
+impl SseStream {
     /// Waits for the next body chunk. Returns `None` if the node is stopping or the client's token was revoked.
     async fn next(&mut self) -> Option<Bytes> {
         let heartbeat_interval = self.source.feed().limits().heartbeat;
         // Mark the connection as active. It polls for another chunk only when it has room to send, so the client must be reading.
-        self.pulse.beat();
+        self.pulse.mark_active();
         loop {
             self.head_receiver.borrow_and_update();
             if self.source.feed().is_stopping()
-                || self.permit.as_ref().is_some_and(FeedPermit::is_revoked)
+                || self.permit.as_ref().is_some_and(TokenValidity::is_revoked)
             {
                 return None;
             }
@@ -406,18 +413,18 @@ impl Reading {
                     feed.epoch(),
                     slot.offset,
                     slot.kind_name(),
-                    &slot.text(feed.encoder()),
+                    &slot.json_payload(feed.encoder()),
                 );
             }
         }
         self.cursor = batch.next_offset;
-        if self.filter.wants(Kind::Stats)
+        if self.filter.accepts_kind(Kind::Stats)
             && batch.slots.len() < MAX_EVENTS_PER_CHUNK
             && let Some(slot) = feed.newer_stats(&mut self.stats_seen)
         {
             // Statistics events have no `id`, because they are not positions from which a client can resume.
             out.put_slice(b"event: stats\ndata: ");
-            out.put_slice(&slot.text(feed.encoder()));
+            out.put_slice(&slot.json_payload(feed.encoder()));
             out.put_slice(b"\n\n");
         }
         if !out.is_empty() {

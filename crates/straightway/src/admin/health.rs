@@ -13,7 +13,7 @@ use super::cache_watch::{STALLED_MESSAGE, loss_message};
 use super::data_folder;
 use crate::config::units::human_duration;
 use crate::shown::count_with_noun;
-use crate::state::TroubleCounts;
+use crate::state::CacheProblemCounts;
 
 /// Maximum number of keeps (sets of files protected from eviction) whose lost files are reported individually.
 const MAX_LISTED_LOSSES: usize = 100;
@@ -65,31 +65,31 @@ pub(crate) struct Health {
 
 /// The inputs from which a node's health is judged.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct HealthSigns<'a> {
+pub(super) struct HealthInputs<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
     /// The path of a member's data folder, if it is full or nearly so.
     pub(super) full_data_folder: Option<&'a Path>,
-    pub(super) error_counts: TroubleCounts,
+    pub(super) error_counts: CacheProblemCounts,
     /// Whether the node may have missed purges. If so, its cached responses or its list of artifacts protected from eviction may still
     /// include purged content.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],
     pub(super) origins: &'a [OriginStats],
-    pub(super) cluster: Option<&'a ClusterSigns>,
+    pub(super) cluster: Option<&'a ClusterHealthInputs>,
 }
 
 /// The cluster state, as seen by this member, that the health check uses.
 #[derive(Debug)]
-pub(super) struct ClusterSigns {
+pub(super) struct ClusterHealthInputs {
     has_leader: bool,
     has_lease: bool,
     /// The IDs of the members that do not respond.
     unresponsive_members: Vec<u64>,
 }
 
-impl From<&Metrics> for ClusterSigns {
+impl From<&Metrics> for ClusterHealthInputs {
     fn from(metrics: &Metrics) -> Self {
         let unresponsive_members =
             metrics.peers.iter().filter(|peer| !peer.healthy).map(|peer| peer.id).collect();
@@ -124,7 +124,7 @@ impl ReasonKind {
 
 impl Health {
     /// Evaluates a node's health from `signs`.
-    pub(super) fn evaluate(signs: HealthSigns<'_>) -> Self {
+    pub(super) fn evaluate(signs: HealthInputs<'_>) -> Self {
         let mut health = Self::default();
         if signs.is_draining {
             let text = "the node is shutting down, and takes no new connections; send clients to another one";
@@ -185,7 +185,7 @@ impl Health {
         });
     }
 
-    fn check_cache(&mut self, signs: HealthSigns<'_>) {
+    fn check_cache(&mut self, signs: HealthInputs<'_>) {
         // Losing one of several disks only degrades the node, because the objects on the other disks remain available.
         let loss_status =
             if signs.disks.len() > 1 { HealthStatus::Degraded } else { HealthStatus::Failing };
@@ -211,7 +211,7 @@ impl Health {
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
             worst_disk.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
         };
-        let TroubleCounts { io_errors, checksum_failures: damaged, index_evictions } =
+        let CacheProblemCounts { io_errors, checksum_failures: damaged, index_evictions } =
             signs.error_counts;
         let advice = "check the device and the kernel's log";
         if io_errors > 0 {
@@ -306,7 +306,7 @@ impl Health {
         }
     }
 
-    fn check_cluster(&mut self, cluster: &ClusterSigns) {
+    fn check_cluster(&mut self, cluster: &ClusterHealthInputs) {
         if !cluster.has_leader {
             let text = "this member knows of no leader, so stores and purges fail; start a majority of the voters, and check the \
                         network between them";
@@ -388,13 +388,13 @@ mod tests {
 
     #[test]
     fn each_sign_has_its_reason_and_the_worst_one_decides() {
-        let none = TroubleCounts::default();
+        let none = CacheProblemCounts::default();
         let sound = [disk("file", |_| {})];
         let stalled = [disk("file", |report| report.is_stalled = true)];
         let missing = [disk("file", |report| report.presence = Presence::Missing)];
         let several =
             [missing[0].clone(), disk("other", |report| report.fault = Some("gone".into()))];
-        let well = HealthSigns {
+        let well = HealthInputs {
             is_draining: false,
             disks: &sound,
             full_data_folder: None,
@@ -405,7 +405,7 @@ mod tests {
             origins: &[],
             cluster: None,
         };
-        let cluster = |has_leader, has_lease, silent| ClusterSigns {
+        let cluster = |has_leader, has_lease, silent| ClusterHealthInputs {
             has_leader,
             has_lease,
             unresponsive_members: silent,
@@ -416,7 +416,7 @@ mod tests {
         let behind = cluster(true, false, vec![]);
         let spared = origin(false);
         let needed = origin(true);
-        let index = TroubleCounts { index_evictions: 5, ..none };
+        let index = CacheProblemCounts { index_evictions: 5, ..none };
         let shortages =
             [("a", 2, false), ("b", 1, false), ("c", 2, true)].map(|(name, count, is_full)| {
                 let shortage = json!({ "replicas": count, "wanted": 3, "lacks_room": is_full });
@@ -424,32 +424,32 @@ mod tests {
             });
         for (signs, expected) in [
             (well, "ok"),
-            (HealthSigns { full_data_folder: Some(Path::new("d")), ..well }, "degraded disk=d"),
-            (HealthSigns { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
-            (HealthSigns { cluster: Some(&whole), ..well }, "ok"),
-            (HealthSigns { is_draining: true, ..well }, "failing draining="),
-            (HealthSigns { disks: &stalled, ..well }, "failing disk=file"),
-            (HealthSigns { disks: &missing, ..well }, "failing disk=file"),
-            (HealthSigns { disks: &several, ..well }, "degraded disk=file disk=other"),
+            (HealthInputs { full_data_folder: Some(Path::new("d")), ..well }, "degraded disk=d"),
+            (HealthInputs { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
+            (HealthInputs { cluster: Some(&whole), ..well }, "ok"),
+            (HealthInputs { is_draining: true, ..well }, "failing draining="),
+            (HealthInputs { disks: &stalled, ..well }, "failing disk=file"),
+            (HealthInputs { disks: &missing, ..well }, "failing disk=file"),
+            (HealthInputs { disks: &several, ..well }, "degraded disk=file disk=other"),
             (
-                HealthSigns { error_counts: TroubleCounts { io_errors: 1, ..none }, ..well },
+                HealthInputs { error_counts: CacheProblemCounts { io_errors: 1, ..none }, ..well },
                 "degraded disk=file",
             ),
             (
-                HealthSigns {
-                    error_counts: TroubleCounts { checksum_failures: 1, ..none },
+                HealthInputs {
+                    error_counts: CacheProblemCounts { checksum_failures: 1, ..none },
                     ..well
                 },
                 "degraded disk=file",
             ),
-            (HealthSigns { origins: &spared, ..well }, "degraded origin=http://a:80"),
+            (HealthInputs { origins: &spared, ..well }, "degraded origin=http://a:80"),
             (
-                HealthSigns { origins: &needed, error_counts: index, ..well },
+                HealthInputs { origins: &needed, error_counts: index, ..well },
                 "failing origin=http://a:80 index=file",
             ),
-            (HealthSigns { cluster: Some(&short), ..well }, "degraded member=3"),
-            (HealthSigns { cluster: Some(&behind), ..well }, "failing lease="),
-            (HealthSigns { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
+            (HealthInputs { cluster: Some(&short), ..well }, "degraded member=3"),
+            (HealthInputs { cluster: Some(&behind), ..well }, "failing lease="),
+            (HealthInputs { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
         ] {
             let health = Health::evaluate(signs).to_json();
             let text = |value: &Value| value.as_str().expect("a text").to_owned();

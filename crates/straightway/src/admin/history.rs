@@ -50,10 +50,10 @@ const MIN_LATEST_PERIOD: Duration = Duration::from_secs(5);
 
 /// The node's statistics over the last day.
 #[derive(Debug, Default)]
-pub(super) struct StatsHistory(Mutex<Kept>);
+pub(super) struct StatsHistory(Mutex<HistoryState>);
 
 #[derive(Debug)]
-struct Kept {
+struct HistoryState {
     samples: VecDeque<Sample>,
     /// Samples older than those in `samples`, merged into five-minute periods.
     merged_samples: VecDeque<Sample>,
@@ -74,7 +74,7 @@ struct Sample {
 }
 
 /// A timestamped snapshot of the node's counters.
-struct Moment {
+struct CounterSnapshot {
     captured_at: Instant,
     unix_ms: u64,
     counters: CounterValues,
@@ -83,7 +83,7 @@ struct Moment {
 
 /// The response to `/api/history`. All statistics are increases of counters, except for the quantiles of latencies.
 #[derive(Debug, Serialize)]
-pub(super) struct HistoryAnswer {
+pub(super) struct HistoryResponse {
     now_ms: u64,
     range_s: u64,
     step_s: u64,
@@ -113,16 +113,16 @@ pub(super) async fn run(
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        let moment = Moment::capture(&node);
+        let moment = CounterSnapshot::capture(&node);
         history.0.lock().add_sample(moment);
     }
 }
 
 impl StatsHistory {
     /// Handles `/api/history` with the given query string.
-    pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<HistoryAnswer, Problem> {
+    pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<HistoryResponse, Problem> {
         let range_s = parse_range_s(query)?;
-        let moment = Moment::capture(node);
+        let moment = CounterSnapshot::capture(node);
         Ok(self.0.lock().answer(range_s, &moment))
     }
 }
@@ -143,7 +143,7 @@ fn parse_range_s(query: &str) -> Result<u64, Problem> {
     }
 }
 
-impl Moment {
+impl CounterSnapshot {
     fn capture(node: &NodeState) -> Self {
         let snapshot = StatsSnapshot::capture(node);
         let counters = CounterValues::from_snapshot(&snapshot);
@@ -156,7 +156,7 @@ impl Moment {
     }
 }
 
-impl Default for Kept {
+impl Default for HistoryState {
     fn default() -> Self {
         // Allocate the full capacity now, because a deque that grows by doubling would use more memory than it needs.
         Self {
@@ -169,8 +169,8 @@ impl Default for Kept {
     }
 }
 
-impl Kept {
-    fn add_sample(&mut self, now: Moment) {
+impl HistoryState {
+    fn add_sample(&mut self, now: CounterSnapshot) {
         if self.samples.len() == MAX_SAMPLES {
             self.combine_oldest_sample();
         }
@@ -221,7 +221,7 @@ impl Kept {
         }
     }
 
-    fn answer(&self, range_s: u64, now: &Moment) -> HistoryAnswer {
+    fn answer(&self, range_s: u64, now: &CounterSnapshot) -> HistoryResponse {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
         // Use coarse steps only once merged samples exist. A node that has just started has few samples and shows each of them.
         let is_long_range = range_s > MAX_SAMPLES as u64 * SAMPLE_INTERVAL.as_secs()
@@ -261,7 +261,7 @@ impl Kept {
             .chain(&self.records)
             .rfind(|(recorded_ms, _)| *recorded_ms <= since_ms);
         let baseline = baseline.map_or(&empty_record, |(_, record)| record);
-        HistoryAnswer {
+        HistoryResponse {
             now_ms: now.unix_ms,
             range_s,
             step_s,
@@ -274,14 +274,14 @@ impl Kept {
     }
 
     /// Returns the time since the newest sample, and the increase of the counters in that time.
-    fn since_last_sample(&self, now: &Moment) -> (Duration, CounterValues) {
+    fn since_last_sample(&self, now: &CounterSnapshot) -> (Duration, CounterValues) {
         let Some((captured_at, counters)) = &self.baseline else { return Default::default() };
         (now.captured_at.saturating_duration_since(*captured_at), now.counters.since(counters))
     }
 
     /// Returns the length of the most recent period and the increase of the counters in it. The period extends back over whole samples
     /// until it covers at least [`MIN_LATEST_PERIOD`].
-    fn latest_period(&self, now: &Moment) -> (Duration, CounterValues) {
+    fn latest_period(&self, now: &CounterSnapshot) -> (Duration, CounterValues) {
         let (mut duration, mut sum) = self.since_last_sample(now);
         for sample in self.samples.iter().rev() {
             if duration >= MIN_LATEST_PERIOD {
@@ -308,18 +308,18 @@ mod tests {
 
     use super::*;
     use crate::counters::{OriginStats, RouteCounts};
-    use crate::served::Served;
+    use crate::served::ProxyCacheOutcome;
 
     /// A node that answers ten requests a second, one of them with an error.
-    fn moment(started: Instant, second: u64) -> Moment {
+    fn moment(started: Instant, second: u64) -> CounterSnapshot {
         let requests = second * 10;
         let origin = OriginStats { origin: "o".into(), requests, ..OriginStats::default() };
         let mut route: RouteCounts = RouteCounts::default();
-        route.requests[Served::Hit as usize] = requests;
-        Moment {
+        route.requests[ProxyCacheOutcome::Hit as usize] = requests;
+        CounterSnapshot {
             captured_at: started + Duration::from_secs(second),
             unix_ms: 1_800_000_000_000 + second * 1000,
-            counters: CounterValues::counted(requests),
+            counters: CounterValues::with_requests(requests),
             record: CounterRecord { origins: vec![origin], routes: vec![("r".into(), route)] },
         }
     }
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn samples_are_added_up_to_steps() {
         let started = Instant::now();
-        let mut kept = Kept::default();
+        let mut kept = HistoryState::default();
         // Three hours, of which two are kept.
         for second in (0..=3 * 3600).step_by(5) {
             kept.add_sample(moment(started, second));
@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn a_day_is_kept_in_longer_steps() {
         let started = Instant::now();
-        let mut kept = Kept::default();
+        let mut kept = HistoryState::default();
         for second in (0..=30 * 3600).step_by(5) {
             kept.add_sample(moment(started, second));
         }
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn there_is_an_answer_before_the_first_sample() {
         let started = Instant::now();
-        let mut kept = Kept::default();
+        let mut kept = HistoryState::default();
         let answer = kept.answer(60, &moment(started, 1));
         assert_eq!((&answer.now["seconds"], answer.steps.len()), (&0.0.into(), 0));
         kept.add_sample(moment(started, 1));

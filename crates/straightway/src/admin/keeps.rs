@@ -12,8 +12,8 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::messages::{AnswerBody, json_response, read_json, read_json_up_to};
-use super::pulse::with_pulse;
+use super::messages::{AdminBody, json_response, read_json, read_json_up_to};
+use super::pulse::with_keepalive;
 use super::query::{bad_request, parameters, unknown_parameter};
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
@@ -38,7 +38,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => json_response(&node.artifacts.keeps.list()),
         Method::POST => {
@@ -49,7 +49,7 @@ pub(super) async fn answer(
             let path_count: usize = keep_request.keeps.iter().map(|keep| keep.files.len()).sum();
             let _permit = swap_permit_if_short(permit, path_count);
             json_response(
-                &with_pulse(&extensions, node.artifacts.keep(keep_request, token, requester))
+                &with_keepalive(&extensions, node.artifacts.keep(keep_request, token, requester))
                     .await?,
             )
         }
@@ -80,7 +80,7 @@ pub(super) async fn answer_leases(
     node: &NodeState,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     match *request.method() {
         Method::POST => {
@@ -88,7 +88,7 @@ pub(super) async fn answer_leases(
             let (permit, lease_request) = read_paths::<LeaseRequest>(request).await?;
             let _permit = swap_permit_if_short(permit, lease_request.files.len());
             json_response(
-                &with_pulse(&extensions, node.artifacts.keeps.lease(lease_request, requester))
+                &with_keepalive(&extensions, node.artifacts.keeps.lease(lease_request, requester))
                     .await?,
             )
         }
@@ -128,7 +128,7 @@ pub(super) async fn answer_choices(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
     let parse_model = |name: &String| {
@@ -142,14 +142,14 @@ pub(super) async fn answer_choices(
         .collect::<Option<_>>()
         .ok_or_else(|| bad_request("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
-    node.artifacts.choose(&operator, names, requester).await?;
+    node.artifacts.mark_omitted_files(&operator, names, requester).await?;
     json_response(&serde_json::json!({}))
 }
 
 /// Returns the request's `Authorization` header, to be forwarded to other members. `None` if the node has no private paths, since reads
 /// then need no token.
 pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<HeaderValue> {
-    headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
+    headers.get(AUTHORIZATION).filter(|_| node.tokens.has_private_paths()).cloned()
 }
 
 /// Lets a request with few paths trade `permit`, one of the two [`BODY_PERMITS`], for a free [`SHORT_BODY_PERMITS`] permit. Returns

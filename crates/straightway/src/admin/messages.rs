@@ -16,20 +16,20 @@ use crate::http::problem::Problem;
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// The body of an admin response.
-pub(super) type AnswerBody = UnsyncBoxBody<Bytes, Infallible>;
+pub(super) type AdminBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Wraps bytes that are already in memory as a response body.
-pub(super) fn full_body(body: Bytes) -> AnswerBody {
+pub(super) fn full_body(body: Bytes) -> AdminBody {
     Full::new(body).boxed_unsync()
 }
 
 /// Handles `/health/live`.
-pub(super) fn answer_liveness() -> Response<AnswerBody> {
+pub(super) fn answer_liveness() -> Response<AdminBody> {
     text_response(StatusCode::OK, "text/plain; charset=utf-8", "live\n".into())
 }
 
 /// Builds a JSON response from `document`.
-pub(super) fn json_response(document: &impl Serialize) -> Result<Response<AnswerBody>, Problem> {
+pub(super) fn json_response(document: &impl Serialize) -> Result<Response<AdminBody>, Problem> {
     let body = serde_json::to_vec(document).map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be written as JSON")
     })?;
@@ -40,7 +40,7 @@ pub(super) fn text_response(
     status: StatusCode,
     content_type: &'static str,
     body: Bytes,
-) -> Response<AnswerBody> {
+) -> Response<AdminBody> {
     let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

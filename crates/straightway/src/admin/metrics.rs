@@ -18,7 +18,7 @@ use prometheus_client::registry::{Registry, Unit};
 use straightway_cluster::Metrics;
 use straightway_wire::{LATENCY_BOUNDS_US, SIZE_BOUNDS, WireSnapshot};
 
-use super::table::by_route::{self, FAMILIES, NamedRoute, RouteMetric};
+use super::table::by_route::{self, NamedRouteStats, ROUTE_METRICS, RouteMetric};
 use super::table::health::{HEALTH_STATS, REASONS_STAT, count_reasons};
 use super::table::routes::{
     ORIGIN_ERROR_STATS, ORIGIN_STATS, REASON_STATS, RESULT_STATS, ROUTING_STATS, RoutingStats,
@@ -30,7 +30,8 @@ use super::table::{
     ZERO_COPY, evictions_by_reason,
 };
 use crate::counters::{
-    HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, STATUSES, ServedStats,
+    HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_LATENCY_BOUNDS_US, ORIGIN_STATUSES, STATUSES,
+    ServedStats,
 };
 use crate::http::accept::allows;
 
@@ -55,7 +56,7 @@ pub(crate) fn render(
 
 fn render_open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("straightway");
-    registry.register_collector(Box::new(Once(Arc::new(snapshot))));
+    registry.register_collector(Box::new(SnapshotCollector(Arc::new(snapshot))));
     let mut text = String::with_capacity(16 * 1024);
     encode(&mut text, &registry)?;
     Ok(text)
@@ -112,9 +113,9 @@ fn seconds_conversion(name: &str) -> (&str, &str, f64) {
 }
 
 #[derive(Debug)]
-struct Once(Arc<StatsSnapshot>);
+struct SnapshotCollector(Arc<StatsSnapshot>);
 
-impl Collector for Once {
+impl Collector for SnapshotCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let snapshot = &self.0;
         encode_group(&mut encoder, "health", HEALTH_STATS, &snapshot.health)?;
@@ -346,7 +347,7 @@ fn encode_routes(encoder: &mut DescriptorEncoder, routing_stats: &RoutingStats) 
             }
         }
     }
-    let bounds_s = ORIGIN_BOUNDS_US.map(|us| us as f64 / 1e6);
+    let bounds_s = ORIGIN_LATENCY_BOUNDS_US.map(|us| us as f64 / 1e6);
     let help = "Time from a request to the origin until the head of its response.";
     let name = "origin_latency";
     let kind = MetricType::Histogram;
@@ -359,8 +360,8 @@ fn encode_routes(encoder: &mut DescriptorEncoder, routing_stats: &RoutingStats) 
     Ok(())
 }
 
-fn encode_each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRoute]) -> fmt::Result {
-    for RouteMetric { stats, label, read } in FAMILIES {
+fn encode_each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRouteStats]) -> fmt::Result {
+    for RouteMetric { stats, label, read } in ROUTE_METRICS {
         for stat in stats {
             let name = format!("by_route_{}", stat.name);
             let mut family =
@@ -385,7 +386,7 @@ mod tests {
     use super::*;
     use crate::config::settings::RouteSettings;
     use crate::counters::ThreadCounters;
-    use crate::served::{RouteOutcome, Served};
+    use crate::served::{ProxyCacheOutcome, RouteOutcome};
     use straightway_proxy::{OriginCounters, OriginFault, Reason, RouteId, Routes};
 
     #[derive(Debug)]
@@ -413,8 +414,11 @@ mod tests {
     fn results_and_origins_are_labels() {
         let shard = ThreadCounters::default();
         shard.count_request(&http::Method::GET, StatusCode::BAD_GATEWAY);
-        let miss =
-            RouteOutcome { route: RouteId(0), served: Served::Miss, reason: Some(Reason::ALL[0]) };
+        let miss = RouteOutcome {
+            route: RouteId(0),
+            served: ProxyCacheOutcome::Miss,
+            reason: Some(Reason::ALL[0]),
+        };
         shard.count_served(miss);
         shard.count_served_bytes(miss, 1200);
         let origins = OriginCounters::default();

@@ -52,7 +52,7 @@ use tokio::task::JoinHandle;
 use self::api::ListenerScope;
 use self::history::StatsHistory;
 use self::limits::{ACCEPT_RETRY_DELAY, BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS};
-use self::pulse::{Pulse, wait_until_idle};
+use self::pulse::{ActivityCounter, wait_until_idle};
 pub(crate) use self::starting::StartupAdmin;
 use crate::boxed;
 use crate::deliveries::set_reset_on_close;
@@ -60,7 +60,7 @@ use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// An admin connection is closed after this long without a [`Pulse`] (a sign of activity), so clients that never read are disconnected.
+/// An admin connection is closed after this long without a [`ActivityCounter`] (a sign of activity), so clients that never read are disconnected.
 /// Streamed responses signal activity as the client reads, and long-running requests do so on a timer. The timeout is longer than any
 /// metrics scrape.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -151,7 +151,7 @@ async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());
-    let pulse = Arc::new(Pulse::default());
+    let pulse = Arc::new(ActivityCounter::default());
     let service_pulse = pulse.clone();
     // Duplicate the file descriptor for use at shutdown, because hyper takes the socket and does not return it.
     let socket = stream.as_fd().try_clone_to_owned().ok();

@@ -22,7 +22,7 @@ const MAX_LIMIT: usize = 1000;
 
 /// One page of the response to `/api/objects`.
 #[derive(Debug, Serialize)]
-pub(super) struct ObjectListAnswer {
+pub(super) struct ObjectListResponse {
     objects: Vec<ListedObject>,
     cursor: Option<PageCursor>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -61,7 +61,7 @@ impl From<ObjectMeta> for ListedObject {
 }
 
 /// Handles `/api/objects` by returning one page of stored objects.
-pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnswer, Problem> {
+pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListResponse, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
     let objects::ObjectPage { objects, cursor, missing_members } = match node.proxy() {
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
@@ -71,7 +71,7 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnsw
     let name_objects: Vec<_> = objects
         .iter_mut()
         .filter(|object| {
-            ResponseKey::of_response(&object.key).is_some_and(|key| key.form == KeyForm::Name)
+            ResponseKey::parse_if_response(&object.key).is_some_and(|key| key.form == KeyForm::Name)
         })
         .collect();
     let keys: Vec<_> = name_objects.iter().map(|name| name.key.clone()).collect();
@@ -79,7 +79,7 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnsw
     if !keys.is_empty()
         && missing_members.is_empty()
         && let Ok((files, _)) =
-            with_inventory(node, move |inventory| inventory.files_behind(&keys)).await
+            with_inventory(node, move |inventory| inventory.file_states(&keys)).await
     {
         for (name, file) in
             name_objects.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))
@@ -88,7 +88,7 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnsw
             name.stored_bytes = Some(file.stored_bytes);
         }
     }
-    Ok(ObjectListAnswer { objects, cursor, missing_members })
+    Ok(ObjectListResponse { objects, cursor, missing_members })
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use hyper::body::Incoming;
 use straightway_artifacts::Requester;
 
 use super::bundles::operator_of;
-use super::messages::{AnswerBody, json_response, read_json};
-use super::pulse::with_pulse;
+use super::messages::{AdminBody, json_response, read_json};
+use super::pulse::with_keepalive;
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -15,13 +15,14 @@ pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());
     let prune_request = read_json(request).await?;
     let report =
-        with_pulse(&extensions, node.artifacts.prune(prune_request, &operator, requester)).await?;
+        with_keepalive(&extensions, node.artifacts.prune(prune_request, &operator, requester))
+            .await?;
     if report.removed {
         let versions = report.versions.iter().filter(|version| version.remove).count();
         let token = requester.token.as_deref();

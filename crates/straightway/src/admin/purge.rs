@@ -14,16 +14,16 @@ use straightway_artifacts::commands::KeptNames;
 use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
-use super::messages::{AnswerBody, json_response, read_json};
+use super::messages::{AdminBody, json_response, read_json};
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
-use crate::http::purge::{preview, preview_document, purge, purge_softly};
+use crate::http::purge::{preview, preview_document, purge, soft_purge};
 use crate::state::NodeState;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct PurgeRequestBody {
     key: Option<String>,
     prefix: Option<String>,
     tag: Option<String>,
@@ -40,18 +40,22 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
-    let purge_request: Wanted = read_json(request).await?;
+    let purge_request: PurgeRequestBody = read_json(request).await?;
     let soft = purge_request.soft;
     let is_dry_run = purge_request.dry_run;
     let what = match purge_request {
-        Wanted { key: Some(key), prefix: None, tag: None, all: false, .. } => Purge::Key(key),
-        Wanted { key: None, prefix: Some(prefix), tag: None, all: false, .. } => {
+        PurgeRequestBody { key: Some(key), prefix: None, tag: None, all: false, .. } => {
+            Purge::Key(key)
+        }
+        PurgeRequestBody { key: None, prefix: Some(prefix), tag: None, all: false, .. } => {
             Purge::Prefix(prefix)
         }
-        Wanted { key: None, prefix: None, tag: Some(tag), all: false, .. } => Purge::Tag(tag),
-        Wanted { key: None, prefix: None, tag: None, all: true, .. } => Purge::All,
+        PurgeRequestBody { key: None, prefix: None, tag: Some(tag), all: false, .. } => {
+            Purge::Tag(tag)
+        }
+        PurgeRequestBody { key: None, prefix: None, tag: None, all: true, .. } => Purge::All,
         _ => {
             let detail = "give exactly one of key, prefix and tag, or all: true";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
@@ -71,7 +75,7 @@ pub(super) async fn answer(
         _ => tracing::info!(?what, soft, token, client, "purge"),
     }
     json_response(&if soft {
-        purge_softly(node, what).await?
+        soft_purge(node, what).await?
     } else {
         purge(node, what, requester).await?
     })

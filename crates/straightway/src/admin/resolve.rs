@@ -4,7 +4,7 @@ use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
-use crate::artifacts::filter::MirrorPlaces;
+use crate::artifacts::filter::MirrorPrefixes;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -17,9 +17,9 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
         Some(percent_decode_str(&value).decode_utf8_lossy().into_owned())
     };
     if let Some(kind) = value("kind") {
-        let resolved = straightway_mirrors::named(&kind).zip(node.proxy());
+        let resolved = straightway_mirrors::find_preset(&kind).zip(node.proxy());
         let locations =
-            resolved.map(|(kind, proxy)| MirrorPlaces::from_routes(&proxy.routes.load(), kind));
+            resolved.map(|(kind, proxy)| MirrorPrefixes::from_routes(&proxy.routes.load(), kind));
         return Ok(json!(locations.unwrap_or_default()));
     }
     let (input, is_prefix) = match (value("key"), value("prefix")) {

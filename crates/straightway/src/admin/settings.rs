@@ -9,15 +9,15 @@ use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use straightway_cache::ZeroCopyConfig;
 
-use super::messages::{AnswerBody, json_response, read_json};
-use crate::http::authorize::require_token;
+use super::messages::{AdminBody, json_response, read_json};
+use crate::http::authorize::require_admin_token;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::state::reload::ReloadError;
 
 /// The response of `/api/config`: the current values of the settings that can change at run time.
 #[derive(Debug, Serialize)]
-pub(super) struct SettingsAnswer {
+pub(super) struct SettingsResponse {
     mmap_threshold: usize,
     enable_sendfile: bool,
     adaptive: bool,
@@ -25,26 +25,26 @@ pub(super) struct SettingsAnswer {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Change {
+struct SettingsPatch {
     mmap_threshold: Option<usize>,
     enable_sendfile: Option<bool>,
     adaptive: Option<bool>,
 }
 
 /// Handles `GET /api/config`.
-pub(super) fn current(node: &NodeState) -> SettingsAnswer {
+pub(super) fn current(node: &NodeState) -> SettingsResponse {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
         node.storage.zero_copy(None).config();
-    SettingsAnswer { mmap_threshold, enable_sendfile, adaptive }
+    SettingsResponse { mmap_threshold, enable_sendfile, adaptive }
 }
 
 /// Handles `PATCH /api/config`.
 pub(super) async fn change(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
-    require_token(node, request.headers())?;
-    let change: Change = read_json(request).await?;
+) -> Result<Response<AdminBody>, Problem> {
+    require_admin_token(node, request.headers())?;
+    let change: SettingsPatch = read_json(request).await?;
     let manager = node.storage.zero_copy(None);
     let old_config = manager.config();
     node.storage.set_zero_copy(ZeroCopyConfig {
@@ -61,10 +61,10 @@ pub(super) async fn change(
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (head, _) = request.into_parts();
-    if let Err(refusal) = require_token(node, &head.headers)
-        && !node.reload_handle.would_admit(&head.headers).await
+    if let Err(refusal) = require_admin_token(node, &head.headers)
+        && !node.reload_handle.is_admin_token_on_disk(&head.headers).await
     {
         return Err(refusal);
     }

@@ -17,11 +17,11 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::limits::{ACCEPT_RETRY_DELAY, BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS};
-use super::messages::{self, AnswerBody};
+use super::messages::{self, AdminBody};
 use crate::boxed;
 use crate::http::problem::Problem;
 
-/// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
+/// The admin server of a node that is still starting. It answers until it is dropped or [`Self::stop`] is called.
 #[derive(Debug)]
 pub(crate) struct StartupAdmin {
     stop_sender: watch::Sender<bool>,
@@ -30,13 +30,13 @@ pub(crate) struct StartupAdmin {
 
 impl StartupAdmin {
     /// Starts serving requests on `listener`.
-    pub(crate) fn begin(listener: TcpListener) -> Self {
+    pub(crate) fn start(listener: TcpListener) -> Self {
         let (stop_sender, stop_receiver) = watch::channel(false);
         Self { stop_sender, task: tokio::spawn(accept(listener, stop_receiver)) }
     }
 
     /// Stops accepting connections and returns the listener. New connections wait in its backlog.
-    pub(crate) async fn end(self) -> io::Result<TcpListener> {
+    pub(crate) async fn stop(self) -> io::Result<TcpListener> {
         drop(self.stop_sender);
         self.task.await.map_err(io::Error::other)
     }
@@ -87,7 +87,7 @@ async fn serve(stream: TcpStream) {
     }
 }
 
-fn answer(path: &str) -> Response<AnswerBody> {
+fn answer(path: &str) -> Response<AdminBody> {
     if path == "/health/live" {
         return messages::answer_liveness();
     }
@@ -114,7 +114,7 @@ mod tests {
     async fn a_node_that_starts_lives_and_is_not_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
         let address = listener.local_addr().expect("bound");
-        let starting = StartupAdmin::begin(listener);
+        let starting = StartupAdmin::start(listener);
         // A connection without a request does not delay the start.
         let silent = TcpStream::connect(address).await.expect("it accepts");
         let live = ask(address, "/health/live").await;
@@ -124,7 +124,7 @@ mod tests {
             assert!(busy.starts_with("HTTP/1.1 503") && busy.contains("starting"), "{busy}");
             assert!(busy.contains("retry-after: 1\r\n") && busy.contains("connection: close"));
         }
-        let listener = starting.end().await.expect("given back");
+        let listener = starting.stop().await.expect("given back");
         assert_eq!(listener.local_addr().expect("bound"), address);
         drop(silent);
     }

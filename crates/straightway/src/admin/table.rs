@@ -11,8 +11,8 @@ use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
 
 use self::cache::KeepStats;
-use super::cache_watch::presence;
-use super::health::{ClusterSigns, Health, HealthSigns};
+use super::cache_watch::first_lost_presence;
+use super::health::{ClusterHealthInputs, Health, HealthInputs};
 use crate::certificate::ServedCertificate;
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
@@ -235,13 +235,13 @@ impl StatsSnapshot {
         let shortages = node.artifacts.keeps.shortages();
         let mut snapshot = Self {
             cache: node.storage.stats(),
-            cache_file: presence(&disks),
+            cache_file: first_lost_presence(&disks),
             disks,
             keeps: KeepStats {
-                keep_space: node.storage.keep_room(),
+                keep_space: node.storage.keep_usage(),
                 losses: node.artifacts.keeps.losses(),
                 short_keeps: shortages.len(),
-                oldest_check_age: node.artifacts.keeps.oldest_check(),
+                oldest_check_age: node.artifacts.keeps.oldest_check_age(),
             },
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
@@ -259,17 +259,17 @@ impl StatsSnapshot {
             health: Health::default(),
         };
         let is_data_folder_full = node.is_data_folder_full.load(Ordering::Relaxed);
-        snapshot.health = Health::evaluate(HealthSigns {
+        snapshot.health = Health::evaluate(HealthInputs {
             is_draining: node.is_draining(),
             disks: &snapshot.disks,
             full_data_folder: is_data_folder_full.then(|| node.storage.data_dir()),
-            is_in_doubt: node.storage.responses().doubt().is_some()
+            is_in_doubt: node.storage.responses().missed_purge_count().is_some()
                 || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.losses,
             shortages: &shortages,
             error_counts: node.recent_errors.sample(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,
-            cluster: snapshot.cluster.as_ref().map(ClusterSigns::from).as_ref(),
+            cluster: snapshot.cluster.as_ref().map(ClusterHealthInputs::from).as_ref(),
         });
         snapshot
     }

@@ -22,7 +22,7 @@ pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
-        if node.feed.has_listeners() {
+        if node.feed.has_subscribers() {
             node.feed.publish_stats(&stats(&node, &StatsSnapshot::capture(&node)));
         }
     }

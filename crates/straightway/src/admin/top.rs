@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use straightway_proxy::{Routes, redacted};
 
 use super::query::{bad_request, parameters, parse_number, unknown_parameter};
-use crate::artifacts::filter::{MirrorPlaces, NameFilter};
+use crate::artifacts::filter::{MirrorPrefixes, NameFilter};
 use crate::artifacts::lookup::parse_name_unless_key;
 use crate::auth::GuardedAction;
 use crate::config::settings::HostHeader;
@@ -19,7 +19,7 @@ use crate::top::{RETAINED_PER_METRIC, RequestedUrl, UrlCounts, WINDOW_S};
 /// Number of URLs in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 20;
 
-type Measure = fn(&UrlCounts) -> u64;
+type RankingFn = fn(&UrlCounts) -> u64;
 
 /// Handles `/api/top`. The response reveals requested URLs, including ones that are never cached. Like the event feed, it therefore
 /// requires a token if the node has any configured.
@@ -35,7 +35,7 @@ pub(super) async fn answer(
     let routes = node.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let name = parse_name_unless_key(node, &prefix, true).await?;
     let name = name
-        .map(|name| NameFilter { mirrors: MirrorPlaces::from_routes(&routes, name.kind), name });
+        .map(|name| NameFilter { mirrors: MirrorPrefixes::from_routes(&routes, name.kind), name });
     let matches_filter = |url: &str| {
         let path = url
             .split_once("://")
@@ -86,9 +86,9 @@ fn display_url(url: &RequestedUrl, with_host: bool) -> String {
     format!("{scheme}://{}{target}{ellipsis}", host.to_ascii_lowercase())
 }
 
-fn parse(query: &str) -> Result<(Measure, usize, String), Problem> {
+fn parse(query: &str) -> Result<(RankingFn, usize, String), Problem> {
     let mut prefix = String::new();
-    let mut measure: Measure = |counts| counts.requests;
+    let mut measure: RankingFn = |counts| counts.requests;
     let mut limit = DEFAULT_LIMIT;
     for parameter in parameters(query) {
         let (name, value) = parameter?;

@@ -12,8 +12,8 @@ use straightway_artifacts::commands::{Verification, VerifyProgress};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 
-use super::messages::{AnswerBody, read_json, text_response};
-use super::pulse::{Pulse, with_pulse};
+use super::messages::{AdminBody, read_json, text_response};
+use super::pulse::{ActivityCounter, with_keepalive};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::auth::GuardedAction;
 use crate::boxed;
@@ -29,21 +29,22 @@ static VERIFY_PERMITS: Semaphore = Semaphore::const_new(4);
 pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Manage)?;
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;
     let busy_error = |_| Problem::busy("too many artifacts are being verified; try again later");
     let permit = VERIFY_PERMITS.try_acquire().map_err(busy_error)?;
-    let verification = with_pulse(&extensions, node.artifacts.verification(names)).await?;
+    let verification =
+        with_keepalive(&extensions, node.artifacts.prepare_verification(names)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
     boxed::spawn(async move {
         run(verification, &sender).await;
         drop(permit);
     });
-    let pulse = extensions.get::<Arc<Pulse>>().cloned().unwrap_or_default();
+    let pulse = extensions.get::<Arc<ActivityCounter>>().cloned().unwrap_or_default();
     let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(move |line| {
-        pulse.beat();
+        pulse.mark_active();
         let json = serde_json::to_string(&line).unwrap_or_default();
         Ok(Frame::data(Bytes::from(json + "\n")))
     });

@@ -11,21 +11,21 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use straightway_artifacts::Requester;
 use straightway_artifacts::warm::{
-    KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming,
+    KeepDuration, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
 };
 
 use super::keeps::member_token;
-use super::messages::{AnswerBody, json_response, read_json};
+use super::messages::{AdminBody, json_response, read_json};
 use super::query::bad_request;
 use crate::auth::GuardedAction;
 use crate::config::settings::HostPattern;
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::warming::mirror_path;
 use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
-use crate::warm::{InProcess, parse_keep_time};
+use crate::warm::{InProcessTransport, parse_keep_time};
 
 /// Maximum number of files that one job fetches concurrently.
 const MAX_CONCURRENT_FILES: usize = 4;
@@ -46,7 +46,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => {
             json_response(&serde_json::json!({ "jobs": node.warm_jobs.list() }))
@@ -60,7 +60,7 @@ async fn start(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
     let fallback_host = default_host(node, request.headers());
@@ -71,9 +71,13 @@ async fn start(
         return Err(bad_request("host is no host; give a name, and a port if needed"));
     }
     let has_explicit_host = host.is_some();
-    let mut transport =
-        InProcess { node: node.clone(), host: host.unwrap_or(fallback_host), token, requester };
-    let targets = names.iter().map(|name| WarmTarget::read(clean(name), &transport));
+    let mut transport = InProcessTransport {
+        node: node.clone(),
+        host: host.unwrap_or(fallback_host),
+        token,
+        requester,
+    };
+    let targets = names.iter().map(|name| WarmTarget::read(trim_space_and_bom(name), &transport));
     let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad_request)?;
     let first_target = targets.first().ok_or_else(|| bad_request("give at least one name"))?;
     if let Some(host) =
@@ -92,19 +96,19 @@ async fn start(
 }
 
 async fn run(
-    transport: InProcess,
+    transport: InProcessTransport,
     targets: Vec<WarmTarget>,
-    keep: Option<KeepTime>,
+    keep: Option<KeepDuration>,
     job: Arc<Mutex<WarmJob>>,
 ) {
     let _permit = transport.node.warm_jobs.fetch_permits.acquire().await;
     let options = WarmOptions { jobs: MAX_CONCURRENT_FILES, ..WarmOptions::default() };
     let progress = JobProgress(&job);
-    let mut warming = Warming::new(&transport, targets, &options, &progress);
+    let mut warming = WarmRun::new(&transport, targets, &options, &progress);
     let result = match keep {
         // Pass a cancellation future that never completes, because the transport itself detects when the node stops.
         Some(keep_time) => {
-            warming.run_keeping(&transport, keep_time, Box::pin(std::future::pending())).await
+            warming.run_with_keep(&transport, keep_time, Box::pin(std::future::pending())).await
         }
         None => warming.run().await,
     };

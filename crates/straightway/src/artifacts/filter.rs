@@ -1,11 +1,11 @@
 //! [`NameFilter`]: whether a key or a request belongs to a name, for `watch` and `top`.
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
+use straightway_mirrors::{ArtifactName, Origin, Preset, UpstreamLocation};
 use straightway_proxy::Routes;
 
 /// The URL paths and cache key prefixes of all mirrors of one kind, as returned by `/api/resolve?kind=`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct MirrorPlaces {
+pub(crate) struct MirrorPrefixes {
     /// The paths under which the node serves the mirrors.
     pub(crate) paths: Vec<String>,
     /// The prefixes of the cache keys for the mirrors' origins.
@@ -17,10 +17,10 @@ pub(crate) struct MirrorPlaces {
 #[derive(Debug)]
 pub(crate) struct NameFilter {
     pub(crate) name: ArtifactName,
-    pub(crate) mirrors: MirrorPlaces,
+    pub(crate) mirrors: MirrorPrefixes,
 }
 
-impl MirrorPlaces {
+impl MirrorPrefixes {
     pub(crate) fn from_routes(routes: &Routes, kind: &'static dyn Preset) -> Self {
         let (paths, keys) = routes.mirrors_of(kind).into_iter().unzip();
         Self { paths, keys }
@@ -42,7 +42,7 @@ impl NameFilter {
     /// Whether the cache key `key` belongs to the named artifact. Always false for the key of a content-addressed blob.
     pub(crate) fn matches_key(&self, key: &str) -> bool {
         let url = key.split(['#', '?']).next().unwrap_or_default();
-        let place = |host: Option<&str>, path: &str| Place {
+        let place = |host: Option<&str>, path: &str| UpstreamLocation {
             host: host.map(str::to_owned),
             path: path.to_owned(),
             query: None,
@@ -64,7 +64,7 @@ impl NameFilter {
         })
     }
 
-    fn matches_place(&self, place: &Place) -> bool {
+    fn matches_place(&self, place: &UpstreamLocation) -> bool {
         self.name.kind.subject(place).is_some_and(|subject| self.name.selects(&subject.repository))
     }
 }

@@ -17,7 +17,7 @@ pub(crate) async fn parse_name_unless_key(
     input: &str,
     is_prefix: bool,
 ) -> Result<Option<ArtifactName>, Problem> {
-    let name = node.artifacts.name_in(input, is_prefix).map_err(Problem::from);
+    let name = node.artifacts.parse_name(input, is_prefix).map_err(Problem::from);
     if matches!(name, Ok(None)) {
         return name;
     }

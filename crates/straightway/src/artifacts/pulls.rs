@@ -20,12 +20,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to the background task that saves the artifact pull counts to disk. Dropping the handle ends the task.
 #[derive(Debug)]
-pub(crate) struct SavedTables {
+pub(crate) struct PullCountSaver {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-impl SavedTables {
+impl PullCountSaver {
     /// Loads the pull counts and the journals of S3 downloads from `data_dir`, and starts the task that saves the pull counts. If there are
     /// no saved counts and `is_cache_empty` is true, records that the node is new, so no earlier pulls can be missing from the counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
@@ -37,7 +37,7 @@ impl SavedTables {
             if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
                 tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
             } else if is_cache_empty {
-                proxy.pulls().note_first_run();
+                proxy.pulls().record_first_run();
             }
         }
         let reader = proxy.clone();
@@ -56,8 +56,8 @@ impl SavedTables {
 /// The event that triggers a write of the pull counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteCause {
-    News,
-    Period,
+    NewCounts,
+    Interval,
     Stop,
 }
 
@@ -69,8 +69,8 @@ async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stop_signal: oneshot::
         let cause = tokio::select! {
             biased;
             _ = &mut stop_signal => WriteCause::Stop,
-            () = sleep_until(next_save) => WriteCause::Period,
-            () = proxy.pulls().await_news(), if !has_failed => WriteCause::News,
+            () = sleep_until(next_save) => WriteCause::Interval,
+            () = proxy.pulls().wait_for_new_pulls(), if !has_failed => WriteCause::NewCounts,
         };
         let writer = proxy.clone();
         let file = path.clone();
@@ -81,8 +81,8 @@ async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stop_signal: oneshot::
         }
         has_failed = error.is_some();
         match cause {
-            WriteCause::News => sleep(DELAY_AFTER_APPEND).await,
-            WriteCause::Period => next_save = Instant::now() + SAVE_INTERVAL,
+            WriteCause::NewCounts => sleep(DELAY_AFTER_APPEND).await,
+            WriteCause::Interval => next_save = Instant::now() + SAVE_INTERVAL,
             WriteCause::Stop => return,
         }
     }
@@ -90,11 +90,11 @@ async fn write_loop(proxy: Arc<Proxy>, path: PathBuf, mut stop_signal: oneshot::
 
 fn write_once(proxy: &Proxy, path: &Path, cause: WriteCause) -> std::io::Result<()> {
     let pulls = proxy.pulls();
-    let is_due = pulls.is_due() || cause == WriteCause::Stop;
+    let is_due = pulls.is_save_due() || cause == WriteCause::Stop;
     // Skip saving on a node without mirrors, so that it does not need a data folder just for pull counts.
     let has_mirrors = || !proxy.routes.load().kinds().is_empty();
     match cause {
-        WriteCause::News => pulls.append(path),
+        WriteCause::NewCounts => pulls.append(path),
         _ if is_due && has_mirrors() => pulls.save(path),
         _ => Ok(()),
     }

@@ -102,7 +102,7 @@ pub(crate) struct FileRow {
 impl KeptState {
     pub(crate) fn from_artifact(artifact: &Artifact) -> Self {
         let kept_files = || artifact.files.iter().filter(|file| file.is_kept);
-        let lost_files = artifact.lost_files();
+        let lost_files = artifact.lost_file_count();
         Self {
             total_files: artifact.files.len(),
             omitted_files: artifact

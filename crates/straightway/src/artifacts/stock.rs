@@ -1,4 +1,4 @@
-//! [`OfflineStock`]: the artifacts of the offline mirrors at one moment, by which an import finds out what it has evicted.
+//! [`OfflineSnapshot`]: the artifacts of the offline mirrors at one moment, by which an import finds out what it has evicted.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_artifacts::inventory::Inventory;
@@ -11,9 +11,9 @@ use crate::state::NodeState;
 
 /// A snapshot of the artifact versions stored by offline mirrors, used to detect which versions an import evicts. Omits repositories whose
 /// files are all protected from eviction.
-pub(crate) struct OfflineStock {
+pub(crate) struct OfflineSnapshot {
     repositories: Repositories,
-    entries: StockEntries,
+    entries: OfflineVersions,
     missing_members: BTreeSet<u64>,
 }
 
@@ -21,20 +21,20 @@ pub(crate) struct OfflineStock {
 type Repositories = Vec<(&'static dyn Preset, HashSet<String>)>;
 /// The stored versions, keyed by `(route name, artifact name with version)`. Each version appears once under its revision, and once under
 /// each branch or tag that points to it.
-type StockEntries = BTreeMap<(String, String), StockEntry>;
+type OfflineVersions = BTreeMap<(String, String), OfflineVersion>;
 
-struct StockEntry {
+struct OfflineVersion {
     versioned_name: String,
     stored_bytes: u64,
     is_complete: bool,
 }
 
-impl OfflineStock {
+impl OfflineSnapshot {
     /// Lists the versions that are stored now. The error tells the operator why a cache cannot be read.
     pub(crate) async fn capture(node: &NodeState) -> Result<Self, String> {
         let listing = with_inventory(node, |inventory| {
             let unkept_names =
-                |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
+                |kind| Ok((kind, inventory.evictable_repositories(&ArtifactName::all(kind))?));
             let repositories =
                 inventory.kinds().into_iter().map(unkept_names).collect::<Result<_, _>>()?;
             Ok((entries_of(inventory, &repositories)?, repositories))
@@ -70,14 +70,14 @@ impl OfflineStock {
 fn entries_of(
     inventory: Inventory<'_>,
     repositories: &Repositories,
-) -> Result<StockEntries, InventoryError> {
-    let mut entries = StockEntries::new();
+) -> Result<OfflineVersions, InventoryError> {
+    let mut entries = OfflineVersions::new();
     for (kind, names) in repositories {
-        inventory.each_among(*kind, names, |artifact| {
+        inventory.for_each_artifact_in(*kind, names, |artifact| {
             let versions = artifact.revision.iter().chain(&artifact.pointers);
             for version in versions.filter(|_| artifact.route.settings.offline) {
                 let name = ArtifactName { version: Some(version.clone()), ..artifact.name.clone() };
-                let entry = StockEntry {
+                let entry = OfflineVersion {
                     versioned_name: artifact.versioned_name().to_string(),
                     stored_bytes: artifact.stored_bytes(),
                     is_complete: artifact.is_complete(),

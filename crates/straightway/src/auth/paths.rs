@@ -35,7 +35,7 @@ impl PathPrefixes {
         if reading::is_literal(path, self.max_len) {
             return self.match_literal(path.as_bytes(), true);
         }
-        path_readings(path).any(|path| self.match_literal(&path, true))
+        path_interpretations(path).any(|path| self.match_literal(&path, true))
     }
 
     /// Finds each prefix that matches `path` only if case is ignored, and returns `path` rewritten with that prefix's case. With the prefix
@@ -52,20 +52,20 @@ impl PathPrefixes {
 
     /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it.
     pub(super) fn always_match(&self, path: &str) -> bool {
-        self.match_all_readings(path, false)
+        self.match_all_interpretations(path, false)
     }
 
     /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it. Unlike in [`Self::always_match`],
     /// `/a` also matches the prefix `/a/`.
     pub(super) fn always_match_folder(&self, path: &str) -> bool {
-        self.match_all_readings(path, true)
+        self.match_all_interpretations(path, true)
     }
 
-    fn match_all_readings(&self, path: &str, include_folder: bool) -> bool {
+    fn match_all_interpretations(&self, path: &str, include_folder: bool) -> bool {
         if reading::is_literal(path, self.max_len) {
             return self.match_literal(path.as_bytes(), include_folder);
         }
-        path_readings(path).all(|path| self.match_literal(&path, include_folder))
+        path_interpretations(path).all(|path| self.match_literal(&path, include_folder))
     }
 
     fn match_literal(&self, path: &[u8], include_folder: bool) -> bool {
@@ -76,7 +76,7 @@ impl PathPrefixes {
 }
 
 /// The percent-decoded path, followed by each way in which an origin may interpret it.
-fn path_readings(path: &str) -> impl Iterator<Item = Vec<u8>> {
+fn path_interpretations(path: &str) -> impl Iterator<Item = Vec<u8>> {
     let decoded_path = std::iter::once_with(|| percent_decode_str(path).collect());
     decoded_path.chain(reading::all(path).map(|interpretation| interpretation.path))
 }

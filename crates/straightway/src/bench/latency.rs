@@ -1,9 +1,9 @@
 //! A fixed-size latency histogram. It has 16 buckets per power of two, so the relative error is at most 1/16.
 
 /// Number of histogram buckets between two consecutive powers of two.
-const PARTS: u64 = 1 << PART_BITS;
-const PART_BITS: u32 = 4;
-const BUCKETS: usize = (64 - PART_BITS as usize + 1) << PART_BITS;
+const SUB_BUCKETS: u64 = 1 << SUB_BUCKET_BITS;
+const SUB_BUCKET_BITS: u32 = 4;
+const BUCKETS: usize = (64 - SUB_BUCKET_BITS as usize + 1) << SUB_BUCKET_BITS;
 
 /// A histogram of request latencies.
 ///
@@ -33,24 +33,24 @@ impl Default for Latencies {
 
 /// Returns the index of the histogram bucket for a latency of `ns` nanoseconds.
 fn bucket(ns: u64) -> usize {
-    if ns < PARTS {
+    if ns < SUB_BUCKETS {
         return usize::try_from(ns).unwrap_or(0);
     }
     let power = ns.ilog2();
-    let sub_bucket = (ns >> (power - PART_BITS)) & (PARTS - 1);
-    let index = u64::from(power - PART_BITS + 1) * PARTS + sub_bucket;
+    let sub_bucket = (ns >> (power - SUB_BUCKET_BITS)) & (SUB_BUCKETS - 1);
+    let index = u64::from(power - SUB_BUCKET_BITS + 1) * SUB_BUCKETS + sub_bucket;
     usize::try_from(index).unwrap_or(BUCKETS - 1).min(BUCKETS - 1)
 }
 
 /// Returns the highest latency that falls into `bucket`, in nanoseconds.
-fn longest(bucket: usize) -> u64 {
-    let row = bucket as u64 / PARTS;
-    let sub_bucket = bucket as u64 % PARTS;
+fn bucket_max_ns(bucket: usize) -> u64 {
+    let row = bucket as u64 / SUB_BUCKETS;
+    let sub_bucket = bucket as u64 % SUB_BUCKETS;
     if row == 0 {
         return sub_bucket;
     }
     let shift = row - 1;
-    let lower_bound = (PARTS + sub_bucket) << shift;
+    let lower_bound = (SUB_BUCKETS + sub_bucket) << shift;
     lower_bound + ((1 << shift) - 1)
 }
 
@@ -94,7 +94,7 @@ impl Latencies {
         for (index, count) in self.counts.iter().enumerate() {
             cumulative_count += count;
             if cumulative_count >= rank {
-                return longest(index).min(self.max_ns);
+                return bucket_max_ns(index).min(self.max_ns);
             }
         }
         self.max_ns
@@ -104,7 +104,7 @@ impl Latencies {
     pub fn histogram(&self) -> Vec<(u64, u64)> {
         let mut powers = [0u64; 64];
         for (index, count) in self.counts.iter().enumerate() {
-            powers[longest(index).max(1).ilog2() as usize] += count;
+            powers[bucket_max_ns(index).max(1).ilog2() as usize] += count;
         }
         let is_nonzero = |count: &u64| *count > 0;
         let (Some(first), Some(last)) =
@@ -124,10 +124,10 @@ mod tests {
     #[test]
     fn every_counter_ends_where_the_next_one_begins() {
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
-        assert_eq!(longest(BUCKETS - 1), u64::MAX);
+        assert_eq!(bucket_max_ns(BUCKETS - 1), u64::MAX);
         for at in 0..BUCKETS - 1 {
-            assert_eq!(bucket(longest(at)), at);
-            assert_eq!(bucket(longest(at) + 1), at + 1);
+            assert_eq!(bucket(bucket_max_ns(at)), at);
+            assert_eq!(bucket(bucket_max_ns(at) + 1), at + 1);
         }
     }
 

@@ -60,7 +60,7 @@ pub struct Mix {
 
 impl Mix {
     /// Chooses the type of the next request from a `random` number, according to the read/write ratio. Returns true for a read.
-    pub(super) fn reads(self, random: u64) -> bool {
+    pub(super) fn should_read(self, random: u64) -> bool {
         random % (u64::from(self.get) + u64::from(self.put)).max(1) < u64::from(self.get)
     }
 }
@@ -119,7 +119,7 @@ mod tests {
         let reads = |mix: &str| {
             let mix: Mix = mix.parse().expect("a mix");
             let mut random = Xorshift::new(7);
-            (0..10_000).filter(|_| mix.reads(random.next())).count()
+            (0..10_000).filter(|_| mix.should_read(random.next())).count()
         };
         assert_eq!(
             (reads("get"), reads("put"), reads("3:0"), reads("0:3")),

@@ -13,7 +13,7 @@ use super::plan::{Options, Until, Xorshift};
 use crate::client::{Client, ClientError, Kept};
 
 /// Delay after a failed attempt to reconnect.
-const PAUSE: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// The progress of a run.
 #[derive(Debug, Default)]
@@ -125,7 +125,7 @@ impl Bench {
 
     /// Stores every test object. Stops at the first request that the node rejects.
     pub async fn fill(&self) -> Result<(), ClientError> {
-        self.0.clone().each_key(Method::PUT, |status| status.is_success()).await
+        self.0.clone().request_each_key(Method::PUT, |status| status.is_success()).await
     }
 
     /// Removes every object that [`Self::fill`] or [`Self::measure`] may have stored.
@@ -133,7 +133,7 @@ impl Bench {
         let is_removed = |status: http::StatusCode| status.is_success() || status.as_u16() == 404;
         // Clear the stop flag, so that an interrupted run still removes its objects.
         self.0.progress.should_stop.store(false, Ordering::Relaxed);
-        self.0.clone().each_key(Method::DELETE, is_removed).await
+        self.0.clone().request_each_key(Method::DELETE, is_removed).await
     }
 
     /// Runs the timed phase of the benchmark. Fails if any of the initial connections cannot be opened. Later failures are only counted in
@@ -153,7 +153,7 @@ impl Bench {
         for (worker_index, connection) in connections.into_iter().enumerate() {
             let workload = self.0.clone();
             let request_count = request_count.clone();
-            workers.spawn(workload.work(
+            workers.spawn(workload.run_worker(
                 worker_index as u64,
                 connection,
                 start_time,
@@ -173,12 +173,12 @@ impl Bench {
 }
 
 impl Workload {
-    fn stopped(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         self.progress.should_stop.load(Ordering::Relaxed)
     }
 
     /// Sends one `method` request per key, spread over all connections. Fails at the first response whose status `is_accepted` rejects.
-    async fn each_key(
+    async fn request_each_key(
         self: Arc<Self>,
         method: Method,
         is_accepted: fn(http::StatusCode) -> bool,
@@ -192,7 +192,7 @@ impl Workload {
             workers.spawn(async move {
                 let mut connection = workload.client.keep().await?;
                 let body = if method == Method::PUT { workload.body.clone() } else { Bytes::new() };
-                while !workload.stopped()
+                while !workload.is_stopped()
                     && let Some(path) =
                         workload.keys.get(next_index.fetch_add(1, Ordering::Relaxed))
                 {
@@ -221,7 +221,7 @@ impl Workload {
         Ok(())
     }
 
-    async fn work(
+    async fn run_worker(
         self: Arc<Self>,
         worker_index: u64,
         connection: Kept,
@@ -231,11 +231,11 @@ impl Workload {
         let mut rng = Xorshift::new(worker_index + 2);
         let mut connection = Some(connection);
         let mut outcome = Outcome::default();
-        while !self.stopped() && self.goes_on(start_time, &request_count) {
-            let is_get = self.options.mix.reads(rng.next());
+        while !self.is_stopped() && self.should_continue(start_time, &request_count) {
+            let is_get = self.options.mix.should_read(rng.next());
             let key_index = usize::try_from(rng.next()).unwrap_or(0) % self.keys.len();
             let request_start = Instant::now();
-            let result = self.one(&mut connection, is_get, &self.keys[key_index]).await;
+            let result = self.send_one(&mut connection, is_get, &self.keys[key_index]).await;
             let latency_ns = u64::try_from(request_start.elapsed().as_nanos()).unwrap_or(u64::MAX);
             self.progress.requests.fetch_add(1, Ordering::Relaxed);
             match result {
@@ -255,7 +255,7 @@ impl Workload {
         outcome
     }
 
-    fn goes_on(&self, start_time: Instant, request_count: &AtomicU64) -> bool {
+    fn should_continue(&self, start_time: Instant, request_count: &AtomicU64) -> bool {
         match self.options.until {
             Until::Elapsed(duration) => start_time.elapsed() < duration,
             Until::Requests(limit) => request_count.fetch_add(1, Ordering::Relaxed) < limit,
@@ -264,7 +264,7 @@ impl Workload {
 
     /// Sends one request: a GET if `is_get` is true, otherwise a PUT. Returns the number of object bytes transferred, or
     /// `(failure kind, message)`. If the connection breaks, the next request reconnects.
-    async fn one(
+    async fn send_one(
         &self,
         connection: &mut Option<Kept>,
         is_get: bool,
@@ -282,7 +282,7 @@ impl Workload {
             None => match self.client.keep().await {
                 Ok(open_connection) => connection.insert(open_connection),
                 Err(error) => {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                     return Err(to_failure(error));
                 }
             },

@@ -76,12 +76,12 @@ fn for_cache_folder(error: &(dyn Error + 'static)) -> Option<String> {
 
 /// Suggests a correct artifact name for input that matched nothing and lacks a valid kind prefix such as `huggingface:`.
 pub(super) fn for_name(input: &str) -> Option<String> {
-    if ArtifactName::beginning(input) != Err(NameError::NoKind) {
+    if ArtifactName::parse_prefix(input) != Err(NameError::NoKind) {
         return None;
     }
     let suggest = |kind: &str, rest: &str| {
         let name = format!("{kind}:{rest}");
-        ArtifactName::beginning(&name).ok()?;
+        ArtifactName::parse_prefix(&name).ok()?;
         Some(if rest.is_empty() {
             format!("'ls {name}', with the colon, lists the content of such a mirror")
         } else {
@@ -116,7 +116,7 @@ pub(super) fn for_name(input: &str) -> Option<String> {
 }
 
 fn kind_of(word: &str) -> Option<&str> {
-    if ArtifactName::beginning(&format!("{word}:")).is_ok() {
+    if ArtifactName::parse_prefix(&format!("{word}:")).is_ok() {
         return Some(word);
     }
     let word = word.to_ascii_lowercase();

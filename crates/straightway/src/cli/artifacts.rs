@@ -17,9 +17,9 @@ use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::names::fetch_json;
 use super::output::{escape_controls, print_error, print_json, print_line, print_table};
-use super::question::MAX_ANSWER_BYTES;
+use super::question::MAX_RESPONSE_BYTES;
 use crate::admin::artifacts::MAX_LIMIT;
-use crate::artifacts::filter::{MirrorPlaces, NameFilter};
+use crate::artifacts::filter::{MirrorPrefixes, NameFilter};
 use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState};
 use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
@@ -33,7 +33,7 @@ const SHORT_HASH_DIGITS: usize = 12;
 
 /// Whether `input` starts with a mirror kind and a colon, such as `huggingface:`.
 pub(super) fn has_kind(input: &str) -> bool {
-    ArtifactName::beginning(input) != Err(NameError::NoKind)
+    ArtifactName::parse_prefix(input) != Err(NameError::NoKind)
 }
 
 /// Parses the user's `input` as an artifact name, or as a name prefix if `is_prefix` is true.
@@ -47,10 +47,10 @@ pub(super) async fn parse_name_unless_key(
 ) -> Result<Option<NameFilter>, Failure> {
     let kind = input
         .split_once(':')
-        .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
+        .and_then(|(kind, _)| ArtifactName::parse_prefix(&format!("{kind}:")).ok());
     let Some(kind) = kind.map(|name| name.kind.about().name) else { return Ok(None) };
     let path = format!("/api/resolve?kind={kind}");
-    let mirrors: MirrorPlaces = match admin
+    let mirrors: MirrorPrefixes = match admin
         .expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None)
         .await
     {
@@ -73,7 +73,7 @@ pub(super) async fn parse_name_unless_key(
     if is_object_key(admin, input, is_prefix).await {
         return Ok(None);
     }
-    let name = if is_prefix { ArtifactName::beginning(input) } else { input.parse() };
+    let name = if is_prefix { ArtifactName::parse_prefix(input) } else { input.parse() };
     let name =
         name.map_err(|error| ConfigError::Value { key: "name", message: error.to_string() })?;
     Ok(Some(NameFilter { name, mirrors }))
@@ -290,7 +290,7 @@ pub(super) async fn preview_removal(
     let path = format!("{}&beginning={}&dry_run=true", request_target(name), name.is_beginning);
     let response =
         admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await?;
-    Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
+    Ok(serde_json::from_str(&response.text(MAX_RESPONSE_BYTES).await)?)
 }
 
 fn request_target(name: &ArtifactName) -> String {

@@ -72,7 +72,7 @@ impl BenchArgs {
             prefix: self.prefix,
         };
         let bench = Bench::new(client, options.clone())?;
-        let progress_line = LiveLine::start(global.quiet, bench.live());
+        let progress_line = ProgressLine::start(global.quiet, bench.live());
         let progress = bench.live();
         let ctrl_c_task = tokio::spawn(async move {
             // On Ctrl-C, only stop sending requests, so that the results so far are still printed and the objects removed.
@@ -84,39 +84,43 @@ impl BenchArgs {
         let cleanup_result = if self.keep {
             Ok(())
         } else {
-            progress_line.now("removing");
+            progress_line.set_phase("removing");
             bench.clean().await
         };
         ctrl_c_task.abort();
-        progress_line.end();
+        progress_line.finish();
         let outcome = outcome?;
         if global.json {
             print_json(&as_json(&options, &outcome))?;
         } else if !global.quiet {
-            tell(&options, &outcome)?;
+            print_report(&options, &outcome)?;
         }
         cleanup_result?;
         if outcome.failed() > 0 { Err(Failure::Printed) } else { Ok(()) }
     }
 }
 
-async fn measure(bench: &Bench, progress_line: &LiveLine, mix: Mix) -> Result<Outcome, Failure> {
+async fn measure(
+    bench: &Bench,
+    progress_line: &ProgressLine,
+    mix: Mix,
+) -> Result<Outcome, Failure> {
     if mix.get > 0 {
-        progress_line.now("filling");
+        progress_line.set_phase("filling");
         bench.fill().await?;
     }
-    progress_line.now("measuring");
+    progress_line.set_phase("measuring");
     Ok(bench.measure().await?)
 }
 
 /// A line that shows the progress, on a terminal only.
-struct LiveLine {
+struct ProgressLine {
     bar: ProgressBar,
     phase: Arc<parking_lot::Mutex<(&'static str, Instant)>>,
     task: Option<tokio::task::JoinHandle<()>>,
 }
 
-impl LiveLine {
+impl ProgressLine {
     fn start(quiet: bool, progress: Arc<Live>) -> Self {
         let phase = Arc::new(parking_lot::Mutex::new(("connecting", Instant::now())));
         if quiet || !io::stderr().is_terminal() {
@@ -146,11 +150,11 @@ impl LiveLine {
         Self { bar, phase, task: Some(task) }
     }
 
-    fn now(&self, phase: &'static str) {
+    fn set_phase(&self, phase: &'static str) {
         *self.phase.lock() = (phase, Instant::now());
     }
 
-    fn end(self) {
+    fn finish(self) {
         if let Some(task) = self.task {
             task.abort();
         }
@@ -206,7 +210,7 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
     report
 }
 
-fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
+fn print_report(options: &Options, outcome: &Outcome) -> io::Result<()> {
     print_line(&format!(
         "{}, {} of {}, {:.1} s\n",
         crate::shown::count_with_noun(options.connections, "connection"),
@@ -219,7 +223,7 @@ fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
     let rows: Vec<Vec<String>> = by_method
         .into_iter()
         .filter(|(_, stats)| stats.latencies.count() > 0)
-        .map(|(name, stats)| row(name, stats, outcome.elapsed))
+        .map(|(name, stats)| format_row(name, stats, outcome.elapsed))
         .collect();
     print_table(
         &["", "requests", "requests/s", "throughput", "p50 us", "p90 us", "p99 us", "max us"],
@@ -237,10 +241,10 @@ fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
             print_line(&format!("one of them: {}", escape_controls(example)))?;
         }
     }
-    bars(&combined.latencies)
+    print_histogram(&combined.latencies)
 }
 
-fn row(name: &str, stats: &Side, elapsed: Duration) -> Vec<String> {
+fn format_row(name: &str, stats: &Side, elapsed: Duration) -> Vec<String> {
     let latencies = &stats.latencies;
     let format_us = |ns| format!("{:.0}", microseconds(ns));
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "to be read")]
@@ -257,7 +261,7 @@ fn row(name: &str, stats: &Side, elapsed: Duration) -> Vec<String> {
     ]
 }
 
-fn bars(latencies: &Latencies) -> io::Result<()> {
+fn print_histogram(latencies: &Latencies) -> io::Result<()> {
     let histogram = latencies.histogram();
     if histogram.is_empty() {
         return Ok(());

@@ -49,7 +49,7 @@ impl BundleListing {
 }
 
 /// Formats one line of output from the JSON of an [`ImportedArtifact`].
-pub(super) fn line_of(artifact: &Value) -> String {
+pub(super) fn format_artifact_line(artifact: &Value) -> String {
     let [name, revision] =
         ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());
     let tags = artifact["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);

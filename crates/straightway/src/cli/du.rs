@@ -34,7 +34,7 @@ pub(super) struct DuArgs {
 }
 
 #[derive(Debug, Deserialize)]
-struct UsageAnswer {
+struct UsageResponse {
     #[serde(flatten)]
     usage: UsageReport,
     #[serde(default)]
@@ -50,7 +50,7 @@ impl DuArgs {
             [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let path = format!("/api/du?prefix={prefix}&host={host}&limit={}", self.limit);
         let response: Value = fetch_json(&client, &path).await?;
-        let UsageAnswer { usage, missing_members } = serde_json::from_value(response.clone())?;
+        let UsageResponse { usage, missing_members } = serde_json::from_value(response.clone())?;
         if global.json {
             print_json(&response)?;
         }

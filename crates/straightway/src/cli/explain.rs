@@ -6,7 +6,7 @@ use clap::Args;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use straightway_proxy::explain::StoredFacts;
+use straightway_proxy::explain::StoredResponseInfo;
 
 use super::artifacts::has_kind;
 use super::failure::Failure;
@@ -43,7 +43,7 @@ struct Explanation {
     result: String,
     reason: Option<String>,
     summary: String,
-    stored: Option<StoredFacts>,
+    stored: Option<StoredResponseInfo>,
     varies_by: Vec<String>,
     advice: Vec<String>,
     table: Option<String>,
@@ -120,7 +120,7 @@ fn format_lines(explanation: Explanation) -> Vec<String> {
     lines
 }
 
-fn stored_rows(facts: StoredFacts) -> Vec<(&'static str, String)> {
+fn stored_rows(facts: StoredResponseInfo) -> Vec<(&'static str, String)> {
     let format_seconds = |seconds| human_duration(Duration::from_secs(seconds));
     let details = [
         Some(format!("status {}", facts.status)),

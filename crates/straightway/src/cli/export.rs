@@ -14,10 +14,10 @@ use straightway_mirrors::bundle::EarlierFile;
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
-use super::bundled::{BundleListing, line_of};
+use super::bundled::{BundleListing, format_artifact_line};
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::import::contents_of;
+use super::import::read_bundle_contents;
 use super::list_file::ListFiles;
 use super::listeners;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
@@ -64,7 +64,7 @@ pub(super) struct ExportArgs {
 /// The error for a bundle given with `--since` that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("--since cannot use {}", .0.display())]
-struct SinceError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
+struct EarlierBundleError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl ExportArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
@@ -90,7 +90,7 @@ impl ExportArgs {
             eprintln!("warning: {}", escape_controls(warning));
         }
         for artifact in listing.artifacts.iter().filter(|artifact| artifact["complete"] == false) {
-            eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
+            eprintln!("warning: the bundle has only a part of {}", format_artifact_line(artifact));
         }
         if left_out_count > 0 {
             eprintln!(
@@ -115,7 +115,10 @@ impl ExportArgs {
                 &json!({ "file": path, "artifacts": artifact_count, "left_out": left_out_count, "bytes": bytes, "taken": listing.artifacts, "left_out_names": left_out_names, "warnings": warnings, "reused_files": reused_files, "reused_bytes": reused_bytes }),
             )?;
         } else if !global.quiet && !is_stdout {
-            listing.artifacts.iter().try_for_each(|artifact| print_line(&line_of(artifact)))?;
+            listing
+                .artifacts
+                .iter()
+                .try_for_each(|artifact| print_line(&format_artifact_line(artifact)))?;
             if reused_files > 0 {
                 let files = count_with_noun(reused_files, "file");
                 let size = human_bytes(reused_bytes);
@@ -144,7 +147,9 @@ impl ExportArgs {
                 );
                 return Err(Failure::Error(reason.into()));
             }
-            let read = move || contents_of(&path).map_err(|reason| SinceError(path, reason));
+            let read = move || {
+                read_bundle_contents(&path).map_err(|reason| EarlierBundleError(path, reason))
+            };
             let contents = tokio::task::spawn_blocking(read).await??;
             files.extend(contents.files());
         }

@@ -86,12 +86,12 @@ impl LocalFiles {
                     continue;
                 };
                 match entry.file_type().and_then(|file_type| resolve_file_type(&path, file_type)) {
-                    Ok(Target::Folder) => subfolders.push((path, key + "/")),
+                    Ok(ResolvedFileType::Folder) => subfolders.push((path, key + "/")),
                     // Do not follow a link to a folder, because it may point to an ancestor and cause an endless loop.
-                    Ok(Target::LinkedFolder) => {
+                    Ok(ResolvedFileType::LinkedFolder) => {
                         self.record_skipped(&path, "is a link to a folder and was not followed");
                     }
-                    Ok(Target::Other(file_type)) => self.add_file(&path, key, file_type),
+                    Ok(ResolvedFileType::Other(file_type)) => self.add_file(&path, key, file_type),
                     Err(error) => self.record_failure(&path, unreadable_message(&error)),
                 }
             }
@@ -147,19 +147,27 @@ fn unreadable_message(error: &io::Error) -> String {
     format!("cannot be read: {error}")
 }
 
-enum Target {
+enum ResolvedFileType {
     Folder,
     LinkedFolder,
     Other(FileType),
 }
 
 /// The type of the file at `path`. A symbolic link is followed, so that its target is stored under the link's name.
-fn resolve_file_type(path: &Path, file_type: FileType) -> io::Result<Target> {
+fn resolve_file_type(path: &Path, file_type: FileType) -> io::Result<ResolvedFileType> {
     if !file_type.is_symlink() {
-        return Ok(if file_type.is_dir() { Target::Folder } else { Target::Other(file_type) });
+        return Ok(if file_type.is_dir() {
+            ResolvedFileType::Folder
+        } else {
+            ResolvedFileType::Other(file_type)
+        });
     }
     let file_type = fs::metadata(path)?.file_type();
-    Ok(if file_type.is_dir() { Target::LinkedFolder } else { Target::Other(file_type) })
+    Ok(if file_type.is_dir() {
+        ResolvedFileType::LinkedFolder
+    } else {
+        ResolvedFileType::Other(file_type)
+    })
 }
 
 #[cfg(test)]

@@ -4,13 +4,15 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use straightway_artifacts::lock::{Lock, LockFormat, MAX_FILE_BYTES, Machine, PythonVersion};
+use straightway_artifacts::lock::{
+    LockFormat, MAX_FILE_BYTES, ParsedLockFile, PythonVersion, TargetMachine,
+};
 use straightway_artifacts::warm::Platform;
 
 use super::typed_path::path_parser;
 use crate::config::encoding;
 use crate::config::options::ConfigError;
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 
 /// The files, and the machines that their packages are for.
 #[derive(Debug, Args)]
@@ -37,10 +39,10 @@ impl ListFiles {
     pub(super) fn read<T>(
         &self,
         parse_entry: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<(Vec<T>, Lock), ConfigError> {
+    ) -> Result<(Vec<T>, ParsedLockFile), ConfigError> {
         let config_error = |message| ConfigError::Value { key: "--file", message };
         let mut list_entries = Vec::new();
-        let mut merged_lock = Lock::default();
+        let mut merged_lock = ParsedLockFile::default();
         for file in &self.file {
             let text = read_text(file).map_err(config_error)?.replace("\r\n", "\n");
             let display_path = file.display();
@@ -67,14 +69,14 @@ impl ListFiles {
                 }
             }
         }
-        if !self.python.is_empty() && merged_lock == Lock::default() {
+        if !self.python.is_empty() && merged_lock == ParsedLockFile::default() {
             let message = "it chooses among the files of a lock, and --file names none; use --include for pypi: names".into();
             return Err(ConfigError::Value { key: "--python", message });
         }
         Ok((list_entries, merged_lock))
     }
 
-    fn machines(&self) -> Result<Vec<Machine>, ConfigError> {
+    fn machines(&self) -> Result<Vec<TargetMachine>, ConfigError> {
         Platform::machines(&self.platform, &self.python)
             .map_err(|message| ConfigError::Value { key: "--platform", message })
     }
@@ -107,8 +109,9 @@ fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {
 
 /// The lines that are neither blank nor comments, with their numbers. Each LF and each CR ends a line.
 fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines =
-        text.split(['\n', '\r']).map(|line| clean(line.split('#').next().unwrap_or_default()));
+    let lines = text
+        .split(['\n', '\r'])
+        .map(|line| trim_space_and_bom(line.split('#').next().unwrap_or_default()));
     (1..).zip(lines).filter(|(_, line)| !line.is_empty())
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::address_of;
 use crate::config::options::{DEFAULT_FILE, read_token};
-use crate::config::outline::{self, ConfigOutline, check_regular};
+use crate::config::outline::{self, ConfigOutline, check_small_regular_file};
 use crate::config::settings::{NodeSettings, Secret};
 use crate::config::values::parse_path;
 use crate::state::addresses::NodeAddresses;
@@ -63,7 +63,8 @@ impl LocalNode {
     ) -> Result<Self, String> {
         let outline = ConfigOutline::read(file)?;
         let setting = |key: &str| {
-            env_var(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
+            env_var(&format!("STRAIGHTWAY_{}", key.to_uppercase()))
+                .or_else(|| outline.setting_text(key))
         };
         let listeners =
             |key: &str| setting(key).as_deref().map(outline::parse_listeners).transpose();
@@ -115,7 +116,7 @@ impl LocalNode {
             admin_listener,
             has_cache: locate(cache).exists(),
             has_admin: explicit_admin.is_some(),
-            certificate: certificate.filter(|file| check_regular(file).is_ok()),
+            certificate: certificate.filter(|file| check_small_regular_file(file).is_ok()),
             token_file: token_file.map(locate),
         })
     }
@@ -187,7 +188,7 @@ impl LocalNode {
     /// Reads the token in `file`. Unless the user chose the configuration file explicitly, the token file must be inside the
     /// configuration's folder or end in `.token`. This prevents an untrusted configuration from having an arbitrary file sent as a token.
     pub(super) fn load_token(&self, file: &Path) -> Result<Secret, String> {
-        check_regular(file)?;
+        check_small_regular_file(file)?;
         let canonical_path =
             file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
         let folder = self.config_path.with_file_name(".").canonicalize();

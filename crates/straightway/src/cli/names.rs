@@ -6,14 +6,14 @@ use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
 use super::global::GlobalOptions;
-use super::question::MAX_ANSWER_BYTES;
+use super::question::MAX_RESPONSE_BYTES;
 use crate::client::{Client, ClientError, authority_of};
 use crate::http::command::{COMMAND_HEADER, COMMAND_PREVIEW};
 use crate::objects::names::is_url;
 
 /// The response of `/api/resolve`.
 #[derive(Debug, Default, Deserialize)]
-struct Resolved {
+struct ResolveResponse {
     keys: Vec<String>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> ObjectRemover<'a> {
         headers.insert(COMMAND_HEADER, HeaderValue::from_static(COMMAND_PREVIEW));
         match self.client.expect_success(Method::OPTIONS, name, &path, headers, None).await {
             Ok(response) if self.supports_command && response.status == StatusCode::OK => {
-                Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
+                Ok(serde_json::from_str(&response.text(MAX_RESPONSE_BYTES).await)?)
             }
             // Ignore a permanent refusal of the preview, because the actual `DELETE` will report the reason.
             Err(ClientError::Refused { status, .. }) if !is_temporary(status) => {
@@ -84,7 +84,7 @@ impl<'a> ObjectRemover<'a> {
         headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.command));
         match self.client.expect_success(Method::DELETE, name, &path, headers, None).await {
             Ok(response) => {
-                let body = response.text(MAX_ANSWER_BYTES).await;
+                let body = response.text(MAX_RESPONSE_BYTES).await;
                 Ok(Some(serde_json::from_str(&body).unwrap_or_default()))
             }
             Err(ClientError::Refused {
@@ -166,7 +166,7 @@ async fn resolve(
     admin: &Client,
     parameter: &str,
     input: &str,
-) -> Result<Resolved, Failure> {
+) -> Result<ResolveResponse, Failure> {
     refuse_redacted(input)?;
     let host = authority_of(&global.url).unwrap_or_default();
     let [host, input] =
@@ -175,7 +175,9 @@ async fn resolve(
     match admin.expect_success(Method::GET, "/api/resolve", &path, HeaderMap::new(), None).await {
         Ok(response) => Ok(serde_json::from_str(&response.text(1 << 20).await)?),
         // An older node has no `/api/resolve`, so there are no additional keys.
-        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(Resolved::default()),
+        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {
+            Ok(ResolveResponse::default())
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -21,20 +21,22 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How much damage a command could do if it were sent to the wrong node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Harm {
-    Nothing,
+enum CommandRisk {
+    Harmless,
     Replaces,
     Removes,
 }
 
-impl Harm {
+impl CommandRisk {
     /// Returns how much damage the command in `matches` could do if it were sent to the wrong node. `None` if the command contacts no node.
     fn from_matches(matches: &ArgMatches) -> Option<Self> {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
             "serve" | "check" | "fsck" | "probe" | "completions" | "man" => return None,
-            "get" | "ls" | "du" | "stat" | "explain" | "watch" | "top" | "history" => Self::Nothing,
-            "cluster" if arguments.subcommand_name() == Some("status") => Self::Nothing,
+            "get" | "ls" | "du" | "stat" | "explain" | "watch" | "top" | "history" => {
+                Self::Harmless
+            }
+            "cluster" if arguments.subcommand_name() == Some("status") => Self::Harmless,
             "cluster" if arguments.subcommand_name() != Some("remove") => Self::Replaces,
             "sync" if !arguments.get_flag("delete") => Self::Replaces,
             "put" | "warm" | "import" | "export" | "verify" | "reload" | "bench" => Self::Replaces,
@@ -79,7 +81,7 @@ pub(super) fn resolve_addresses(
     global: &mut GlobalOptions,
     matches: &ArgMatches,
 ) -> Result<(), String> {
-    let Some(harm) = Harm::from_matches(matches) else { return Ok(()) };
+    let Some(harm) = CommandRisk::from_matches(matches) else { return Ok(()) };
     let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
     global.local = LocalNode::find();
     choose(global, has_url, harm, &ThisMachine)
@@ -88,7 +90,7 @@ pub(super) fn resolve_addresses(
 fn choose(
     global: &mut GlobalOptions,
     has_url: bool,
-    harm: Harm,
+    harm: CommandRisk,
     machine: &impl Machine,
 ) -> Result<(), String> {
     let Some(Ok(mut node)) = global.local.clone() else { return Ok(()) };
@@ -102,7 +104,7 @@ fn choose(
     }
     let Some(data_address) = address_of(&global.url).map(connect_address) else { return Ok(()) };
     if has_url {
-        if global.admin_url.is_none() && knows_admin_of(&node, data_address, machine) {
+        if global.admin_url.is_none() && should_use_configured_admin(&node, data_address, machine) {
             global.admin_url = node.admin_url();
         }
         return Ok(());
@@ -125,7 +127,8 @@ fn choose(
     let reason = format!("the node of {config_path} does not answer at the addresses in that file");
     // An existing cache file shows that the configuration belongs to a real but stopped node, rather than being an example or a draft. The
     // user then probably meant to write to that node.
-    let is_risky = harm == Harm::Removes || (harm == Harm::Replaces && node.has_cache);
+    let is_risky =
+        harm == CommandRisk::Removes || (harm == CommandRisk::Replaces && node.has_cache);
     let is_explicit = explicit_admin.is_some() && machine.accepts(admin_address);
     if is_risky && !is_explicit {
         return Err(format!(
@@ -165,7 +168,11 @@ fn locate(node: &mut LocalNode, default_admin: SocketAddr, machine: &impl Machin
 
 /// Whether the admin address in the configuration file should be used for the node that listens on `data_address`. Probes the admin
 /// address, because the node may have been started with a different `--admin`.
-fn knows_admin_of(node: &LocalNode, data_address: SocketAddr, machine: &impl Machine) -> bool {
+fn should_use_configured_admin(
+    node: &LocalNode,
+    data_address: SocketAddr,
+    machine: &impl Machine,
+) -> bool {
     // The file's implicit admin address is not needed for 127.0.0.1, because commands already try the data port plus one and then the
     // default admin address.
     if !node.has_admin && data_address.ip() == std::net::Ipv4Addr::LOCALHOST {
@@ -222,7 +229,7 @@ mod tests {
         if choose(
             &mut global,
             line.contains("--url"),
-            Harm::from_matches(&matches).unwrap(),
+            CommandRisk::from_matches(&matches).unwrap(),
             &machine,
         )
         .is_err()

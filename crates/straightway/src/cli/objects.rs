@@ -235,7 +235,7 @@ impl RmArgs {
         let client = listeners::data_client(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
         let mut remover = ObjectRemover::new(&client, COMMAND_NAME);
-        if !self.yes && question::can_ask(global) {
+        if !self.yes && question::can_prompt(global) {
             let mut preview = async || {
                 let mut kept_names = KeptNames::default();
                 // Do not ask for confirmation of artifact names, because a name already states which artifact is removed.

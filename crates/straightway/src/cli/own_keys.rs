@@ -11,13 +11,13 @@ use crate::http::command::{
 
 /// Checks that keys refer to objects stored directly on the node, and not to paths that a route forwards to an origin.
 #[derive(Debug)]
-pub(super) struct OwnKeys<'a> {
+pub(super) struct OwnKeyChecker<'a> {
     client: &'a Client,
     /// Whether the node is known to reject keys that match a route, which makes the client-side check unnecessary.
     node_checks_keys: AtomicBool,
 }
 
-impl<'a> OwnKeys<'a> {
+impl<'a> OwnKeyChecker<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
         Self { client, node_checks_keys: AtomicBool::new(false) }
     }

@@ -57,7 +57,7 @@ impl ProbeArgs {
             rate: self.rate,
             ..Options::default()
         };
-        let progress_line = live_line(global.quiet);
+        let progress_line = progress_line(global.quiet);
         let no_address_error = io::Error::new(io::ErrorKind::NotFound, "no such address");
         let mut outcome = Err(resolve_error(no_address_error));
         for address in addresses {
@@ -96,7 +96,7 @@ impl ProbeArgs {
 }
 
 /// A line that shows the current step, on a terminal only.
-fn live_line(quiet: bool) -> ProgressBar {
+fn progress_line(quiet: bool) -> ProgressBar {
     if quiet || !io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }

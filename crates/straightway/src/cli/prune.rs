@@ -16,7 +16,7 @@ use super::missing::MissingMembers;
 use super::output::{print_json, print_line, print_table};
 use super::typed_path::path_parser;
 use super::verify::parse_name_or_prefix;
-use crate::config::units::{clean, duration, human_bytes, human_duration};
+use crate::config::units::{duration, human_bytes, human_duration, trim_space_and_bom};
 use crate::shown::count_with_noun;
 
 const ENDPOINT: &str = "/api/prune";
@@ -152,7 +152,7 @@ impl PruneArgs {
 /// and minutes would prune nearly everything.
 fn parse_age(input: &str) -> Result<Duration, String> {
     let age = duration(input)?;
-    let unit = clean(input).trim_start_matches(|char: char| !char.is_alphabetic());
+    let unit = trim_space_and_bom(input).trim_start_matches(|char: char| !char.is_alphabetic());
     if matches!(unit, "" | "m") && !age.is_zero() {
         return Err(format!("{input:?} needs a clear unit; write days as 90d, or minutes as 5min"));
     }

@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::output::{print_json, print_line};
-use super::question::{self, MAX_ANSWER_BYTES};
+use super::question::{self, MAX_RESPONSE_BYTES};
 use super::typed_path::path_parser;
 use super::{listeners, names};
 use crate::client::{Client, ClientError};
@@ -78,7 +78,7 @@ impl PurgeArgs {
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
-        if !self.soft && !self.yes && question::can_ask(global) {
+        if !self.soft && !self.yes && question::can_prompt(global) {
             Box::pin(confirm_purge(&client, name, &requests)).await?;
         }
         let mut purged_count = 0;
@@ -191,5 +191,5 @@ async fn send(client: &Client, request: &Value) -> Result<Value, Failure> {
             Some(body.boxed_unsync()),
         )
         .await?;
-    Ok(serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await)?)
+    Ok(serde_json::from_str(&response.text(MAX_RESPONSE_BYTES).await)?)
 }

@@ -12,7 +12,7 @@ use super::global::GlobalOptions;
 use super::listeners;
 use super::many::{FileProgress, for_each_file, print_skipped};
 use super::output::{TransferBar, escape_controls, print_json, print_line};
-use super::own_keys::OwnKeys;
+use super::own_keys::OwnKeyChecker;
 use super::typed_path::path_parser;
 use crate::client::{Client, Fetched, PutOptions, put_file, put_stdin};
 use crate::config::options::ConfigError;
@@ -70,7 +70,7 @@ impl MetadataOptions {
         PutOptions {
             content_type: content_type
                 .cloned()
-                .or_else(|| media_type::of_name(key).map(str::to_owned)),
+                .or_else(|| media_type::from_file_name(key).map(str::to_owned)),
             max_age: self.max_age.map(|age| age.as_secs() + u64::from(age.subsec_nanos() > 0)),
             tags: self.tags.clone(),
         }
@@ -122,7 +122,7 @@ impl PutArgs {
             let message = format!("{} is a folder; give -r to store its files", file.display());
             return Err(value_error("FILE", &message));
         }
-        OwnKeys::new(client).check(&key).await?;
+        OwnKeyChecker::new(client).check(&key).await?;
         let options = self.described.options(&key, self.content_type.as_ref());
         let bar = Arc::new(TransferBar::new(&key, global.quiet));
         let result = if file.as_os_str() == "-" {
@@ -151,7 +151,7 @@ impl PutArgs {
         let is_complete = print_skipped(&skipped, global.quiet);
         let total_bytes = to_upload.iter().map(|file| file.len).sum();
         let bar = Arc::new(TransferBar::for_files(to_upload.len(), total_bytes, global.quiet));
-        let own_keys = OwnKeys::new(client);
+        let own_keys = OwnKeyChecker::new(client);
         let outcome = for_each_file(to_upload, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
             let options = self.described.options(&file.key, self.content_type.as_ref());

@@ -12,12 +12,12 @@ use super::output::escape_controls;
 use crate::shown::{count_with_noun, redacted_key};
 
 /// Maximum number of bytes read from a node's response to a purge, an object removal or a dry run.
-pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// Maximum length of the user's reply to a confirmation prompt.
-const MAX_REPLY_BYTES: u64 = 4096;
+const MAX_USER_INPUT_BYTES: u64 = 4096;
 
 /// Whether the command may prompt for confirmation: a user would see the prompt, and the command does not appear to run in a script.
-pub(super) fn can_ask(global: &GlobalOptions) -> bool {
+pub(super) fn can_prompt(global: &GlobalOptions) -> bool {
     let is_terminal =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
     // Do not prompt in a background job, because the system suspends such a job when it reads from the terminal.
@@ -29,7 +29,7 @@ pub(super) fn can_ask(global: &GlobalOptions) -> bool {
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     eprint!("{question} [y/N] ");
     let mut reply = Vec::new();
-    io::stdin().lock().take(MAX_REPLY_BYTES).read_until(b'\n', &mut reply)?;
+    io::stdin().lock().take(MAX_USER_INPUT_BYTES).read_until(b'\n', &mut reply)?;
     if !reply.ends_with(b"\n") {
         eprintln!();
     }

@@ -14,7 +14,7 @@ use super::global::GlobalOptions;
 use super::log_escapes::{EscapedFields, EscapedJson};
 use super::mirrors;
 use super::output::{escape_controls, print_line};
-use super::several::TypedOptions;
+use super::several::RepeatableOptions;
 use super::typed_path::path_parser;
 use crate::auth::Tokens;
 use crate::config::file;
@@ -47,7 +47,7 @@ pub(super) struct ServeArgs {
     #[arg(long)]
     print_config: bool,
     #[command(flatten)]
-    options: TypedOptions,
+    options: RepeatableOptions,
     #[command(flatten)]
     more: MoreOptions,
 }
@@ -120,7 +120,7 @@ impl ServeArgs {
                 print_startup_summary(ready, file_sizes, max_response, &routes, &tokens);
         });
         let run_result = runtime.block_on(node_future.boxed_local());
-        tracing.end();
+        tracing.shutdown();
         // The node has stopped. Limit the wait, so that a thread still blocked on reading a settings file cannot keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
         run_result?;
@@ -148,7 +148,7 @@ fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
         if let Some(mirror) = &route.mirror
             && let Some(warning) =
                 file::route_conflict_warning(&route_refs[..=index], |earlier_index| {
-                    name_of(&routes[earlier_index], earlier_index < file_route_count)
+                    describe_route(&routes[earlier_index], earlier_index < file_route_count)
                 })
         {
             tracing::warn!("--mirror {}: {warning}", mirror.preset.about().name);
@@ -158,7 +158,7 @@ fn warn_of_mirrors(routes: &[RouteSettings], file_route_count: usize) {
 
 /// Describes `route` for a warning about conflicting routes. `is_from_file` is true if the route is known to come from a `[[route]]` table
 /// in the configuration file.
-fn name_of(route: &RouteSettings, is_from_file: bool) -> String {
+fn describe_route(route: &RouteSettings, is_from_file: bool) -> String {
     match route.mirror.as_ref().filter(|_| !is_from_file) {
         Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
         None => "a [[route]] of the configuration file".to_owned(),
@@ -169,7 +169,7 @@ fn name_of(route: &RouteSettings, is_from_file: bool) -> String {
 fn warn_of_origin(routes: &[RouteSettings]) {
     let route_refs: Vec<&RouteSettings> = routes.iter().collect();
     let conflict_warning = file::route_conflict_warning(&route_refs, |earlier_index| {
-        name_of(&routes[earlier_index], false)
+        describe_route(&routes[earlier_index], false)
     });
     let folder_warnings = route_refs
         .last()
@@ -183,20 +183,20 @@ fn warn_of_origin(routes: &[RouteSettings]) {
 
 /// A handle for flushing and shutting down the OpenTelemetry exporter after the node stops.
 #[must_use]
-struct Tracing {
+struct TracingHandle {
     #[cfg(feature = "otel")]
     spans: Option<crate::cli::spans::SpanExport>,
 }
 
-impl Tracing {
-    fn end(self) {
+impl TracingHandle {
+    fn shutdown(self) {
         let Self {
             #[cfg(feature = "otel")]
             spans,
         } = self;
         #[cfg(feature = "otel")]
         if let Some(spans) = spans {
-            spans.end();
+            spans.shutdown();
         }
     }
 }
@@ -212,7 +212,7 @@ fn with_quiet_iroh(filter: &str) -> String {
     }
 }
 
-fn log_to_stderr(json: bool) -> Tracing {
+fn log_to_stderr(json: bool) -> TracingHandle {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::SubscriberExt;
     use tracing_subscriber::util::SubscriberInitExt;
@@ -243,13 +243,13 @@ fn log_to_stderr(json: bool) -> Tracing {
             Some(layer) => registry.with(layer).try_init(),
             None => registry.try_init(),
         };
-        Tracing { spans }
+        TracingHandle { spans }
     }
     #[cfg(not(feature = "otel"))]
     {
         // The result can be ignored: the global subscriber is set once per process, and only here.
         let _init_result = registry.try_init();
-        Tracing {}
+        TracingHandle {}
     }
 }
 

@@ -5,9 +5,9 @@ use crate::config::options::{REPEATABLE_KEYS, ServeOptions, separator};
 
 /// A wrapper for parsing [`ServeOptions`] that allows flags such as `--listen` to be repeated.
 #[derive(Debug)]
-pub(super) struct TypedOptions(pub(super) ServeOptions);
+pub(super) struct RepeatableOptions(pub(super) ServeOptions);
 
-impl Args for TypedOptions {
+impl Args for RepeatableOptions {
     fn augment_args(command: Command) -> Command {
         allow_repeated_flags(ServeOptions::augment_args(command))
     }
@@ -23,7 +23,7 @@ fn allow_repeated_flags(command: Command) -> Command {
         .fold(command, |command, id| command.mut_arg(id, |flag| flag.action(ArgAction::Append)))
 }
 
-impl FromArgMatches for TypedOptions {
+impl FromArgMatches for RepeatableOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         Self::from_arg_matches_mut(&mut matches.clone())
     }

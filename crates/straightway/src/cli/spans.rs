@@ -13,7 +13,7 @@ pub(super) struct SpanExport(SdkTracerProvider);
 
 impl SpanExport {
     /// Flushes the remaining spans to the collector and shuts down the exporter.
-    pub(super) fn end(self) {
+    pub(super) fn shutdown(self) {
         if let Err(error) = self.0.shutdown() {
             tracing::warn!(%error, "the last spans could not be sent");
         }

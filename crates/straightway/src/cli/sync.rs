@@ -16,7 +16,7 @@ use super::many::{FileProgress, for_each_file, print_skipped};
 use super::names::ObjectRemover;
 use super::objects::list;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
-use super::own_keys::{OwnKeys, routed_key_error};
+use super::own_keys::{OwnKeyChecker, routed_key_error};
 use super::put::MetadataOptions;
 use super::typed_path::path_parser;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
@@ -50,7 +50,7 @@ pub(super) struct SyncArgs {
 
 /// The totals for the summary of `sync`: uploaded files and bytes, unchanged files, and removed objects.
 #[derive(Debug, Default)]
-struct Tally {
+struct SyncTotals {
     stored_files: AtomicU64,
     stored_bytes: AtomicU64,
     unchanged_files: AtomicU64,
@@ -81,9 +81,9 @@ impl SyncArgs {
         }
         let local_keys: HashSet<String> = to_upload.iter().map(|file| file.key.clone()).collect();
         let total_bytes = to_upload.iter().map(|file| file.len).sum();
-        let tally = Tally::default();
+        let tally = SyncTotals::default();
         let bar = Arc::new(TransferBar::for_files(to_upload.len(), total_bytes, global.quiet));
-        let own_keys = OwnKeys::new(&client);
+        let own_keys = OwnKeyChecker::new(&client);
         let upload_result =
             for_each_file(to_upload, self.jobs.into(), &bar, global.json, async |file| {
                 own_keys.check(&file.key).await?;
@@ -107,7 +107,7 @@ impl SyncArgs {
         client: &Client,
         file: &LocalFile,
         bar: &Arc<TransferBar>,
-        tally: &Tally,
+        tally: &SyncTotals,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if !self.described.is_given() && is_stored(client, file).await? {
@@ -132,7 +132,7 @@ impl SyncArgs {
         client: &Client,
         prefix: &str,
         local_keys: &HashSet<String>,
-        tally: &Tally,
+        tally: &SyncTotals,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
@@ -175,7 +175,7 @@ impl SyncArgs {
         Ok(())
     }
 
-    fn print_summary(&self, tally: &Tally, global: &GlobalOptions) -> Result<(), Failure> {
+    fn print_summary(&self, tally: &SyncTotals, global: &GlobalOptions) -> Result<(), Failure> {
         if global.json || global.quiet {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use super::output::{TransferBar, escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::client::Progress as _;
-use crate::config::units::{clean, human_bytes};
+use crate::config::units::{human_bytes, trim_space_and_bom};
 use crate::shown::count_with_noun;
 
 const ENDPOINT: &str = "/api/verify";
@@ -97,7 +97,8 @@ impl VerifyArgs {
 }
 
 pub(super) fn parse_name_or_prefix(input: &str) -> Result<String, NameError> {
-    ArtifactName::beginning(clean(input)).map(|_| clean(input).to_owned())
+    ArtifactName::parse_prefix(trim_space_and_bom(input))
+        .map(|_| trim_space_and_bom(input).to_owned())
 }
 
 fn print_artifact(artifact: &VerifiedArtifact) -> std::io::Result<()> {

@@ -1,5 +1,4 @@
 //! One HTTP/1.1 request to a node.
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +11,10 @@ use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls_pki_types::ServerName;
-use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use super::error::ClientError;
 use super::pinned::pinned_tls_config;
 use super::trust::build_tls_config;
 use super::url::{port_of, with_scheme};
@@ -24,119 +23,6 @@ use crate::config::settings::Secret;
 use crate::http::command::{
     COMMAND_HEADER, COMMAND_NAME, COMMAND_UPLOADED, RETRY_HOST_HEADER, RETRY_TARGET_HEADER,
 };
-
-/// Why a request to a node failed.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum ClientError {
-    /// The URL is not usable.
-    #[error("{url:?} is no URL of a node: {reason}; write one such as http://127.0.0.1:8080")]
-    Url {
-        /// The URL.
-        url: String,
-        /// Why the URL is not usable.
-        reason: String,
-    },
-    /// The node cannot be reached.
-    #[error("no node answers at {authority}; is it running?")]
-    Connect {
-        /// Host and port.
-        authority: String,
-        /// The operating system's error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// TLS could not be set up, for example because the node's certificate is not trusted.
-    #[error(
-        "TLS with {authority} cannot be set up; give the certificate that signed the node's with --ca-file"
-    )]
-    Tls {
-        /// Host and port.
-        authority: String,
-        /// The TLS error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The connection broke.
-    #[error("the connection to {authority} broke")]
-    Broken {
-        /// Host and port.
-        authority: String,
-        /// The connection's error.
-        #[source]
-        source: hyper::Error,
-    },
-    /// The node did not respond in time.
-    #[error("{authority} has not {what} for {seconds} s; is the node, or the network, stuck?")]
-    Silent {
-        /// Host and port.
-        authority: String,
-        /// What the node failed to do in time, worded to follow "has not" in the error message, such as `"answered"`.
-        what: &'static str,
-        /// The time limit.
-        seconds: u64,
-    },
-    /// A value cannot be sent in an HTTP header, because it contains a control character.
-    #[error("the {what} holds a line break or another control character; take it out")]
-    Header {
-        /// What the invalid value was for, as shown in the error message.
-        what: &'static str,
-    },
-    /// The node refused the request.
-    #[error("{method} {key:?}: {status}: {detail}")]
-    Refused {
-        /// The method.
-        method: Method,
-        /// The object key or API path that was requested.
-        key: String,
-        /// The response status.
-        status: StatusCode,
-        /// The explanation in the node's response.
-        detail: String,
-    },
-    /// The body does not match its digest.
-    #[error("{key:?}: {what}; fetch or store it again")]
-    Digest {
-        /// The key.
-        key: String,
-        /// A description of the mismatch.
-        what: &'static str,
-    },
-    /// An operation on a local file failed.
-    #[error("{act} {} failed", path.display())]
-    File {
-        /// The operation that failed, such as `"writing"`.
-        act: &'static str,
-        /// The file's path.
-        path: PathBuf,
-        /// The operating system's error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The node answers, but does not upgrade the connection to a WebSocket.
-    #[error("{authority} does not open its feed: {reason}; is it the admin listener of a node?")]
-    Upgrade {
-        /// Host and port.
-        authority: String,
-        /// Why the upgrade failed.
-        reason: String,
-    },
-    /// The node refuses the subscription of [`FeedClient::subscribe`](super::FeedClient::subscribe).
-    #[error("the node does not take the subscription: {reason}; ask for something else")]
-    Subscription {
-        /// The node's error message.
-        reason: String,
-    },
-    /// A message of the feed cannot be read.
-    #[error("the feed cannot be read")]
-    Codec(#[source] straightway_codec::CodecError),
-    /// The node's response is not valid.
-    #[error("the node's answer is not understood: {reason}; is it a Straightway node?")]
-    Answer {
-        /// Why the response is not valid.
-        reason: &'static str,
-    },
-}
 
 /// A request body.
 pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
@@ -420,7 +306,7 @@ impl Client {
         if let Ok(host) = HeaderValue::from_str(&authority) {
             request.headers_mut().entry(header::HOST).or_insert(host);
         }
-        if let Some(Ok(bearer)) = self.bearer().filter(|_| sends_token) {
+        if let Some(Ok(bearer)) = self.authorization_header().filter(|_| sends_token) {
             request.headers_mut().insert(header::AUTHORIZATION, bearer);
         }
         let response = async { sender.send_request(request).await.map_err(connection_error) };
@@ -469,7 +355,9 @@ impl Client {
     }
 
     /// The `Authorization` header, if there is a token.
-    pub(super) fn bearer(&self) -> Option<Result<HeaderValue, http::header::InvalidHeaderValue>> {
+    pub(super) fn authorization_header(
+        &self,
+    ) -> Option<Result<HeaderValue, http::header::InvalidHeaderValue>> {
         self.token.as_ref().map(|token| format!("Bearer {}", token.expose()).parse())
     }
 
@@ -504,7 +392,7 @@ pub(super) async fn error_from_reply(method: Method, key: &str, response: Reply)
     let status = response.status;
     let was_token_sent = response.was_token_sent;
     let note = response.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
-    let mut detail = detail_of(status, &response.text(64 * 1024).await);
+    let mut detail = extract_error_detail(status, &response.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {
         let reason = if was_token_sent {
             "the node does not know the token; give the file that holds the node's token with --token-file, or run straightway reload if it is new"
@@ -525,7 +413,7 @@ pub(super) async fn error_from_reply(method: Method, key: &str, response: Reply)
 
 /// Extracts the message from an error response body: the title and detail of a JSON problem document, or the start of any other text. Omits
 /// a title that only repeats the status.
-pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
+pub(crate) fn extract_error_detail(status: StatusCode, text: &str) -> String {
     let problem: Option<serde_json::Value> = serde_json::from_str(text).ok();
     let field = |name| {
         problem.as_ref().and_then(|problem| problem.get(name)).and_then(|text| text.as_str())
@@ -593,7 +481,7 @@ mod tests {
             (502, "", ""),
         ] {
             let status = StatusCode::from_u16(status).expect("a status");
-            assert_eq!(detail_of(status, body), words);
+            assert_eq!(extract_error_detail(status, body), words);
         }
     }
 }

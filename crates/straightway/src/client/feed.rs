@@ -18,7 +18,8 @@ use straightway_codec::{
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_websockets::{ClientBuilder, Limits, Message as Frame, WebSocketStream};
 
-use super::connection::{ByteStream, CONNECT_TIMEOUT, Client, ClientError};
+use super::connection::{ByteStream, CONNECT_TIMEOUT, Client};
+use super::error::ClientError;
 use super::message::{FeedMessage, FeedView, MessageForm};
 use super::place::{Backoff, FeedPosition};
 
@@ -60,7 +61,7 @@ pub struct FeedClient {
     /// Whether the client has fallen back from the binary (rkyv) format to JSON. It does so if a message from the node has an unexpected
     /// layout or cannot be decoded.
     uses_json_fallback: bool,
-    connection: Option<Link>,
+    connection: Option<FeedConnection>,
     position: FeedPosition,
     backoff: Backoff,
     reconnects: u64,
@@ -68,7 +69,7 @@ pub struct FeedClient {
 }
 
 /// An established WebSocket connection to the feed.
-struct Link {
+struct FeedConnection {
     socket: Box<Socket>,
     connected_at: Instant,
     /// The deadline for sending a ping or, once the ping is sent, for declaring the connection lost. Stored here so that it survives
@@ -78,11 +79,11 @@ struct Link {
 }
 
 /// The result of interpreting a WebSocket frame from the node.
-enum Said {
+enum FrameOutcome {
     Message(FeedMessage),
     /// The node refused a subscription.
     Refused(String),
-    Nothing,
+    Ignored,
 }
 
 impl std::fmt::Debug for FeedClient {
@@ -180,9 +181,11 @@ impl FeedClient {
             connection.deadline = Instant::now() + self.idle_timeout / 2;
             connection.is_ping_sent = false;
             match self.handle_frame(&frame) {
-                Ok(Said::Message(message)) => return Ok(message),
-                Ok(Said::Refused(reason)) => return Err(ClientError::Subscription { reason }),
-                Ok(Said::Nothing) => {}
+                Ok(FrameOutcome::Message(message)) => return Ok(message),
+                Ok(FrameOutcome::Refused(reason)) => {
+                    return Err(ClientError::Subscription { reason });
+                }
+                Ok(FrameOutcome::Ignored) => {}
                 Err(error) => {
                     tracing::debug!(%error, "a message of the node cannot be read; asking for JSON");
                     self.uses_json_fallback = true;
@@ -255,7 +258,7 @@ impl FeedClient {
                     }
                     let connected_at = Instant::now();
                     let deadline = connected_at + self.idle_timeout / 2;
-                    self.connection = Some(Link {
+                    self.connection = Some(FeedConnection {
                         socket: Box::new(socket),
                         connected_at,
                         deadline,
@@ -295,7 +298,7 @@ impl FeedClient {
         builder = builder
             .add_header(SEC_WEBSOCKET_PROTOCOL, subprotocols)
             .map_err(|_| ClientError::Header { what: "subprotocol" })?;
-        if let Some(bearer) = self.client.bearer() {
+        if let Some(bearer) = self.client.authorization_header() {
             let bearer = bearer.map_err(|_| ClientError::Header { what: "token" })?;
             builder = builder
                 .add_header(AUTHORIZATION, bearer)
@@ -353,21 +356,21 @@ impl FeedClient {
         if query.is_empty() { "/events".to_owned() } else { format!("/events?{}", query.join("&")) }
     }
 
-    fn handle_frame(&mut self, frame: &Frame) -> Result<Said, CodecError> {
+    fn handle_frame(&mut self, frame: &Frame) -> Result<FrameOutcome, CodecError> {
         if frame.is_text() {
-            return Ok(self.handle_text(frame.as_payload()).unwrap_or(Said::Nothing));
+            return Ok(self.handle_text(frame.as_payload()).unwrap_or(FrameOutcome::Ignored));
         }
         if !frame.is_binary() {
-            return Ok(Said::Nothing);
+            return Ok(FrameOutcome::Ignored);
         }
         let message: Bytes = frame.as_payload().clone().into();
         let (header, _) = Header::parse(&message)?;
         if header.flags.has(Flags::EXTENDED) {
             let envelope = Envelope::<Subscribed>::read(&message, &self.registry)?;
             let rejection = envelope.payload.error.as_ref();
-            return Ok(
-                rejection.map_or(Said::Nothing, |reason| Said::Refused(reason.as_str().to_owned()))
-            );
+            return Ok(rejection.map_or(FrameOutcome::Ignored, |reason| {
+                FrameOutcome::Refused(reason.as_str().to_owned())
+            }));
         }
         let payload = if header.flags.has(Flags::ZSTD) {
             // Size the buffer to fit the decompressed payload. The caller may hold on to the message, so a larger buffer would waste
@@ -381,7 +384,7 @@ impl FeedClient {
         };
         if header.type_id == type_id(Hello::NAME) {
             self.handle_hello(&header, &payload)?;
-            return Ok(Said::Nothing);
+            return Ok(FrameOutcome::Ignored);
         }
         let message =
             FeedMessage(MessageForm::Archive { header, payload, registry: self.registry.clone() });
@@ -394,13 +397,13 @@ impl FeedClient {
             }
             _ => self.position.record_event(header.offset, header.flags.has(Flags::URGENT)),
         };
-        Ok(if is_new { Said::Message(message) } else { Said::Nothing })
+        Ok(if is_new { FrameOutcome::Message(message) } else { FrameOutcome::Ignored })
     }
 
-    fn handle_text(&mut self, text: &[u8]) -> Option<Said> {
+    fn handle_text(&mut self, text: &[u8]) -> Option<FrameOutcome> {
         let value: serde_json::Value = JsonCodec.decode(text).ok()?;
         if let Some(reason) = value["subscribed"]["error"].as_str() {
-            return Some(Said::Refused(reason.to_owned()));
+            return Some(FrameOutcome::Refused(reason.to_owned()));
         }
         let offset = value["offset"].as_u64()?;
         let is_new = match value["kind"].as_str()? {
@@ -415,9 +418,9 @@ impl FeedClient {
             _ => self.position.record_event(offset, value["urgent"].as_bool() == Some(true)),
         };
         Some(if is_new {
-            Said::Message(FeedMessage(MessageForm::Text(value)))
+            FrameOutcome::Message(FeedMessage(MessageForm::Text(value)))
         } else {
-            Said::Nothing
+            FrameOutcome::Ignored
         })
     }
 

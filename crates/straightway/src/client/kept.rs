@@ -5,7 +5,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 
-use super::connection::{Client, ClientError, READ_TIMEOUT, detail_of, with_timeout};
+use super::connection::{Client, READ_TIMEOUT, extract_error_detail, with_timeout};
+use super::error::ClientError;
 use crate::boxed;
 
 /// Maximum number of bytes retained from the body of an error response.
@@ -46,7 +47,7 @@ impl Client {
             drop(connection.await);
         });
         let header = |_| ClientError::Header { what: "host or token" };
-        let bearer = self.bearer().transpose().map_err(header)?;
+        let bearer = self.authorization_header().transpose().map_err(header)?;
         let host = HeaderValue::from_str(&authority).map_err(header)?;
         Ok(Kept { authority, host, bearer, sender })
     }
@@ -84,7 +85,7 @@ impl Kept {
                     error_body.extend_from_slice(&data[..data.len().min(remaining)]);
                 }
             }
-            let detail = detail_of(head.status, &String::from_utf8_lossy(&error_body));
+            let detail = extract_error_detail(head.status, &String::from_utf8_lossy(&error_body));
             let closes = head.headers.get(header::CONNECTION).is_some_and(|value| value == "close");
             Ok(Answered { status: head.status, bytes, detail, closes })
         })

@@ -1,5 +1,6 @@
 //! The HTTP client of the commands (`put`, `get` and others). Also usable as a library.
 mod connection;
+mod error;
 mod feed;
 mod kept;
 mod message;
@@ -9,8 +10,9 @@ mod transfer;
 mod trust;
 mod url;
 
-pub(crate) use connection::detail_of;
-pub use connection::{Body, Client, ClientError, Reply};
+pub(crate) use connection::extract_error_detail;
+pub use connection::{Body, Client, Reply};
+pub use error::ClientError;
 pub use feed::FeedClient;
 pub use kept::{Answered, Kept};
 pub use message::{FeedMessage, FeedView};

@@ -12,9 +12,10 @@ use crate::config::pem;
 
 /// Builds a TLS configuration that accepts a server if it has the private key of a certificate in `file`, or if the system trusts it.
 pub(super) fn pinned_tls_config(file: &Path) -> Result<ClientConfig, String> {
-    let chain = pem::chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let chain = pem::read_chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let provider = Arc::new(ring::default_provider());
-    let verifier = Pinned { chain, algorithms: provider.signature_verification_algorithms };
+    let verifier =
+        PinnedCertVerifier { chain, algorithms: provider.signature_verification_algorithms };
     Ok(ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
@@ -24,12 +25,12 @@ pub(super) fn pinned_tls_config(file: &Path) -> Result<ClientConfig, String> {
 }
 
 #[derive(Debug)]
-struct Pinned {
+struct PinnedCertVerifier {
     chain: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -10,11 +10,12 @@ use data_encoding::HEXLOWER;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use straightway_proxy::extent::is_part;
+use straightway_proxy::extent::is_partial;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
-use crate::client::connection::{Client, ClientError, Reply, body_from_stream, error_from_reply};
+use crate::client::connection::{Client, Reply, body_from_stream, error_from_reply};
+use crate::client::error::ClientError;
 use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
@@ -49,7 +50,7 @@ pub struct Fetched {
 
 /// The name of standard output in errors.
 pub const STANDARD_OUTPUT: &str = "standard output";
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 /// A download gives up after this number of consecutive attempts that received no bytes.
 const MAX_RETRIES: u32 = 5;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -114,7 +115,7 @@ async fn put(
     let chunks = futures_util::stream::try_unfold(
         state,
         |(mut source, mut buffer, hash_state, progress)| async move {
-            buffer.reserve(PIECE_BYTES);
+            buffer.reserve(CHUNK_BYTES);
             if source.read_buf(&mut buffer).await? == 0 {
                 return Ok(None);
             }
@@ -174,7 +175,7 @@ fn build_put_headers(options: &PutOptions) -> Result<HeaderMap, ClientError> {
 
 /// Metadata for resuming an interrupted download. It is saved in a file next to the partial download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Partial {
+struct ResumeState {
     key: String,
     /// The object's `ETag`. Empty if the download cannot be resumed.
     etag: String,
@@ -301,7 +302,7 @@ trait Sink {
     /// has bytes from an earlier response, which are now invalid.
     async fn identify(
         &mut self,
-        resume_state: &Partial,
+        resume_state: &ResumeState,
         is_restart: bool,
     ) -> Result<(), ClientError>;
 }
@@ -324,7 +325,7 @@ impl Sink for FileSink<'_> {
 
     async fn identify(
         &mut self,
-        resume_state: &Partial,
+        resume_state: &ResumeState,
         is_restart: bool,
     ) -> Result<(), ClientError> {
         let file_error = |source| ClientError::File {
@@ -358,7 +359,7 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 
     async fn identify(
         &mut self,
-        resume_state: &Partial,
+        resume_state: &ResumeState,
         is_restart: bool,
     ) -> Result<(), ClientError> {
         if is_restart {
@@ -370,7 +371,7 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
 }
 
 /// The count and the running hash of the bytes downloaded so far.
-struct Received {
+struct DownloadProgress {
     /// Number of bytes downloaded so far, including `resumed_len`.
     downloaded_len: u64,
     /// Number of bytes reused from an earlier, interrupted download.
@@ -383,11 +384,11 @@ async fn fetch(
     key: &str,
     sink: &mut impl Sink,
     downloaded_len: u64,
-    mut resume_state: Option<Partial>,
+    mut resume_state: Option<ResumeState>,
     hasher: Sha256,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
-    let mut received = Received { downloaded_len, resumed_len: downloaded_len, hasher };
+    let mut received = DownloadProgress { downloaded_len, resumed_len: downloaded_len, hasher };
     let mut retries = 0;
     let mut retry_delay = INITIAL_RETRY_DELAY;
     loop {
@@ -413,7 +414,7 @@ async fn fetch(
             Err(error) => return Err(error),
         }
     }
-    let Received { downloaded_len, resumed_len, hasher } = received;
+    let DownloadProgress { downloaded_len, resumed_len, hasher } = received;
     let sha256 = HEXLOWER.encode(&hasher.finalize());
     let has_digest = resume_state.as_ref().is_none_or(|resume_state| !resume_state.is_of_origin);
     let etag = resume_state.map(|resume_state| resume_state.etag).unwrap_or_default();
@@ -432,11 +433,11 @@ async fn fetch_remaining(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
-    received: &mut Received,
-    resume_state: &mut Option<Partial>,
+    received: &mut DownloadProgress,
+    resume_state: &mut Option<ResumeState>,
     progress: &dyn Progress,
 ) -> Result<(), ClientError> {
-    let Received { downloaded_len, resumed_len, hasher } = received;
+    let DownloadProgress { downloaded_len, resumed_len, hasher } = received;
     let target = Client::key_path(key);
     let resumable_state =
         resume_state.as_ref().filter(|resume_state| !resume_state.etag.is_empty());
@@ -477,12 +478,12 @@ async fn fetch_remaining(
                 return Err(ClientError::Digest { key: key.to_owned(), what });
             }
         }
-        status if is_part(status, &response.headers) => {
+        status if is_partial(status, &response.headers) => {
             let reason = "it has only a part of the file; check how the origin handles ranges";
             return Err(ClientError::Answer { reason });
         }
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
-            let new_state = partial_from_reply(&response, key)?;
+            let new_state = resume_state_from_reply(&response, key)?;
             let is_restart = *downloaded_len > 0;
             *downloaded_len = 0;
             *resumed_len = 0;
@@ -505,7 +506,7 @@ async fn fetch_remaining(
 
 /// Whether the 206 response `response` is for the object version `resume_state` and covers exactly the bytes from offset `downloaded_len`
 /// to the end.
-fn is_remaining_range(response: &Reply, resume_state: &Partial, downloaded_len: u64) -> bool {
+fn is_remaining_range(response: &Reply, resume_state: &ResumeState, downloaded_len: u64) -> bool {
     let range = format!(
         "bytes {downloaded_len}-{}/{}",
         resume_state.total.saturating_sub(1),
@@ -515,7 +516,7 @@ fn is_remaining_range(response: &Reply, resume_state: &Partial, downloaded_len: 
         && response.header(header::CONTENT_RANGE) == Some(range.as_str())
 }
 
-fn partial_from_reply(response: &Reply, key: &str) -> Result<Partial, ClientError> {
+fn resume_state_from_reply(response: &Reply, key: &str) -> Result<ResumeState, ClientError> {
     let key = key.to_owned();
     let etag = response.header(header::ETAG);
     let total: Option<u64> =
@@ -528,20 +529,20 @@ fn partial_from_reply(response: &Reply, key: &str) -> Result<Partial, ClientErro
         // Resuming needs a strong `ETag`, because `If-Range` does not accept a weak one.
         let strong_etag = etag.filter(|etag| etag.starts_with('"') && total.is_some());
         let etag = strong_etag.unwrap_or_default().to_owned();
-        return Ok(Partial { key, etag, total: total.unwrap_or(0), is_of_origin: true });
+        return Ok(ResumeState { key, etag, total: total.unwrap_or(0), is_of_origin: true });
     }
     let etag = etag.ok_or(ClientError::Answer { reason: "an object has no ETag" })?;
     let total = total.ok_or(ClientError::Answer { reason: "an object has no Content-Length" })?;
-    Ok(Partial { key, etag: etag.to_owned(), total, is_of_origin: false })
+    Ok(ResumeState { key, etag: etag.to_owned(), total, is_of_origin: false })
 }
 
-async fn read_resume_state(state_path: &Path, key: &str) -> Option<Partial> {
+async fn read_resume_state(state_path: &Path, key: &str) -> Option<ResumeState> {
     let text = tokio::fs::read(state_path).await.ok()?;
-    serde_json::from_slice::<Partial>(&text).ok().filter(|resume_state| resume_state.key == key)
+    serde_json::from_slice::<ResumeState>(&text).ok().filter(|resume_state| resume_state.key == key)
 }
 
 async fn hash_existing_bytes(file: &mut File, hasher: &mut Sha256) -> std::io::Result<u64> {
-    let mut buffer = vec![0; PIECE_BYTES];
+    let mut buffer = vec![0; CHUNK_BYTES];
     let mut total_len = 0;
     loop {
         let read_len = file.read(&mut buffer).await?;

@@ -6,7 +6,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
-use straightway_proxy::ListedVerifier;
+use straightway_proxy::AllowlistCertVerifier;
 
 use crate::config::pem;
 
@@ -26,7 +26,7 @@ pub(super) fn build_tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, S
         return Ok(builder.with_no_client_auth());
     };
     let error_message = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-    let certificates = pem::certificates(path).map_err(|error| error_message(&error))?;
+    let certificates = pem::read_certificates(path).map_err(|error| error_message(&error))?;
     let mut roots = RootCertStore::empty();
     for certificate in &certificates {
         roots.add(certificate.clone()).map_err(|error| error_message(&error))?;
@@ -36,7 +36,7 @@ pub(super) fn build_tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, S
         .map_err(|error| error_message(&error))?;
     Ok(builder
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ListedVerifier::of_nodes(
+        .with_custom_certificate_verifier(Arc::new(AllowlistCertVerifier::for_nodes(
             ca_verifier,
             certificates,
         )))
@@ -66,13 +66,14 @@ mod tests {
         trusted: &str,
     ) -> Result<ServerCertVerified, Error> {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let shown = pem::certificates(&folder.join(shown)).expect("a certificate");
-        let listed = pem::certificates(&folder.join(trusted)).expect("a certificate");
+        let shown = pem::read_certificates(&folder.join(shown)).expect("a certificate");
+        let listed = pem::read_certificates(&folder.join(trusted)).expect("a certificate");
         let mut roots = RootCertStore::empty();
         roots.add(listed[0].clone()).expect("a root");
         let provider = Arc::new(ring::default_provider());
         let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-        let verifier = ListedVerifier::of_nodes(authorities.build().expect("a verifier"), listed);
+        let verifier =
+            AllowlistCertVerifier::for_nodes(authorities.build().expect("a verifier"), listed);
         let name = ServerName::try_from(name).expect("a name");
         verifier.verify_server_cert(&shown[0], &[], &name, &[], at)
     }

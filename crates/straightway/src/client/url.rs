@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use http::Uri;
 
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 
 /// Returns the socket address in `url`, or `None` if the host needs a DNS lookup.
 pub(crate) fn address_of(url: &str) -> Option<SocketAddr> {
@@ -32,7 +32,7 @@ pub(super) fn port_of(url: &Uri) -> u16 {
 
 /// Expands an abbreviated URL by adding the missing scheme. A bare port such as `:8080` refers to this machine.
 pub(super) fn with_scheme(url: &str) -> Cow<'_, str> {
-    match clean(url) {
+    match trim_space_and_bom(url) {
         url if url.contains("://") => url.into(),
         url if url.starts_with(':') => format!("http://127.0.0.1{url}").into(),
         url => format!("http://{url}").into(),

@@ -1,6 +1,6 @@
 //! Parses S3 credentials in the formats that AWS provides. Error messages never quote the input, because it is secret.
 use serde_json::Value;
-use straightway_proxy::key_flaw;
+use straightway_proxy::access_key_error;
 use straightway_proxy::route::BucketKey;
 
 use super::secret_text::{
@@ -21,7 +21,7 @@ pub(super) fn read(text: &str, sends_token: bool) -> Result<BucketKey, String> {
     let KeyParts { id, secret, token } = KeyParts::parse(text.trim())?;
     let id = id.unwrap_or_default();
     let secret = secret.unwrap_or_default();
-    match key_flaw(&id, &secret, sends_token || token.is_some()) {
+    match access_key_error(&id, &secret, sends_token || token.is_some()) {
         Some(flaw) => Err(format!("holds a key that {flaw}")),
         None => Ok(BucketKey::new(&id, &secret).with_session_token(token)),
     }
@@ -46,7 +46,7 @@ impl KeyParts {
                 serde_json::from_str(text).map_err(|_| "is no valid JSON; save the key again")?;
             parts.add_json(&json)?;
         } else if let [line] = lines[..]
-            && let Ok(Credentials::Login(login)) = Credentials::read(line)
+            && let Ok(Credentials::Login(login)) = Credentials::parse(line)
             && let Some((id, secret)) = login.split_once(':')
         {
             parts.id = Some(id.to_owned());

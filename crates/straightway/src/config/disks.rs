@@ -12,7 +12,7 @@ pub(super) const SEPARATOR: &str = "\n";
 pub(super) fn parse_disks(text: &str) -> Result<Vec<DiskSettings>, String> {
     let mut disks: Vec<DiskSettings> = Vec::new();
     for disk in text.split(SEPARATOR).filter(|line| !line.trim().is_empty()).map(parse_disk) {
-        if disks.iter().any(|other| is_same(&other.path, &disk.path)) {
+        if disks.iter().any(|other| is_same_path(&other.path, &disk.path)) {
             return Err(format!("{} is named twice; name each disk once", disk.path.display()));
         }
         disks.push(disk);
@@ -38,7 +38,7 @@ fn parse_disk(line: &str) -> DiskSettings {
     }
 }
 
-fn is_same(first: &Path, other: &Path) -> bool {
+fn is_same_path(first: &Path, other: &Path) -> bool {
     let [first, other] = [first, other].map(|path| {
         let resolved = path.canonicalize().or_else(|_| std::path::absolute(path));
         resolved.unwrap_or_else(|_| path.to_owned())

@@ -12,7 +12,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::encoding;
-use super::named_files::NamedFile;
+use super::named_files::ReferencedFile;
 use super::options::{
     self, ConfigError, DEFAULT_FILE, MoreOptions, RouteOptions, ServeOptions, TokenOptions,
 };
@@ -87,8 +87,8 @@ impl ConfigFile {
 
     /// Adds a warning for each token file that all users can read.
     pub(crate) fn check_token_files(&mut self) {
-        for file in NamedFile::all(&options::as_table(&self.options, &self.more_options)) {
-            let Some(warning) = file.warning() else { continue };
+        for file in ReferencedFile::all(&options::as_table(&self.options, &self.more_options)) {
+            let Some(warning) = file.permission_warning() else { continue };
             let table_key = format!("{} {}", file.setting, file.name);
             let position_key =
                 if self.positions.contains_key(&table_key) { table_key } else { file.setting };
@@ -100,7 +100,10 @@ impl ConfigFile {
     pub(crate) fn combined_error(&self) -> Option<ConfigError> {
         let errors = self.findings.iter().rev().filter(|finding| !finding.is_warning);
         let first = errors.fold(None, |next, finding| {
-            Some(Box::new(Fault { message: format!("{}:{finding}", self.path.display()), next }))
+            Some(Box::new(ChainedError {
+                message: format!("{}:{finding}", self.path.display()),
+                next,
+            }))
         })?;
         Some(ConfigError::Faults { path: self.path.clone(), first })
     }
@@ -290,10 +293,10 @@ impl MoreOptions {
 /// One configuration error in a linked list. The next error is its `source`, so printing the error chain shows them all.
 #[derive(Debug, Error)]
 #[error("{message}")]
-struct Fault {
+struct ChainedError {
     message: String,
     #[source]
-    next: Option<Box<Fault>>,
+    next: Option<Box<ChainedError>>,
 }
 
 /// Adds one option to the table `group`, and records its problems in `findings`. `validate` validates the option: it returns `Err` for an

@@ -157,7 +157,7 @@ fn with_default_ca(
     let Some(default_tls) = default_tls else { return routes };
     for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
         route.tls = Some(match route.tls.take() {
-            Some(route_tls) => route_tls.trusting(default_tls).map_or(route_tls, Arc::new),
+            Some(route_tls) => route_tls.with_default_ca(default_tls).map_or(route_tls, Arc::new),
             None => Arc::clone(default_tls),
         });
     }

@@ -22,7 +22,7 @@ const OTHER_FILE_KEYS: [&str; 7] = [
 
 /// A token, key or certificate file that a setting refers to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct NamedFile {
+pub(crate) struct ReferencedFile {
     /// The setting that refers to the file. For a setting inside a table, this is the table's name, such as `route`.
     pub(crate) setting: String,
     /// The file's path as the user wrote it.
@@ -30,7 +30,7 @@ pub(crate) struct NamedFile {
     has_token: bool,
 }
 
-impl NamedFile {
+impl ReferencedFile {
     /// Lists the token, key and certificate files that the unparsed `raw_settings` refer to, sorted and without duplicates.
     pub(crate) fn all(raw_settings: &toml::Table) -> Vec<Self> {
         let mut files = Self::from_table(None, raw_settings);
@@ -67,7 +67,7 @@ impl NamedFile {
 
     /// Returns a warning if this is a world-readable token file. Files on a separate read-only mount, such as container secrets, are
     /// exempt.
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub(crate) fn permission_warning(&self) -> Option<String> {
         let name = &self.name;
         let path = parse_path(name);
         let metadata = path.metadata().ok()?;

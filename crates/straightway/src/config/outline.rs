@@ -12,7 +12,7 @@ use super::disks::parse_disks;
 use super::options::separator;
 use super::values::{parse_listener, parse_path, read_text};
 
-/// Maximum size of a configuration file, token file or certificate chain that [`check_regular`] accepts.
+/// Maximum size of a configuration file, token file or certificate chain that [`check_small_regular_file`] accepts.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The raw text of a configuration file, for looking up single settings without validating the whole file.
@@ -21,7 +21,7 @@ pub(crate) struct ConfigOutline(String);
 
 impl ConfigOutline {
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
-        check_regular(file)?;
+        check_small_regular_file(file)?;
         read_text(file).map(Self)
     }
 
@@ -32,7 +32,7 @@ impl ConfigOutline {
 
     /// Returns the value of the setting `key` as a string. List items are joined with the setting's [`separator`], as in an environment
     /// variable.
-    pub(crate) fn text(&self, key: &str) -> Option<String> {
+    pub(crate) fn setting_text(&self, key: &str) -> Option<String> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
         let value = table.get_ref().get(key)?.get_ref();
         let Some(list) = value.as_array() else {
@@ -69,7 +69,7 @@ pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
 }
 
 /// Refuses pipes, devices and huge files, because reading them may never end.
-pub(crate) fn check_regular(file: &Path) -> Result<(), String> {
+pub(crate) fn check_small_regular_file(file: &Path) -> Result<(), String> {
     match file.metadata() {
         Ok(metadata) if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES => Ok(()),
         Ok(_) => Err(format!("{} is not a small, regular file", file.display())),
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn the_path_of_the_first_disk_may_contain_commas() {
         for file in ["cache = 'a,b'", "cache = ['a,b=2MiB', 'c']"] {
-            let text = ConfigOutline(file.to_owned()).text("cache").expect("the setting");
+            let text = ConfigOutline(file.to_owned()).setting_text("cache").expect("the setting");
             assert_eq!(first_disk(&text), Some(PathBuf::from("a,b")), "{file}");
         }
     }

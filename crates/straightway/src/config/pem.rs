@@ -10,18 +10,18 @@ use rustls_pki_types::pem::{Error, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::encoding;
-use super::units::clean;
+use super::units::trim_space_and_bom;
 
 const CERTIFICATE_LABEL: &str = "CERTIFICATE";
 const PRIVATE_KEY_LABELS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 
 /// Reads all certificates in a PEM file, or the single certificate in a DER file. Fails if the file has no certificate.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    certificates_in(&std::fs::read(path).map_err(Error::Io)?)
+pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    parse_certificates(&std::fs::read(path).map_err(Error::Io)?)
 }
 
 /// Reads a server's certificate chain from a PEM file.
-pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
     if is_der(&bytes) {
         return Err(error_at_line(
@@ -30,15 +30,15 @@ pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
              -out NEW) and append them",
         ));
     }
-    certificates_in(&bytes)
+    parse_certificates(&bytes)
 }
 
 /// Reads the first private key of a file.
-pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    private_key_in(&std::fs::read(path).map_err(Error::Io)?)
+pub(crate) fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
+    parse_private_key(&std::fs::read(path).map_err(Error::Io)?)
 }
 
-fn certificates_in(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+fn parse_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
     if is_der(bytes) {
         return Ok(vec![CertificateDer::from(bytes.to_vec())]);
     }
@@ -60,7 +60,7 @@ fn certificates_in(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> 
     }
 }
 
-fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
+fn parse_private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     if is_der(bytes) {
         return PrivateKeyDer::try_from(bytes.to_vec()).map_err(|_| {
             error_at_line(1, "this is neither PEM nor a private key in DER without a password")
@@ -212,7 +212,7 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
                     line.find("----------BEGIN ").map_or((line, ""), |end| line.split_at(end + 5));
                 [first, second]
             })
-            .map(move |line| (index + 1, clean(line)))
+            .map(move |line| (index + 1, trim_space_and_bom(line)))
     })
 }
 
@@ -244,13 +244,13 @@ mod tests {
             ("notes in Latin-1", [b"gr\xfc\xdfe\n", CHAIN.as_bytes()].concat(), 1),
             ("DER", one().to_vec(), 1),
         ] {
-            let read = certificates_in(&bytes).unwrap_or_else(|error| panic!("{what}: {error}"));
+            let read = parse_certificates(&bytes).unwrap_or_else(|error| panic!("{what}: {error}"));
             assert_eq!(read, vec![one(); count], "{what}");
         }
-        let key = private_key_in(KEY.as_bytes()).expect("a key");
+        let key = parse_private_key(KEY.as_bytes()).expect("a key");
         let joined = format!("\u{feff}{}{}", CHAIN.trim_end(), KEY.replace('\n', "\r\n"));
         for bytes in [joined.as_bytes(), key.secret_der()] {
-            assert_eq!(private_key_in(bytes).expect("a key"), key);
+            assert_eq!(parse_private_key(bytes).expect("a key"), key);
         }
     }
 
@@ -272,7 +272,7 @@ mod tests {
             (&CHAIN.replacen("CERTIFICATE-----", "CERTIFICATE--", 1), "line 1: this line must end"),
             (&CHAIN.replacen("-----BEGIN", "--BEGIN", 1), "no items"),
         ] {
-            let error = certificates_in(text.as_bytes()).expect_err(words).to_string();
+            let error = parse_certificates(text.as_bytes()).expect_err(words).to_string();
             assert!(error.contains(words), "{error}");
         }
         for (text, words) in [
@@ -280,11 +280,11 @@ mod tests {
             (&traditional, "line 2: the private key is encrypted"),
             (&encrypted, "line 1: the private key is encrypted"),
         ] {
-            let error = private_key_in(text.as_bytes()).expect_err(words).to_string();
+            let error = parse_private_key(text.as_bytes()).expect_err(words).to_string();
             assert!(error.contains(words), "{error}");
         }
         assert!(
-            private_key_in(&one()).is_err_and(|error| error.to_string().contains("neither PEM"))
+            parse_private_key(&one()).is_err_and(|error| error.to_string().contains("neither PEM"))
         );
     }
 }

@@ -25,7 +25,7 @@ impl<'a> Credentials<'a> {
     ///
     /// # Errors
     /// Returns a message to be printed after the name of the file or environment variable.
-    pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
+    pub(crate) fn parse(text: &'a str) -> Result<Self, &'static str> {
         let full_text = text.trim();
         let text = strip_wrappers(text);
         if text != full_text && full_text.ends_with([',', ';']) {
@@ -61,7 +61,7 @@ impl<'a> Credentials<'a> {
 /// Extracts a node's access token from `text`, removing wrappers such as quotes or `Bearer`. Returns `text` unchanged if it does not parse
 /// as a token, because operators may choose any string.
 pub(crate) fn node_token(text: &str) -> &str {
-    match Credentials::read(text) {
+    match Credentials::parse(text) {
         Ok(Credentials::Token(token)) => token,
         _ => text,
     }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     fn header(text: &str) -> Result<String, &'static str> {
-        Credentials::read(text).map(Credentials::to_header)
+        Credentials::parse(text).map(Credentials::to_header)
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
         for text in ["Bearer a:b", "Bearer a=b"] {
             assert_eq!(header(text).as_deref(), Ok(text));
         }
-        assert_eq!(Credentials::read("me:a=b"), Ok(Credentials::Login("me:a=b")));
+        assert_eq!(Credentials::parse("me:a=b"), Ok(Credentials::Login("me:a=b")));
     }
 
     #[test]
@@ -203,7 +203,7 @@ mod tests {
             assert_eq!(node_token(text), text);
         }
         for text in ["key1=a:b", "o'brien:a", "ci#1:a", "me://a+b", "me:a;"] {
-            assert_eq!(Credentials::read(text), Ok(Credentials::Login(text)));
+            assert_eq!(Credentials::parse(text), Ok(Credentials::Login(text)));
         }
     }
 

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use super::disks::parse_disks;
 use super::file::{ConfigFile, ConfigFinding};
 use super::groups::Settings;
-use super::named_files::NamedFile;
+use super::named_files::ReferencedFile;
 use super::options::{ConfigError, DEFAULT_FILE, MoreOptions, ServeOptions, as_table};
-use super::outline::{ConfigOutline, check_regular};
+use super::outline::{ConfigOutline, check_small_regular_file};
 use super::settings::{TokenAccess, TokenSettings};
 use super::units::parse_percent;
 use super::{token_file, values};
@@ -42,10 +42,10 @@ impl ConfigSources {
         let path = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
         let outline = ConfigOutline::read(path).unwrap_or_default();
         let main_token_file =
-            self.options.token_file.clone().or_else(|| outline.text("token_file"));
+            self.options.token_file.clone().or_else(|| outline.setting_text("token_file"));
         let mut token_files = outline.token_files("admin");
         token_files.extend(main_token_file.as_deref().map(values::parse_path));
-        token_files.retain(|path| check_regular(path).is_ok());
+        token_files.retain(|path| check_small_regular_file(path).is_ok());
         let secrets = token_files.iter().filter_map(|path| token_file::read(path).ok());
         secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
     }
@@ -96,8 +96,8 @@ impl LoadedConfig {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let file_warnings =
             self.findings.iter().map(|finding| format!("{}:{finding}", self.path.display()));
-        let files = NamedFile::all(&self.to_table());
-        let token_warnings = files.iter().filter_map(NamedFile::warning);
+        let files = ReferencedFile::all(&self.to_table());
+        let token_warnings = files.iter().filter_map(ReferencedFile::permission_warning);
         file_warnings.chain(token_warnings.map(|warning| format!("warning: {warning}"))).collect()
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
 
 /// Returns the first token in a file with one token per line, as used during token rotation. Returns `None` if the file is unusable or any
 /// line is shorter than [`MIN_RANDOM_TOKEN_BYTES`]. Short lines may be a user name and a password instead of tokens.
-pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
+pub(super) fn read_first_token(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= MIN_RANDOM_TOKEN_BYTES);
     tokens(&secret).next().filter(|_| are_random).map(Secret::new)
@@ -106,8 +106,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let token = "b".repeat(MIN_RANDOM_TOKEN_BYTES);
         std::fs::write(&file, format!("{token}\na{token}\n")).unwrap();
-        assert_eq!(first_of_several(file.path()).unwrap().expose(), token);
+        assert_eq!(read_first_token(file.path()).unwrap().expose(), token);
         std::fs::write(&file, format!("user\n{token}\n")).unwrap();
-        assert_eq!(first_of_several(file.path()), None);
+        assert_eq!(read_first_token(file.path()), None);
     }
 }

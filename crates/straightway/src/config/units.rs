@@ -10,7 +10,7 @@ use std::time::Duration;
 /// assert!(size("1XB").is_err());
 /// ```
 pub fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = split_number(clean(text));
+    let (number, unit) = split_number(trim_space_and_bom(text));
     if unit.starts_with(['K', 'M', 'G', 'T']) && unit.ends_with('b') {
         let unit = unit.to_uppercase().replace('I', "i");
         return Err(format!("{text:?} may mean bits; write {number}{unit} for bytes"));
@@ -31,7 +31,7 @@ pub fn size(text: &str) -> Result<u64, String> {
 
 /// Parses a percentage from `1%` to `99%`. Returns `None` if `text` does not end in a percent sign.
 pub(crate) fn parse_percent(text: &str) -> Result<Option<u8>, String> {
-    let Some(number) = clean(text).strip_suffix('%') else { return Ok(None) };
+    let Some(number) = trim_space_and_bom(text).strip_suffix('%') else { return Ok(None) };
     let percent = number.trim().parse().ok().filter(|percent| (1..=99).contains(percent));
     percent
         .map(Some)
@@ -64,7 +64,7 @@ fn byte_factor(unit: &str) -> Option<u64> {
 /// assert!(duration("5x").is_err());
 /// ```
 pub fn duration(text: &str) -> Result<Duration, String> {
-    parse_compound_ms(clean(text)).map(Duration::from_millis).ok_or_else(|| {
+    parse_compound_ms(trim_space_and_bom(text)).map(Duration::from_millis).ok_or_else(|| {
         format!(
             "{text:?} is not a duration; write a number of ms, s, m, h or d, such as 30s or 1h30m"
         )
@@ -114,7 +114,7 @@ fn ms_factor(unit: &str) -> Option<u64> {
 }
 
 /// Trims white space and byte order marks, which editors and shells leave behind, especially on Windows.
-pub(crate) fn clean(text: &str) -> &str {
+pub(crate) fn trim_space_and_bom(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 

@@ -8,11 +8,11 @@ use http::uri::Authority;
 
 use super::encoding;
 use super::settings::{HostHeader, OriginAddress, RouteSettings, Secret, has_host_characters};
-use super::units::{clean, size};
+use super::units::{size, trim_space_and_bom};
 
 /// Reads where to listen: `127.0.0.1:8080`, `[::1]:8080`, `localhost:8080`, or `:8080` for all addresses of the machine.
 pub(super) fn parse_listener(text: &str) -> Result<SocketAddr, String> {
-    let (host, port) = clean(text).rsplit_once(':').unwrap_or_default();
+    let (host, port) = trim_space_and_bom(text).rsplit_once(':').unwrap_or_default();
     match port.parse() {
         // Use `[::]` for all addresses. On a system without IPv6, the listener falls back to all IPv4 addresses.
         Ok(port) if matches!(host, "" | "*") => {
@@ -24,7 +24,7 @@ pub(super) fn parse_listener(text: &str) -> Result<SocketAddr, String> {
 
 /// Reads the address of a machine: `127.0.0.1:8080`, `[::1]:8080` or `localhost:8080`.
 pub(super) fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    let text = clean(text);
+    let text = trim_space_and_bom(text);
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
@@ -41,7 +41,9 @@ pub(super) fn parse_address(text: &str) -> Result<SocketAddr, String> {
 
 /// Reads a whole number.
 pub(super) fn parse_count(text: &str) -> Result<usize, String> {
-    clean(text).parse().map_err(|_| format!("{text:?} is not a number; write a whole number"))
+    trim_space_and_bom(text)
+        .parse()
+        .map_err(|_| format!("{text:?} is not a number; write a whole number"))
 }
 
 /// Parses `fill_connections`, the maximum number of concurrent origin requests for one response body.
@@ -60,7 +62,7 @@ pub(super) fn parse_size<T: TryFrom<u64, Error: Display>>(text: &str) -> Result<
 
 /// Parses a boolean such as `yes` or `false`, ignoring case.
 pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
-    match &*clean(text).to_ascii_lowercase() {
+    match &*trim_space_and_bom(text).to_ascii_lowercase() {
         "yes" | "true" | "on" | "1" | "y" => Ok(true),
         "no" | "false" | "off" | "0" | "n" => Ok(false),
         _ => Err(format!("{text:?} is neither yes nor no")),
@@ -73,7 +75,8 @@ pub(super) fn parse_choice<T: Copy>(
     description: &str,
     names: &[(&str, T)],
 ) -> Result<T, String> {
-    let normalize = |text: &str| clean(text).to_ascii_lowercase().replace(['-', '_'], "");
+    let normalize =
+        |text: &str| trim_space_and_bom(text).to_ascii_lowercase().replace(['-', '_'], "");
     let input = normalize(text);
     if let Some((_, value)) = names.iter().find(|(name, _)| normalize(name) == input) {
         return Ok(*value);
@@ -144,7 +147,7 @@ pub(super) fn mirror_route(
     name: &str,
     origins: Vec<OriginAddress>,
 ) -> Result<RouteSettings, String> {
-    let preset = straightway_mirrors::named(name).ok_or_else(|| {
+    let preset = straightway_mirrors::find_preset(name).ok_or_else(|| {
         let names: Vec<_> =
             straightway_mirrors::PRESETS.iter().map(|preset| preset.about().name).collect();
         format!("{name:?} is no kind of mirror; write one of {}", names.join(", "))

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use straightway_proxy::{OriginStats, Reason, RouteId, bump};
 
 use super::names::METHODS;
-use crate::served::{RouteOutcome, Served};
+use crate::served::{ProxyCacheOutcome, RouteOutcome};
 
 /// HTTP statuses that mostly come from origin servers and have their own counters here. They are missing from the fixed status list of the
 /// public [`HttpStats`](super::HttpStats), which counts them as "other".
@@ -25,10 +25,10 @@ pub(crate) struct ServedCounters {
 /// The request and byte counters of one route, or their sums over several routes.
 #[derive(Debug, Clone)]
 pub(crate) struct RouteCounts<N = u64> {
-    /// Number of requests for each cache result (hit, miss and so on), indexed by [`Served`].
-    pub(crate) requests: [N; Served::ALL.len()],
-    /// Bytes sent to clients, including headers, for each cache result (hit, miss and so on). Indexed by [`Served`].
-    pub(crate) sent_bytes: [N; Served::ALL.len()],
+    /// Number of requests for each cache result (hit, miss and so on), indexed by [`ProxyCacheOutcome`].
+    pub(crate) requests: [N; ProxyCacheOutcome::ALL.len()],
+    /// Bytes sent to clients, including headers, for each cache result (hit, miss and so on). Indexed by [`ProxyCacheOutcome`].
+    pub(crate) sent_bytes: [N; ProxyCacheOutcome::ALL.len()],
     /// Requests that were not fresh cache hits, by [`Reason`].
     pub(crate) reasons: [N; Reason::ALL.len()],
 }
@@ -137,14 +137,18 @@ mod tests {
     #[test]
     fn requests_and_bytes_are_added_up_over_threads_and_routes() {
         let threads: Vec<_> = (0..2).map(|_| ServedCounters::default()).collect();
-        let hit = RouteOutcome { route: RouteId(0), served: Served::Hit, reason: None };
+        let hit = RouteOutcome { route: RouteId(0), served: ProxyCacheOutcome::Hit, reason: None };
         for thread in &threads {
             thread.count_request(hit);
             thread.count_sent(hit, 10);
         }
         for route in [RouteId(MAX_ROUTES - 1), RouteId(MAX_ROUTES), RouteId::OTHER] {
             let reason = Some(Reason::ALL[1]);
-            threads[0].count_request(RouteOutcome { route, served: Served::Failed, reason });
+            threads[0].count_request(RouteOutcome {
+                route,
+                served: ProxyCacheOutcome::Failed,
+                reason,
+            });
         }
         let mut stats = ServedStats::default();
         for thread in &threads {

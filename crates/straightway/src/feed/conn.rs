@@ -12,14 +12,14 @@ use straightway_codec::ws::{
 use straightway_codec::{Encoding, Peer};
 
 use super::ring::EventEncoding;
-use super::seats::SubscriberSeat;
+use super::seats::SubscriberPermit;
 
 /// Maximum number of fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
 /// Maximum number of frames in a subscriber's write queue. At this length, queueing another reply, such as a pong, fails.
 const MAX_QUEUED_FRAMES: usize = 96;
 /// Maximum number of frames in one write.
-const MAX_SLICES: usize = 64;
+const MAX_FRAMES_PER_WRITE: usize = 64;
 
 /// The connection of one subscriber.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
@@ -61,7 +61,7 @@ pub(super) struct SubscriberConnection {
     pub(super) partial_message_secs: u16,
     /// Number of commands and pings that the subscriber may still send. Refilled once per second.
     pub(super) command_budget: u16,
-    pub(super) seat: SubscriberSeat,
+    pub(super) seat: SubscriberPermit,
 }
 
 /// The state of the closing handshake.
@@ -82,9 +82,9 @@ pub(super) struct ClosingHandshake {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteProgress {
     /// Everything was written.
-    All,
+    Complete,
     /// The send buffer is full. The rest is queued.
-    Some,
+    Partial,
 }
 
 impl SubscriberConnection {
@@ -95,7 +95,7 @@ impl SubscriberConnection {
         uses_zstd: bool,
         uses_deflate: bool,
         max_message: usize,
-        seat: SubscriberSeat,
+        seat: SubscriberPermit,
     ) -> Self {
         let limits = Limits { max_message, max_fragments: MAX_FRAGMENTS };
         Self {
@@ -204,7 +204,7 @@ impl SubscriberConnection {
     /// Writes the queued frames.
     pub(super) fn flush(&mut self) -> io::Result<WriteProgress> {
         while !self.write_queue.is_empty() {
-            let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+            let mut slices = [IoSlice::new(&[]); MAX_FRAMES_PER_WRITE];
             let mut slice_count = 0;
             for (slice, frame) in slices.iter_mut().zip(&self.write_queue) {
                 let start = if slice_count == 0 { self.write_offset } else { 0 };
@@ -214,7 +214,7 @@ impl SubscriberConnection {
             let written = try_write(|| self.socket.write_vectored(&slices[..slice_count]))?;
             let Some(mut written) = written else {
                 self.is_write_blocked = true;
-                return Ok(WriteProgress::Some);
+                return Ok(WriteProgress::Partial);
             };
             while let Some(first_frame) = self.write_queue.front() {
                 let remaining = first_frame.len() - self.write_offset;
@@ -235,19 +235,19 @@ impl SubscriberConnection {
         }
         // Free the empty queue's allocation, so that idle subscribers use less memory.
         self.write_queue = VecDeque::new();
-        Ok(WriteProgress::All)
+        Ok(WriteProgress::Complete)
     }
 
     /// Writes a frame, and queues any unwritten remainder without copying it. The write queue must be empty before the call.
     pub(super) fn send(&mut self, frame: &SharedPacket) -> io::Result<WriteProgress> {
         let written = try_write(|| self.socket.write(frame))?;
         match written {
-            Some(written) if written == frame.len() => Ok(WriteProgress::All),
+            Some(written) if written == frame.len() => Ok(WriteProgress::Complete),
             _ => {
                 self.is_write_blocked = true;
                 self.write_queue.push_back(frame.clone());
                 self.write_offset = written.unwrap_or(0);
-                Ok(WriteProgress::Some)
+                Ok(WriteProgress::Partial)
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) struct FeedCounters {
     pub(super) events: AtomicU64,
     /// Number of server-sent event streams rejected because of the stream limit. Rejected WebSocket subscribers are counted in
-    /// `SubscriberSeats`.
+    /// `SubscriberLimiter`.
     pub(super) refused_streams: AtomicU64,
     pub(super) deliveries: AtomicU64,
     pub(super) sent_bytes: AtomicU64,

@@ -71,7 +71,7 @@ impl Filter {
     }
 
     /// Whether the filter accepts this kind of event.
-    pub(crate) fn wants(&self, kind: Kind) -> bool {
+    pub(crate) fn accepts_kind(&self, kind: Kind) -> bool {
         self.kind_mask & kind.bit() != 0
     }
 
@@ -83,7 +83,7 @@ impl Filter {
                 return self.requests.as_ref().is_some_and(|filter| filter.accepts(&request.event));
             }
         };
-        if !self.wants(kind) {
+        if !self.accepts_kind(kind) {
             return false;
         }
         if self.prefix.is_empty() && self.tags.is_empty() {

@@ -17,7 +17,7 @@ use super::hub::{FeedHub, WAKE};
 use super::limits::FeedLimits;
 use super::observer::FeedObserver;
 use super::ring::{EventEncoder, EventRing, EventSlot, OBJECT_PRIORITY};
-use super::seats::SubscriberSeats;
+use super::seats::SubscriberLimiter;
 use super::state::FeedState;
 use super::subscriber::{JoiningSubscriber, Reserved, Subscriber};
 use super::watchers::RequestWatchers;
@@ -73,7 +73,7 @@ impl Feed {
             is_wake_pending: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             join_queue: Mutex::new(Some(Vec::new())),
-            seats: Arc::new(SubscriberSeats::new(&limits)),
+            seats: Arc::new(SubscriberLimiter::new(&limits)),
             counters: FeedCounters::default(),
             started_at: Instant::now(),
         });
@@ -110,7 +110,7 @@ impl Feed {
     }
 
     /// Whether any WebSocket subscriber or server-sent event stream is connected.
-    pub(crate) fn has_listeners(&self) -> bool {
+    pub(crate) fn has_subscribers(&self) -> bool {
         self.shared.seats.in_use() > 0 || self.shared.head.receiver_count() > 0
     }
 
@@ -130,7 +130,7 @@ impl Feed {
         FeedStats {
             request_watchers: self.watchers.count() as u64,
             request_events: self.requests.get().map_or(0, event_count),
-            ..self.shared.stats_now()
+            ..self.shared.stats_snapshot()
         }
     }
 
@@ -198,7 +198,7 @@ impl Feed {
     }
 
     /// Returns the offset (sequence number) that the next published event will get.
-    pub(crate) fn head(&self) -> u64 {
+    pub(crate) fn next_offset(&self) -> u64 {
         self.shared.ring.read().next_offset()
     }
 
@@ -215,7 +215,7 @@ impl Feed {
 
     /// Reserves capacity for one server-sent event stream, until the returned guard is dropped. Returns `None` if the stream limit is
     /// reached.
-    pub(crate) fn reserve_stream(&self) -> Option<StreamSeat> {
+    pub(crate) fn reserve_stream(&self) -> Option<StreamPermit> {
         let max_streams = self.shared.limits.max_streams as u64;
         let try_increment = |in_use: u64| (in_use < max_streams).then_some(in_use + 1);
         let streams = &self.shared.counters.open_streams;
@@ -223,7 +223,7 @@ impl Feed {
             count(&self.shared.counters.refused_streams, 1);
             return None;
         }
-        Some(StreamSeat(self.shared.clone()))
+        Some(StreamPermit(self.shared.clone()))
     }
 
     pub(crate) fn node(&self) -> &str {
@@ -249,7 +249,7 @@ impl Feed {
         if self.is_stopping() {
             return None;
         }
-        let start_offset = self.head();
+        let start_offset = self.next_offset();
         self.shared.seats.reserve(address).map(|seat| Reserved { filter, start_offset, seat })
     }
 
@@ -265,9 +265,9 @@ impl Feed {
 }
 
 /// A guard from [`Feed::reserve_stream`] that counts one event stream against the stream limit until it is dropped.
-pub(crate) struct StreamSeat(Arc<FeedState>);
+pub(crate) struct StreamPermit(Arc<FeedState>);
 
-impl Drop for StreamSeat {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.0.counters.open_streams.fetch_sub(1, Ordering::Relaxed);
     }

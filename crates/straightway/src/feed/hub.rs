@@ -21,7 +21,7 @@ use straightway_codec::ws::{CloseCode, Opcode};
 use super::conn::{SubscriberConnection, WriteProgress};
 use super::counts::count;
 use super::ring::{EventEncoding, EventSlot};
-use super::seats::FeedPermit;
+use super::seats::TokenValidity;
 use super::state::FeedState;
 use super::view::{FilterTable, RingView};
 use crate::clock::now_ms;
@@ -147,7 +147,7 @@ impl FeedHub {
                 is_idle = self.is_empty();
                 self.sweep();
             }
-            if self.is_drained(now) {
+            if self.drain_if_stopping(now) {
                 return;
             }
         }
@@ -200,11 +200,11 @@ impl FeedHub {
     /// Sends new events to a subscriber until it has all of them or its socket is full.
     fn serve(&mut self, index: usize) {
         let Some(mut conn) = self.conns.get_mut(index).and_then(Option::take) else { return };
-        let outcome = self.pump(&mut conn);
-        self.put_back(index, conn, outcome);
+        let outcome = self.send_pending(&mut conn);
+        self.reinsert_or_remove(index, conn, outcome);
     }
 
-    pub(super) fn put_back(
+    pub(super) fn reinsert_or_remove(
         &mut self,
         index: usize,
         conn: Box<SubscriberConnection>,
@@ -226,13 +226,13 @@ impl FeedHub {
         self.free_indexes.push(index);
     }
 
-    pub(super) fn pump(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
+    pub(super) fn send_pending(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
         for _ in 0..MAX_CONSECUTIVE_BURSTS {
             if conn.is_write_blocked {
                 return Ok(());
             }
             if (!conn.is_queue_empty() || conn.closing.is_some())
-                && conn.flush()? == WriteProgress::Some
+                && conn.flush()? == WriteProgress::Partial
             {
                 return Ok(());
             }
@@ -318,7 +318,7 @@ impl FeedHub {
         let Some(slot) = self.view.urgent_after(search_offset).cloned() else { return Ok(false) };
         conn.last_urgent_offset = slot.offset;
         if !conn.early_offsets.contains(&slot.offset)
-            && self.filters.wants(conn.filter_index, &slot)
+            && self.filters.accepts(conn.filter_index, &slot)
         {
             conn.early_offsets.push(slot.offset);
             count(&self.shared.counters.sent_out_of_order, 1);
@@ -401,7 +401,7 @@ impl FeedHub {
             if is_expired {
                 count(&self.shared.counters.expired_events, 1);
             }
-            if !was_sent_early && !is_expired && self.filters.wants(filter_index, slot) {
+            if !was_sent_early && !is_expired && self.filters.accepts(filter_index, slot) {
                 let frame = slot.frame(encoding, &self.shared.event_encoder);
                 if burst.event_count > 0 && bytes + frame.len() > BURST_BYTES {
                     break;
@@ -447,7 +447,7 @@ impl FeedHub {
             return Ok(false);
         }
         conn.stats_version = version;
-        if !self.filters.wants_kind(conn.filter_index, Kind::Stats) {
+        if !self.filters.accepts_kind(conn.filter_index, Kind::Stats) {
             return Ok(false);
         }
         if slot.expires_ms.is_some_and(|expires_ms| now_ms() >= expires_ms) {
@@ -488,28 +488,28 @@ impl FeedHub {
             let outcome = if let Some(closing) = &mut conn.closing {
                 closing.sweeps_left = closing.sweeps_left.saturating_sub(1);
                 if closing.sweeps_left == 0 { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
-            } else if conn.seat.permit.as_ref().is_some_and(FeedPermit::is_revoked) {
+            } else if conn.seat.permit.as_ref().is_some_and(TokenValidity::is_revoked) {
                 conn.close(CloseCode::Policy, "the token was withdrawn");
-                self.pump(&mut conn)
+                self.send_pending(&mut conn)
             } else if conn.partial_message_secs > MESSAGE_TIMEOUT_SWEEPS {
                 count(&self.shared.counters.violations, 1);
                 conn.close(CloseCode::Policy, "the message took too long to arrive");
-                self.pump(&mut conn)
+                self.send_pending(&mut conn)
             } else if conn.is_ping_sent
                 && conn.idle_secs >= heartbeat_secs.saturating_add(pong_timeout_secs)
             {
                 count(&self.shared.counters.ping_timeouts, 1);
                 conn.close(CloseCode::Silent, "no answer to a ping");
-                self.pump(&mut conn)
+                self.send_pending(&mut conn)
             } else if !conn.is_ping_sent && conn.idle_secs >= heartbeat_secs {
                 conn.is_ping_sent = true;
                 // The ping carries the offset of the feed's next event, which subscribers may use or ignore.
                 conn.queue(Opcode::Ping, &next_offset.to_le_bytes())
-                    .and_then(|()| self.pump(&mut conn))
+                    .and_then(|()| self.send_pending(&mut conn))
             } else {
                 Ok(())
             };
-            self.put_back(index, conn, outcome);
+            self.reinsert_or_remove(index, conn, outcome);
         }
     }
 
@@ -518,7 +518,7 @@ impl FeedHub {
     }
 
     /// Closes all connections once the feed is stopped. Returns `true` when all have closed or the shutdown timeout has expired.
-    fn is_drained(&mut self, now: Instant) -> bool {
+    fn drain_if_stopping(&mut self, now: Instant) -> bool {
         if !self.shared.is_stopping.load(Ordering::Acquire) {
             return false;
         }
@@ -532,8 +532,8 @@ impl FeedHub {
                     CloseCode::Restart,
                     &format!("the node stops; come back in {delay_ms} ms"),
                 );
-                let outcome = self.pump(&mut conn);
-                self.put_back(index, conn, outcome);
+                let outcome = self.send_pending(&mut conn);
+                self.reinsert_or_remove(index, conn, outcome);
             }
             return self.is_empty();
         };

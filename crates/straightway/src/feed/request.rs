@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 use straightway_proxy::redacted;
 
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 /// Maximum length in bytes of the target in an event. Longer targets are cut.
 const MAX_TARGET_BYTES: usize = 2048;
@@ -149,7 +149,7 @@ fn parse_status_range(text: &str) -> Result<RangeInclusive<u16>, String> {
 }
 
 fn parse_result(name: &str) -> Result<&'static str, String> {
-    let known = Served::ALL.map(Served::name);
+    let known = ProxyCacheOutcome::ALL.map(ProxyCacheOutcome::name);
     let result = known.into_iter().find(|known| *known == name);
     result.ok_or_else(|| format!("{name:?} is no result; choose from {}", known.join(", ")))
 }

@@ -34,13 +34,13 @@ pub(crate) struct EventSlot {
     frame: SharedPacket,
     /// The length of the WebSocket header at the start of `frame`. The message follows that header.
     header_len: usize,
-    json: OnceLock<Text>,
+    json: OnceLock<JsonFrame>,
     /// The compressed JSON for connections with permessage-deflate. `None` if compression does not help.
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
     /// A copy of this event with the `URGENT` flag, for sending ahead of a lagging subscriber's backlog. Built on first use.
     urgent_copy: OnceLock<Box<EventSlot>>,
-    weight: Weight,
+    weight: MemoryCharge,
 }
 
 /// The type of event stored in a ring buffer entry.
@@ -64,19 +64,19 @@ pub(super) struct FinishedRequest {
 /// Tracks the memory used by one event's lazily built encodings, such as JSON. `slot_bytes` is this event's byte count, and `feed_bytes` is
 /// the total for the feed. Dropping this value subtracts `slot_bytes` from `feed_bytes`.
 #[derive(Debug)]
-struct Weight {
+struct MemoryCharge {
     feed_bytes: Arc<AtomicUsize>,
     slot_bytes: AtomicUsize,
 }
 
-impl Weight {
+impl MemoryCharge {
     fn add(&self, bytes: usize) {
         self.slot_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.feed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
-impl Drop for Weight {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         self.feed_bytes.fetch_sub(self.slot_bytes.load(Ordering::Relaxed), Ordering::Relaxed);
     }
@@ -84,7 +84,7 @@ impl Drop for Weight {
 
 /// An event encoded as JSON: a WebSocket text frame, and the offset of the JSON in that frame.
 #[derive(Debug, Clone, Default)]
-struct Text {
+struct JsonFrame {
     frame: SharedPacket,
     header_len: usize,
 }
@@ -165,7 +165,7 @@ impl EventSlot {
             deflated: OnceLock::new(),
             zstd: OnceLock::new(),
             urgent_copy: OnceLock::new(),
-            weight: Weight {
+            weight: MemoryCharge {
                 feed_bytes: event_encoder.encoded_bytes.clone(),
                 slot_bytes: AtomicUsize::new(0),
             },
@@ -200,7 +200,7 @@ impl EventSlot {
     }
 
     /// Returns the event as JSON, without the WebSocket frame header.
-    pub(crate) fn text(&self, event_encoder: &EventEncoder) -> SharedPacket {
+    pub(crate) fn json_payload(&self, event_encoder: &EventEncoder) -> SharedPacket {
         let text = self.json.get_or_init(|| self.make_json(event_encoder));
         text.frame.slice(text.header_len..)
     }
@@ -262,7 +262,7 @@ impl EventSlot {
         &self,
         event_encoder: &EventEncoder,
     ) -> Result<Option<SharedPacket>, CodecError> {
-        let text = self.text(event_encoder);
+        let text = self.json_payload(event_encoder);
         if text.len() < MIN_DEFLATE_BYTES {
             return Ok(None);
         }
@@ -277,10 +277,10 @@ impl EventSlot {
         Ok(Some(compressed.share()))
     }
 
-    fn make_json(&self, event_encoder: &EventEncoder) -> Text {
+    fn make_json(&self, event_encoder: &EventEncoder) -> JsonFrame {
         self.try_json(event_encoder).unwrap_or_else(|error| {
             tracing::warn!(%error, "an event could not be written as JSON");
-            Text::default()
+            JsonFrame::default()
         })
     }
 
@@ -306,7 +306,7 @@ impl EventSlot {
         }
     }
 
-    fn try_json(&self, event_encoder: &EventEncoder) -> Result<Text, CodecError> {
+    fn try_json(&self, event_encoder: &EventEncoder) -> Result<JsonFrame, CodecError> {
         count(&event_encoder.json_count, 1);
         let pool = event_encoder.encoder.pool();
         // Estimate the JSON to be slightly longer than the rkyv encoding. If escaping makes it longer still, the loop retries with a larger
@@ -331,7 +331,7 @@ impl EventSlot {
         }
         self.weight.add(buffer.capacity());
         put_head(&mut buffer, Opcode::Text)?;
-        Ok(Text { header_len: buffer.len() - json_len, frame: buffer.share() })
+        Ok(JsonFrame { header_len: buffer.len() - json_len, frame: buffer.share() })
     }
 
     /// Returns the event's key, tags and purge scope, for matching against filters. Returns `None` for statistics, gap notices and HTTP

@@ -12,7 +12,7 @@ use super::watchers::RequestWatcher;
 
 /// Counts the subscribers, and enforces the total and per-address limits on them.
 #[derive(Debug)]
-pub(super) struct SubscriberSeats {
+pub(super) struct SubscriberLimiter {
     limit: usize,
     limit_per_address: usize,
     in_use: AtomicUsize,
@@ -23,9 +23,9 @@ pub(super) struct SubscriberSeats {
 
 /// Tracks whether a subscriber's access token is still valid. The weak reference expires when the token is revoked.
 #[derive(Debug)]
-pub(crate) struct FeedPermit(pub(crate) std::sync::Weak<()>);
+pub(crate) struct TokenValidity(pub(crate) std::sync::Weak<()>);
 
-impl FeedPermit {
+impl TokenValidity {
     pub(crate) fn is_revoked(&self) -> bool {
         self.0.strong_count() == 0
     }
@@ -33,16 +33,16 @@ impl FeedPermit {
 
 /// A guard that counts one subscriber against the subscriber limits until it is dropped.
 #[derive(Debug)]
-pub(super) struct SubscriberSeat {
-    seats: Arc<SubscriberSeats>,
+pub(super) struct SubscriberPermit {
+    seats: Arc<SubscriberLimiter>,
     address: Option<IpAddr>,
     /// For a subscriber to HTTP request events, the guard that keeps matching requests being published. `None` for other subscribers.
     pub(super) watcher: Option<Box<RequestWatcher>>,
     /// Tracks whether the subscriber's token is still valid. `None` if the subscriber presented no token.
-    pub(super) permit: Option<FeedPermit>,
+    pub(super) permit: Option<TokenValidity>,
 }
 
-impl SubscriberSeats {
+impl SubscriberLimiter {
     pub(super) fn new(limits: &FeedLimits) -> Self {
         Self {
             limit: limits.max_subscribers,
@@ -60,7 +60,7 @@ impl SubscriberSeats {
     }
 
     /// Reserves capacity for a subscriber from `address`. Returns `None` if a subscriber limit is reached.
-    pub(super) fn reserve(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
+    pub(super) fn reserve(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberPermit> {
         let try_increment = |in_use: usize| (in_use < self.limit).then_some(in_use + 1);
         if self.in_use.fetch_update(Ordering::AcqRel, Ordering::Acquire, try_increment).is_err() {
             count(&self.refused, 1);
@@ -68,7 +68,7 @@ impl SubscriberSeats {
         }
         // Exempt loopback addresses from the per-address limit, because all local subscribers share them.
         let address = address.filter(|address| !address.to_canonical().is_loopback());
-        let seat = SubscriberSeat { seats: self.clone(), address, watcher: None, permit: None };
+        let seat = SubscriberPermit { seats: self.clone(), address, watcher: None, permit: None };
         if let Some(address) = address {
             let mut by_address = self.by_address.lock();
             let in_use = by_address.entry(address).or_default();
@@ -84,7 +84,7 @@ impl SubscriberSeats {
     }
 }
 
-impl Drop for SubscriberSeat {
+impl Drop for SubscriberPermit {
     fn drop(&mut self) {
         self.seats.in_use.fetch_sub(1, Ordering::AcqRel);
         if let Some(address) = self.address {

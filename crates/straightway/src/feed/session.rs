@@ -82,7 +82,7 @@ impl FeedHub {
             conn.close(CloseCode::Restart, "the node stops; come back in a second");
         }
         let outcome = self.greet(&mut conn, &subscription, negotiated.encoding, buffered_input);
-        self.put_back(index, Box::new(conn), outcome);
+        self.reinsert_or_remove(index, Box::new(conn), outcome);
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl FeedHub {
         self.seek_cursor(conn, subscription)?;
         let mut buffered_input = Vec::from(buffered_input);
         self.handle_input(conn, &mut buffered_input);
-        self.pump(conn)
+        self.send_pending(conn)
     }
 
     /// Moves the subscriber's cursor to its requested position. If events from that position are no longer available, notifies the
@@ -205,8 +205,8 @@ impl FeedHub {
             }
         }
         self.scratch = scratch;
-        let outcome = outcome.and_then(|()| self.pump(&mut conn));
-        self.put_back(index, conn, outcome);
+        let outcome = outcome.and_then(|()| self.send_pending(&mut conn));
+        self.reinsert_or_remove(index, conn, outcome);
     }
 
     /// Parses and handles received bytes.

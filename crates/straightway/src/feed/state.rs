@@ -12,7 +12,7 @@ use super::counts::{FeedCounters, FeedStats, count};
 use super::limits::FeedLimits;
 use super::request::RequestEvent;
 use super::ring::{EventEncoder, EventRing, EventSlot, FinishedRequest, SlotContent};
-use super::seats::SubscriberSeats;
+use super::seats::SubscriberLimiter;
 use super::subscriber::JoiningSubscriber;
 use crate::clock::{now_ms, now_us};
 
@@ -39,7 +39,7 @@ pub(super) struct FeedState {
     pub(super) is_stopping: AtomicBool,
     /// New subscribers waiting for the feed's thread to add them. `None` once that thread has ended.
     pub(super) join_queue: Mutex<Option<Vec<JoiningSubscriber>>>,
-    pub(super) seats: Arc<SubscriberSeats>,
+    pub(super) seats: Arc<SubscriberLimiter>,
     pub(super) counters: FeedCounters,
     pub(super) started_at: Instant,
 }
@@ -128,7 +128,7 @@ impl FeedState {
         }
     }
 
-    pub(super) fn stats_now(&self) -> FeedStats {
+    pub(super) fn stats_snapshot(&self) -> FeedStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.counters;
         let (history_events, history_bytes, head) = {

@@ -8,7 +8,7 @@ use straightway_codec::Agreed;
 use straightway_codec::event::Subscribe;
 
 use super::filter::Filter;
-use super::seats::{FeedPermit, SubscriberSeat};
+use super::seats::{SubscriberPermit, TokenValidity};
 use super::watchers::RequestWatcher;
 
 /// A connection that was upgraded to a WebSocket, with its negotiated options.
@@ -33,7 +33,7 @@ pub(super) struct JoiningSubscriber {
     /// The offset of the first event published after the subscriber was admitted. Delivery starts there, unless the subscriber requests
     /// another offset.
     pub(super) start_offset: u64,
-    pub(super) seat: SubscriberSeat,
+    pub(super) seat: SubscriberPermit,
 }
 
 /// Capacity reserved for one subscriber before its connection is upgraded to a WebSocket.
@@ -41,7 +41,7 @@ pub(super) struct JoiningSubscriber {
 pub struct Reserved {
     pub(super) filter: Filter,
     pub(super) start_offset: u64,
-    pub(super) seat: SubscriberSeat,
+    pub(super) seat: SubscriberPermit,
 }
 
 impl Reserved {
@@ -51,7 +51,7 @@ impl Reserved {
     }
 
     /// Ties the subscriber to its token, so that the subscriber is disconnected when the token is revoked.
-    pub(crate) fn set_permit(&mut self, permit: Option<FeedPermit>) {
+    pub(crate) fn set_token_validity(&mut self, permit: Option<TokenValidity>) {
         self.seat.permit = permit;
     }
 

@@ -111,12 +111,12 @@ impl FilterTable {
         }
     }
 
-    pub(super) fn wants_kind(&self, id: u32, kind: Kind) -> bool {
-        self.entries.get(&id).is_some_and(|entry| entry.filter.wants(kind))
+    pub(super) fn accepts_kind(&self, id: u32, kind: Kind) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.filter.accepts_kind(kind))
     }
 
     /// Whether the filter accepts an event.
-    pub(super) fn wants(&mut self, id: u32, slot: &EventSlot) -> bool {
+    pub(super) fn accepts(&mut self, id: u32, slot: &EventSlot) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         if entry.ref_count == 1 {
             return entry.filter.matches(slot);

@@ -7,14 +7,14 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
 use straightway_mirrors::{Preset, XET_FOLDER};
 
-use super::authorize::{authorize, authorize_aliases, is_listed};
+use super::authorize::{authorize, authorize_aliases, is_in_allow_clients};
 use super::client::ForwardedClient;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{forwarded, health, proxied};
 use crate::auth::GuardedAction;
 use crate::state::NodeState;
-use straightway_proxy::{FROM_MEMBER, Route};
+use straightway_proxy::{MEMBER_AUTH_HEADER, Route};
 
 /// Identifies the client, and checks its rate limit and read permission. Returns the error to send if the request is rejected.
 ///
@@ -23,13 +23,13 @@ pub(super) fn check_request(exchange: &Arc<Exchange>, parts: &Parts) -> Option<P
     let node = exchange.node();
     let needs_client = !node.request_settings.trust_proxy.is_empty()
         || node.rate_limiter.is_some()
-        || node.client_lists.are_used();
+        || node.client_lists.is_configured();
     if needs_client {
         identify(exchange, parts);
-    } else if !node.tokens.guard_reads() {
+    } else if !node.tokens.has_private_paths() {
         return None;
     }
-    check_rate_limit(exchange).or_else(|| check_reader(exchange, parts))
+    check_rate_limit(exchange).or_else(|| check_read_access(exchange, parts))
 }
 
 /// Identifies the client, and returns a 429 error if it exceeds its rate limit. The caller must check read permissions separately.
@@ -85,16 +85,16 @@ fn check_rate_limit(exchange: &Exchange) -> Option<Problem> {
 
 /// Returns a 401 or 403 error if the client may not read the requested path. The health check path is exempt, because load balancers send
 /// no token. Access to the health check path is checked later, in the `GET` handler.
-pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
+pub(super) fn check_read_access(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let is_listed =
-        node.client_lists.are_used().then(|| check_allow_clients(exchange, parts)).flatten();
+        node.client_lists.is_configured().then(|| check_allow_clients(exchange, parts)).flatten();
     if is_listed == Some(true) {
         return None;
     }
     let problem = match authorize_if_private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
-        Ok(_) => not_listed_error(exchange),
+        Ok(_) => client_not_allowed_error(exchange),
         Err(_) if is_node_token_whoami(node, parts) || is_relayed_hub_read(node, parts) => {
             return None;
         }
@@ -142,24 +142,24 @@ fn check_allow_clients(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let routes = node.proxy().map(|proxy| proxy.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
     match route.filter(|route| !route.settings.origins.is_empty()) {
-        Some(route) => is_listed(exchange, route),
+        Some(route) => is_in_allow_clients(exchange, route),
         None => (!node.client_lists.allows(exchange.client_ip())).then_some(false),
     }
 }
 
-fn not_listed_error(exchange: &Exchange) -> Problem {
+fn client_not_allowed_error(exchange: &Exchange) -> Problem {
     let client = exchange
         .client_ip()
         .map_or_else(|| "this client".to_owned(), |address| address.to_string());
     let detail =
         format!("{client} is not in allow_clients of this node; ask its operator to add it");
-    Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
+    Problem::new(StatusCode::FORBIDDEN, detail).with_message_header()
 }
 
 /// Checks the request's token if its path is private. Returns `Ok(false)` for a public path, `Ok(true)` for a private path that the token
 /// may read, and an error otherwise.
 fn authorize_if_private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
-    if !node.tokens.guard_reads() {
+    if !node.tokens.has_private_paths() {
         return Ok(false);
     }
     let plain_request = resolve_xet_request(node, parts);
@@ -184,7 +184,7 @@ fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let proxy = node.proxy().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
     let route = proxied::find_route(node, proxy, parts).ok()??;
     let mut plain_request = Request::new(()).into_parts().0;
-    (plain_request.uri, plain_request.headers) = proxy.redeem(&route, parts)?;
+    (plain_request.uri, plain_request.headers) = proxy.decrypt_xet_ticket(&route, parts)?;
     plain_request
         .headers
         .insert(HOST, proxied::host_of(&parts.uri, &parts.headers).try_into().ok()?);
@@ -195,7 +195,7 @@ fn resolve_xet_request(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
 /// share it.
 fn is_member(headers: &HeaderMap, cluster: Option<&Cluster>) -> bool {
     cluster.is_some_and(|cluster| {
-        let proof = headers.get(FROM_MEMBER).and_then(|proof| proof.to_str().ok());
-        proof.is_some_and(|proof| cluster.is_proof(proof))
+        let proof = headers.get(MEMBER_AUTH_HEADER).and_then(|proof| proof.to_str().ok());
+        proof.is_some_and(|proof| cluster.is_valid_peer_token(proof))
     })
 }

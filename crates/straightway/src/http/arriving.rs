@@ -15,14 +15,14 @@ use straightway_proxy::DISK_TIMEOUT;
 use super::exchange::{Exchange, Phase};
 use super::object_body::{BodyError, BodyForm, ObjectBody};
 use crate::objects::{
-    ArrivingObject, BodySource, ObjectError, RestLocation, RestSearch, SourceStep,
+    ArrivingObject, BodySource, ObjectError, ResumeFuture, ResumeSource, SourceStep,
 };
 
 /// A response body that is streamed from an origin, another cluster member or the cache, and can switch sources midway.
 pub struct ArrivingBody {
     exchange: Arc<Exchange>,
     first_chunk: Option<Bytes>,
-    state: Way,
+    state: SourceState,
     /// The range of the object that is still to be sent. Ends with [`u64::MAX`] if the length is unknown.
     remaining_range: Range<u64>,
     /// The offset at which the body last switched to another source.
@@ -36,11 +36,11 @@ pub struct ArrivingBody {
 pub(super) type FallbackSource = Box<dyn FnOnce(u64) -> Option<Box<dyn BodySource>> + Send>;
 
 /// The source of the next bytes.
-enum Way {
+enum SourceState {
     Arriving(Box<dyn BodySource>),
-    Resuming(RestSearch),
-    Here(Box<ObjectBody>),
-    Over,
+    Resuming(ResumeFuture),
+    Local(Box<ObjectBody>),
+    Done,
 }
 
 impl fmt::Debug for ArrivingBody {
@@ -59,7 +59,7 @@ impl ArrivingBody {
         transfer: ArrivingObject,
     ) -> Self {
         let first_chunk = Some(transfer.first_chunk);
-        let state = Way::Arriving(transfer.source);
+        let state = SourceState::Arriving(transfer.source);
         Self {
             exchange,
             first_chunk,
@@ -82,7 +82,7 @@ impl ArrivingBody {
         Self {
             exchange,
             first_chunk: None,
-            state: Way::Arriving(source),
+            state: SourceState::Arriving(source),
             remaining_range,
             resumed_at_offset: None,
             fallback: None,
@@ -97,7 +97,7 @@ impl ArrivingBody {
         fallback: FallbackSource,
     ) -> Self {
         let remaining_range = 0..body.remaining;
-        let state = Way::Here(body);
+        let state = SourceState::Local(body);
         Self {
             exchange,
             first_chunk: None,
@@ -127,7 +127,7 @@ impl ArrivingBody {
         }
         loop {
             match &mut self.state {
-                Way::Arriving(transfer) => match ready!(transfer.poll_next(cx)) {
+                SourceState::Arriving(transfer) => match ready!(transfer.poll_next(cx)) {
                     Ok(SourceStep::Bytes(chunk)) => {
                         return Poll::Ready(Some(self.consume_chunk(chunk)));
                     }
@@ -137,18 +137,20 @@ impl ArrivingBody {
                     }
                     Ok(SourceStep::End) => return self.fail(None),
                     Err(error) => return self.fail(Some(error)),
-                    // `Elsewhere` means that the client fell behind this source and needs another one. Give up if the body has already
+                    // `Interrupted` means that the client fell behind this source and needs another one. Give up if the body has already
                     // switched sources at this offset.
-                    Ok(SourceStep::Elsewhere)
+                    Ok(SourceStep::Interrupted)
                         if self.resumed_at_offset == Some(self.remaining_range.start) =>
                     {
                         return self.fail(None);
                     }
-                    Ok(SourceStep::Elsewhere) => self.resume(),
+                    Ok(SourceStep::Interrupted) => self.resume(),
                 },
-                Way::Resuming(search) => match ready!(search.as_mut().poll(cx)) {
-                    Ok(RestLocation::Arriving(transfer)) => self.state = Way::Arriving(transfer),
-                    Ok(RestLocation::Here(object)) => {
+                SourceState::Resuming(search) => match ready!(search.as_mut().poll(cx)) {
+                    Ok(ResumeSource::Arriving(transfer)) => {
+                        self.state = SourceState::Arriving(transfer);
+                    }
+                    Ok(ResumeSource::Local(object)) => {
                         self.remaining_range.end = self.remaining_range.end.min(object.len());
                         let exchange = self.exchange.clone();
                         let remaining_range = self.remaining_range.clone();
@@ -158,11 +160,11 @@ impl ArrivingBody {
                             BodyForm::Copied,
                             remaining_range,
                         );
-                        self.state = Way::Here(Box::new(body));
+                        self.state = SourceState::Local(Box::new(body));
                     }
                     Err(error) => return self.fail(Some(error)),
                 },
-                Way::Here(body) => {
+                SourceState::Local(body) => {
                     let next_chunk = match body.poll_piece(cx) {
                         Poll::Ready(next_chunk) => next_chunk,
                         Poll::Pending if self.fallback.is_none() => return Poll::Pending,
@@ -182,10 +184,10 @@ impl ArrivingBody {
                     else {
                         return Poll::Ready(next_chunk);
                     };
-                    self.state = Way::Arriving(source);
+                    self.state = SourceState::Arriving(source);
                     self.exchange.detach_object();
                 }
-                Way::Over => return self.fail(None),
+                SourceState::Done => return self.fail(None),
             }
         }
     }
@@ -200,7 +202,7 @@ impl ArrivingBody {
     }
 
     fn fail(&mut self, cause: Option<ObjectError>) -> Poll<Option<Result<Bytes, BodyError>>> {
-        self.state = Way::Over;
+        self.state = SourceState::Done;
         let cause = match cause {
             Some(ObjectError::Cluster(error)) => Some(error),
             _ => None,
@@ -209,15 +211,17 @@ impl ArrivingBody {
     }
 
     fn resume(&mut self) {
-        if let Way::Arriving(transfer) = std::mem::replace(&mut self.state, Way::Over) {
+        if let SourceState::Arriving(transfer) =
+            std::mem::replace(&mut self.state, SourceState::Done)
+        {
             self.resumed_at_offset = Some(self.remaining_range.start);
-            self.state = Way::Resuming(transfer.rest(self.remaining_range.clone()));
+            self.state = SourceState::Resuming(transfer.rest(self.remaining_range.clone()));
         }
     }
 }
 
 impl Drop for ArrivingBody {
     fn drop(&mut self) {
-        self.exchange.enter(Phase::Flushing);
+        self.exchange.set_phase(Phase::Flushing);
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn authorize_aliases<'a>(
 
 /// Whether the client is in the route's `allow_clients` list, or `None` if the route has no list. Other cluster members always count as
 /// listed, because they check their clients themselves.
-pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
+pub(super) fn is_in_allow_clients(exchange: &Exchange, route: &Route) -> Option<bool> {
     let is_listed = route.settings.lists_client(exchange.client_ip())?;
     Some(is_listed || exchange.client.is_member())
 }
@@ -100,7 +100,7 @@ fn token_error(node: &NodeState, refusal: TokenRefusal, action: GuardedAction<'_
             Problem::login_required()
         }
         (TokenRefusal::Unknown, _) => Problem::unauthorized(),
-        (TokenRefusal::Limited, _) => {
+        (TokenRefusal::Forbidden, _) => {
             let detail = "the token does not allow this; use one whose path and access do";
             Problem::new(StatusCode::FORBIDDEN, detail)
         }
@@ -110,7 +110,7 @@ fn token_error(node: &NodeState, refusal: TokenRefusal, action: GuardedAction<'_
 /// Whether the request may read the object under `key`. Used when a response reveals objects other than the requested one, as a listing
 /// does.
 pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
-    !node.tokens.guard_reads()
+    !node.tokens.has_private_paths()
         || authorize(node, headers, GuardedAction::Read(&path_of(key))).is_ok()
 }
 
@@ -136,7 +136,7 @@ pub(super) fn may_show(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
 }
 
 /// Checks that the request has a token that may administer the node.
-pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn require_admin_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
     authorize(node, headers, GuardedAction::Manage)
 }
 

@@ -50,13 +50,13 @@ fn cdn_cache_control_ttl(headers: &HeaderMap) -> Option<u64> {
 /// Returns the TTL in seconds from `Cache-Control`: `s-maxage`, or else `max-age`, or else 0.
 fn cache_control_ttl(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     let lines = headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes);
-    let Ages { s_maxage, max_age } = Ages::read(lines)?;
+    let MaxAgeDirectives { s_maxage, max_age } = MaxAgeDirectives::read(lines)?;
     Ok(s_maxage.or(max_age).unwrap_or(0))
 }
 
 /// Returns the freshness lifetime that these `Cache-Control` values give downstream caches: `max-age`, or else `s-maxage`.
 pub(crate) fn downstream_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Duration> {
-    let ages = Ages::read(lines).ok()?;
+    let ages = MaxAgeDirectives::read(lines).ok()?;
     let seconds = ages.max_age.or(ages.s_maxage)?;
     Some(Duration::from_secs(seconds.min(MAX_TTL_SECS)))
 }
@@ -74,14 +74,14 @@ pub(crate) fn has_lifetime_directive(line: &[u8]) -> bool {
 }
 
 #[derive(Default)]
-struct Ages {
+struct MaxAgeDirectives {
     /// The value of `s-maxage`, in seconds.
     s_maxage: Option<u64>,
     /// The value of `max-age`, in seconds.
     max_age: Option<u64>,
 }
 
-impl Ages {
+impl MaxAgeDirectives {
     fn read<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Self, MalformedAge> {
         let mut ages = Self::default();
         for directive in lines.flat_map(structured::members) {

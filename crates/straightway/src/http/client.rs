@@ -2,7 +2,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use parking_lot::Mutex;
-use straightway_proxy::LoginHandshake;
+use straightway_proxy::ConnectionAuthHandshake;
 
 /// Identifies a connection's client. This is the socket's peer, unless a trusted proxy or cluster member forwards the original client's
 /// address.
@@ -27,7 +27,7 @@ struct ReportedClient {
     /// Whether the connection may carry requests of several clients, because it comes from a trusted proxy or a cluster member.
     is_shared: bool,
     /// The state of an NTLM or Negotiate login at an origin, which must complete on a single connection. Created on first use.
-    handshake: Option<LoginHandshake>,
+    handshake: Option<ConnectionAuthHandshake>,
 }
 
 /// The original client's address and scheme, from a request's forwarding headers.
@@ -97,7 +97,7 @@ impl ConnectionClient {
 
     /// Returns this connection's state for an NTLM or Negotiate login at an origin. Returns `None` for a connection from a proxy or a
     /// cluster member, because its many clients must not share a login.
-    pub(super) fn handshake(&self) -> Option<LoginHandshake> {
+    pub(super) fn handshake(&self) -> Option<ConnectionAuthHandshake> {
         let mut reported = self.reported.lock();
         (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())
     }

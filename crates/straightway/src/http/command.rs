@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
 use straightway_proxy::Proxy;
-use straightway_proxy::explain::QUESTION;
+use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::route::ResolvedKey;
-use straightway_proxy::transfer::BUNDLE_CALL;
+use straightway_proxy::transfer::BUNDLE_CALL_HEADER;
 
 use super::authorize::{authorize, authorize_purge, requester};
 use super::body::Body;
@@ -57,7 +57,7 @@ pub(super) fn options_response(put_destination: &'static str) -> Response<Body> 
 }
 
 /// Handles a request that has the [`COMMAND_HEADER`] header. Returns `None` if the caller should handle it as an ordinary request.
-pub(super) async fn answer(
+pub(super) async fn handle(
     exchange: &Arc<Exchange>,
     proxy: &Arc<Proxy>,
     parts: &Parts,
@@ -66,14 +66,17 @@ pub(super) async fn answer(
         && parts.headers.get(COMMAND_HEADER).is_some_and(|command| command == COMMAND_PREVIEW);
     match parts.method {
         Method::OPTIONS
-            if parts.headers.get(QUESTION.0).is_some_and(|command| command == QUESTION.1) =>
+            if parts
+                .headers
+                .get(EXPLAIN_HEADER.0)
+                .is_some_and(|command| command == EXPLAIN_HEADER.1) =>
         {
             return Ok(Some(
                 explain(exchange, proxy, parts).await.unwrap_or_else(|| options_response(TO_CACHE)),
             ));
         }
         Method::OPTIONS if !is_preview => {
-            if let Some(response) = warming::answer(exchange, proxy, parts).await? {
+            if let Some(response) = warming::handle(exchange, proxy, parts).await? {
                 return Ok(Some(response));
             }
             let is_routed =
@@ -82,7 +85,7 @@ pub(super) async fn answer(
         }
         // This `PUT` is part of another cluster member's bundle import or export. Let it through to the proxy, which handles it and never
         // forwards it to the origin.
-        Method::PUT if parts.headers.contains_key(BUNDLE_CALL) => {
+        Method::PUT if parts.headers.contains_key(BUNDLE_CALL_HEADER) => {
             let route = proxied::find_route(exchange.node(), proxy, parts)?;
             return route.map(|_| None).ok_or_else(Problem::not_found);
         }
@@ -138,7 +141,7 @@ pub(super) async fn answer(
     if !is_own_object || is_preview {
         authorize(node, headers, GuardedAction::Write(path))?;
     } else if may_be_key {
-        match delete::answer(exchange, parts.clone()).await {
+        match delete::handle(exchange, parts.clone()).await {
             Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
             result => return result.map(Some),
         }

@@ -31,7 +31,7 @@ pub(crate) fn value(now_ms: u64) -> HeaderValue {
 }
 
 /// Adds `Date` to a response that does not have it.
-pub(crate) fn stamp(headers: &mut HeaderMap) {
+pub(crate) fn insert_if_missing(headers: &mut HeaderMap) {
     // Scan the names instead of calling `contains_key`. A response has few headers, so this is faster than hashing.
     if !headers.keys().any(|name| name == DATE) {
         headers.insert(DATE, value(now_ms()));

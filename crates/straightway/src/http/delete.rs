@@ -13,7 +13,7 @@ use crate::auth::GuardedAction;
 use crate::objects::{ObjectError, WriteCondition};
 
 /// Handles DELETE.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {

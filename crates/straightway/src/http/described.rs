@@ -8,23 +8,23 @@ use super::digest::{self, AnnouncedDigests};
 use super::problem::Problem;
 use super::{cache_control, kept};
 use crate::config::groups::RequestSettings;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 
 /// The request header that lists an uploaded object's tags, separated by commas.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
 /// The metadata of an uploaded object, parsed from the headers of its PUT request.
 #[derive(Debug)]
-pub(super) struct UploadDescription {
+pub(super) struct UploadMetadata {
     pub(super) content_type: Option<String>,
     pub(super) ttl: Option<Duration>,
     pub(super) tags: Vec<String>,
     /// Additional headers to store with the object and return when it is read.
-    pub(super) stored_headers: StoredFields,
+    pub(super) stored_headers: StoredHeaders,
     pub(super) expected_digests: AnnouncedDigests,
 }
 
-impl UploadDescription {
+impl UploadMetadata {
     pub(super) fn from_headers(
         headers: &HeaderMap,
         settings: &RequestSettings,
@@ -46,7 +46,7 @@ impl UploadDescription {
         // Assume the worst case for the size check below: the `shared_second` flag takes space when set, and its real value is not known
         // until the object is stored.
         let list = kept::headers_to_store(headers, &settings.keep_headers);
-        let stored_headers = StoredFields { headers: list, shared_second: true };
+        let stored_headers = StoredHeaders { headers: list, shared_second: true };
         // Refuse headers that are too long before the client sends the body.
         stored_headers.encode().map_err(|error| bad_request(error.to_string()))?;
         Ok(Self {

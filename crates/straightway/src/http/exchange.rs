@@ -30,10 +30,10 @@ use straightway_cache::{Object, ReadPath};
 use super::client::ConnectionClient;
 use super::interim::InterimResponses;
 use super::parking::{MAX_BUSY_GAP, ParkingState};
-use super::presence::SilenceWatch;
+use super::presence::SilenceTimer;
 use crate::access_log::RequestRecord;
 use crate::counters::{ThreadCounters, bump};
-use crate::served::ServedNote;
+use crate::served::RouteOutcomeCell;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
 
@@ -72,7 +72,7 @@ pub(crate) enum Phase {
     /// The connection is a tunnel to an origin.
     Tunnelling,
     /// An HTTP/2 connection with no open streams. Only control frames arrive in this phase.
-    Waiting,
+    NoStreams,
 }
 
 impl Phase {
@@ -85,7 +85,7 @@ impl Phase {
             4 => Self::Flushing,
             5 => Self::Lingering,
             6 => Self::Tunnelling,
-            _ => Self::Waiting,
+            _ => Self::NoStreams,
         }
     }
 }
@@ -104,7 +104,7 @@ pub(crate) struct Exchange {
     /// Whether this `Exchange` belongs to a single HTTP/2 stream rather than a whole connection.
     is_stream: bool,
     /// The state of the current S3 request. `None` unless the connection belongs to the S3 listener.
-    s3: Option<Box<Mutex<s3::S3Note>>>,
+    s3: Option<Box<Mutex<s3::S3RequestState>>>,
     /// The client of the connection.
     pub(crate) client: ConnectionClient,
     phase: AtomicU8,
@@ -132,14 +132,14 @@ pub(crate) struct Exchange {
     record: Mutex<Option<Box<RequestRecord>>>,
     /// Whether `record` is set, so that most requests need not take its lock.
     has_record: AtomicBool,
-    route_outcome: ServedNote,
+    route_outcome: RouteOutcomeCell,
     /// The current body's progress, if the request was sampled for the hottest-URL statistics.
     transfer: Mutex<Option<SampledTransfer>>,
     /// Whether `transfer` is set, so that most requests need not take its lock.
     has_transfer: AtomicBool,
     /// The origin's 1xx responses that are queued for the client.
     pub(crate) interim_queue: InterimResponses,
-    pub(crate) silence_watch: SilenceWatch,
+    pub(crate) silence_watch: SilenceTimer,
     pub(crate) parking: ParkingState,
     /// The upgraded origin connection, if this connection becomes a WebSocket tunnel after the current response.
     tunnel: Mutex<Option<OnUpgrade>>,
@@ -148,7 +148,7 @@ pub(crate) struct Exchange {
 }
 
 const NO_READ_PATH: u8 = 0;
-const NOT_CUT: u8 = 0;
+const NOT_DISCONNECTED: u8 = 0;
 
 impl Exchange {
     pub(crate) fn new(
@@ -185,14 +185,14 @@ impl Exchange {
             should_unpin: AtomicBool::new(false),
             record: Mutex::new(None),
             has_record: AtomicBool::new(false),
-            route_outcome: ServedNote::default(),
+            route_outcome: RouteOutcomeCell::default(),
             transfer: Mutex::new(None),
             has_transfer: AtomicBool::new(false),
             interim_queue: InterimResponses::default(),
-            silence_watch: SilenceWatch::default(),
+            silence_watch: SilenceTimer::default(),
             parking: ParkingState::default(),
             tunnel: Mutex::new(None),
-            cut_reason: AtomicU8::new(NOT_CUT),
+            cut_reason: AtomicU8::new(NOT_DISCONNECTED),
             waker: Mutex::new(None),
         }
     }
@@ -254,7 +254,7 @@ impl Exchange {
         Phase::from_u8(self.phase.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn enter(&self, phase: Phase) {
+    pub(crate) fn set_phase(&self, phase: Phase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
         self.phase_since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
@@ -262,16 +262,16 @@ impl Exchange {
     /// Records that bytes came in from the client.
     pub(crate) fn on_received(&self) {
         match self.phase() {
-            Phase::Idle => self.enter(Phase::Head),
-            Phase::Receiving => self.enter(Phase::Receiving),
-            Phase::Tunnelling => self.enter(Phase::Tunnelling),
+            Phase::Idle => self.set_phase(Phase::Head),
+            Phase::Receiving => self.set_phase(Phase::Receiving),
+            Phase::Tunnelling => self.set_phase(Phase::Tunnelling),
             _ => {}
         }
     }
 
     /// Records that a request head is complete.
     pub(crate) fn start_request(&self) {
-        self.enter(Phase::Handling);
+        self.set_phase(Phase::Handling);
         self.should_linger.store(false, Ordering::Relaxed);
         self.started_ns.store(self.node.now_ns().max(1), Ordering::Relaxed);
     }
@@ -415,13 +415,13 @@ impl Exchange {
     pub(crate) fn on_flushed(&self) {
         match self.phase() {
             Phase::Flushing => {}
-            Phase::Tunnelling => return self.enter(Phase::Tunnelling),
-            Phase::Waiting => {
+            Phase::Tunnelling => return self.set_phase(Phase::Tunnelling),
+            Phase::NoStreams => {
                 // A large flush may carry the end of a response, so it restarts the idle timeout. Small ones, like ping replies, do not.
                 let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
                 self.count_sent_and_unpin();
                 if sent_bytes > MAX_CONTROL_FLUSH_BYTES {
-                    self.enter(Phase::Waiting);
+                    self.set_phase(Phase::NoStreams);
                 }
                 return;
             }
@@ -433,7 +433,7 @@ impl Exchange {
         self.counters().count_latency(
             self.node.now_ns().saturating_sub(self.started_ns.load(Ordering::Relaxed)),
         );
-        self.enter(Phase::Idle);
+        self.set_phase(Phase::Idle);
     }
 
     /// Adds the bytes that an HTTP/2 connection has sent so far to the statistics.
@@ -466,7 +466,7 @@ impl Exchange {
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // Skip bodies that needed a disk read. Another thread sent those bytes, so `cost_ns` lacks their cost.
         if cost_ns > 0 && sent_bytes >= len && !self.is_cold() {
-            manager.observe(read_path, len, whole_cost_ns(read_path, len, cost_ns));
+            manager.observe(read_path, len, total_cost_ns(read_path, len, cost_ns));
         }
     }
 
@@ -491,7 +491,7 @@ impl Exchange {
     }
 
     /// Stores the connection task's waker, so that a timeout or a shutdown can wake the task.
-    pub(crate) fn register(&self, waker: &Waker) {
+    pub(crate) fn register_waker(&self, waker: &Waker) {
         *self.waker.lock() = Some(waker.clone());
     }
 
@@ -514,7 +514,7 @@ impl Drop for Exchange {
 }
 
 /// Estimates the total nanoseconds spent on sending `len` bytes: the system call time `syscall_ns` plus the deferred cost of copying.
-fn whole_cost_ns(read_path: ReadPath, len: u64, syscall_ns: u64) -> u64 {
+fn total_cost_ns(read_path: ReadPath, len: u64, syscall_ns: u64) -> u64 {
     let deferred_ns = if read_path == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_PER_NS };
     syscall_ns + deferred_ns
 }
@@ -526,8 +526,8 @@ mod tests {
     #[test]
     fn a_copy_whose_call_is_a_little_faster_beats_sendfile_only_for_a_short_body() {
         let is_copy_cheaper = |len| {
-            whole_cost_ns(ReadPath::Mapped, len, 9_000)
-                < whole_cost_ns(ReadPath::Sendfile, len, 10_000)
+            total_cost_ns(ReadPath::Mapped, len, 9_000)
+                < total_cost_ns(ReadPath::Sendfile, len, 10_000)
         };
         assert!(is_copy_cheaper(1_000));
         assert!(!is_copy_cheaper(40_000));

@@ -15,7 +15,7 @@ use super::{health, key, object, protocols};
 use crate::auth::GuardedAction;
 
 /// Handles GET and HEAD.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     parts: &mut Parts,
 ) -> Result<Response<Body>, Problem> {
@@ -26,12 +26,12 @@ pub(crate) async fn answer(
         && (authorize(exchange.node(), headers, GuardedAction::Read(health::PATH)).is_err()
             || !exchange.node().client_lists.allows(exchange.client_ip()))
     {
-        return health::answer(exchange.node());
+        return health::handle(exchange.node());
     }
     let problem = match key::from_target(uri.path(), uri.query()) {
         Ok(key) => match object::serve_key(exchange, method, headers, key).await? {
             Some(response) => return Ok(response),
-            None if uri.path() == health::PATH => return health::answer(exchange.node()),
+            None if uri.path() == health::PATH => return health::handle(exchange.node()),
             None => Problem::not_found(),
         },
         Err(error) => error.into(),

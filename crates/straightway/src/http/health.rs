@@ -11,7 +11,7 @@ use crate::state::NodeState;
 pub(super) const PATH: &str = "/healthz";
 
 /// Handles a health check. Returns 200, or 503 if the node is shutting down.
-pub(super) fn answer(node: &NodeState) -> Result<Response<Body>, Problem> {
+pub(super) fn handle(node: &NodeState) -> Result<Response<Body>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
     }

@@ -19,7 +19,8 @@ pub(crate) fn is_served(target: &Uri, extra_hosts: &[ServedHost]) -> bool {
     // Only a target with both a scheme and a host is an absolute URL. A CONNECT target has only a host and names no resource, so it is not
     // checked.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
-    is_named(host, extra_hosts, &machine_name()) || parse_ip(host).is_some_and(is_local_address)
+    is_known_hostname(host, extra_hosts, &machine_name())
+        || parse_ip(host).is_some_and(is_local_address)
 }
 
 /// Whether the request has exactly one `Host`, or needs none because it is not HTTP/1.1 (RFC 9112 §3.2).
@@ -53,11 +54,11 @@ pub(crate) fn is_same_origin(origin: &str, host: Option<&str>) -> bool {
 pub(super) fn is_trusted(host: &str, extra_hosts: &[ServedHost]) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
         parse_ip(authority.host()).is_some()
-            || is_named(authority.host(), extra_hosts, &machine_name())
+            || is_known_hostname(authority.host(), extra_hosts, &machine_name())
     })
 }
 
-fn is_named(host: &str, extra_hosts: &[ServedHost], hostname: &str) -> bool {
+fn is_known_hostname(host: &str, extra_hosts: &[ServedHost], hostname: &str) -> bool {
     let host = host.trim_end_matches('.');
     is_localhost(host)
         || !hostname.is_empty() && host.eq_ignore_ascii_case(hostname)
@@ -129,6 +130,6 @@ mod tests {
         ] {
             assert!(!served(other), "{other}");
         }
-        assert!(is_named("Box", &[], "box") && !is_named("", &[], ""));
+        assert!(is_known_hostname("Box", &[], "box") && !is_known_hostname("", &[], ""));
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn serve_key(
             return Err(Problem::not_found());
         }
         match objects.find(&key, headers).await? {
-            ObjectLocation::Here(object, description) => {
+            ObjectLocation::Local(object, description) => {
                 let described_object = (&object, description.as_ref());
                 let plan = plan(method, headers, described_object);
                 match serve_local(exchange, described_object, plan, method == Method::HEAD, headers)
@@ -57,7 +57,7 @@ pub(super) async fn serve_key(
                     Err(error) => objects.handle_read_error(description.as_ref(), error)?,
                 }
             }
-            ObjectLocation::Elsewhere(remote) => {
+            ObjectLocation::Remote(remote) => {
                 // Box this future, so that its state does not enlarge the future of every local cache hit.
                 let future = Box::pin(serve_remote(exchange, &remote, method, headers));
                 if let Some(mut response) = future.await? {
@@ -67,7 +67,7 @@ pub(super) async fn serve_key(
                     return Ok(Some(response));
                 }
             }
-            ObjectLocation::Nothing => {
+            ObjectLocation::NotFound => {
                 let Some(normalized_key) = key::normalize(&key) else { return Ok(None) };
                 key = Cow::Owned(normalized_key);
             }
@@ -196,8 +196,8 @@ fn respond(
             head.add_validators(headers, now_ms);
             StatusCode::NOT_MODIFIED
         }
-        ReadPlan::Failed => return refuse(Problem::precondition(), headers),
-        ReadPlan::Unsatisfiable => return refuse(Problem::unsatisfiable(len), headers),
+        ReadPlan::PreconditionFailed => return error_response(Problem::precondition(), headers),
+        ReadPlan::Unsatisfiable => return error_response(Problem::unsatisfiable(len), headers),
     };
     let mut response = Response::new(body);
     *response.status_mut() = status;
@@ -205,7 +205,7 @@ fn respond(
     response
 }
 
-fn refuse(problem: Problem, headers: &mut HeaderMap) -> Response<Body> {
+fn error_response(problem: Problem, headers: &mut HeaderMap) -> Response<Body> {
     let mut response = problem.into_response();
     headers.extend(std::mem::take(response.headers_mut()));
     *response.headers_mut() = std::mem::take(headers);
@@ -230,7 +230,7 @@ pub(super) async fn single_range_body(
             let body = ObjectBody::single_range(exchange.clone(), object.clone(), form, range);
             return Ok(Body::Object(Box::new(body)));
         }
-        BodyForm::Framed => match object.next_bytes_now(&range) {
+        BodyForm::Framed => match object.try_next_bytes(&range) {
             Some(first_chunk) => (Some(first_chunk), false),
             None => (Some(Box::pin(object.next_bytes(range.clone())).await?), true),
         },
@@ -275,10 +275,10 @@ fn multipart_body(
     let mut pieces = VecDeque::with_capacity(2 * ranges.len() + 1);
     let framing = MultipartFraming::new(boundary, content_type.clone(), object.len());
     for range in ranges {
-        pieces.push_back(BodyPiece::Framing(framing.before(range)));
-        pieces.push_back(BodyPiece::Span(range.clone()));
+        pieces.push_back(BodyPiece::Framing(framing.part_header(range)));
+        pieces.push_back(BodyPiece::Range(range.clone()));
     }
-    pieces.push_back(BodyPiece::Framing(framing.end()));
+    pieces.push_back(BodyPiece::Framing(framing.closing_boundary()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
     let (read_path, form) = choose_read_path(exchange, object, len);
     exchange.start_body(read_path, len, Some(object.clone()));
@@ -292,9 +292,9 @@ fn choose_read_path(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath
         return copy_fallback;
     }
     match object.way_to_send(len, false) {
-        ReadPath::Pread if object.is_framed() => (ReadPath::Mapped, BodyForm::Framed),
+        ReadPath::Pread if object.uses_frame_cache() => (ReadPath::Mapped, BodyForm::Framed),
         ReadPath::Pread => copy_fallback,
-        read_path if object.is_framed() => (read_path, BodyForm::Framed),
+        read_path if object.uses_frame_cache() => (read_path, BodyForm::Framed),
         read_path => {
             object.slices().map_or(copy_fallback, |slices| (read_path, BodyForm::Mapped(slices)))
         }

@@ -67,7 +67,7 @@ pub(crate) enum BodyPiece {
     /// Bytes of the multipart framing.
     Framing(Bytes),
     /// A byte range of the object.
-    Span(Range<u64>),
+    Range(Range<u64>),
 }
 
 /// How an object's bytes reach the socket: from the in-memory cache (`Framed`), from the memory-mapped cache file, or as copies.
@@ -80,7 +80,7 @@ pub(crate) enum BodyForm {
     Copied,
 }
 
-type Job = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
+type ReadFuture = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
 /// A response body that streams a cached object in chunks.
 pub struct ObjectBody {
@@ -91,7 +91,7 @@ pub struct ObjectBody {
     pending_pieces: VecDeque<BodyPiece>,
     pub(super) remaining: u64,
     /// The pending read of the next chunk to send.
-    pending_read: Option<Job>,
+    pending_read: Option<ReadFuture>,
     /// The offset up to which the cache was asked to read ahead.
     read_ahead_offset: u64,
 }
@@ -131,8 +131,8 @@ impl ObjectBody {
 
     /// Uses `first_chunk`, if given, as the body's first chunk, so that it is not read again.
     pub(crate) fn starting_with(mut self, first_chunk: Option<Bytes>) -> Self {
-        self.pending_read =
-            first_chunk.map(|first_chunk| Box::pin(std::future::ready(Ok(first_chunk))) as Job);
+        self.pending_read = first_chunk
+            .map(|first_chunk| Box::pin(std::future::ready(Ok(first_chunk))) as ReadFuture);
         self
     }
 
@@ -169,7 +169,7 @@ impl ObjectBody {
                     self.remaining -= bytes.len() as u64;
                     return Poll::Ready(Some(Ok(bytes)));
                 }
-                Some(BodyPiece::Span(range)) => self.current_range = range,
+                Some(BodyPiece::Range(range)) => self.current_range = range,
                 None => return Poll::Ready(None),
             }
         }
@@ -199,7 +199,7 @@ impl ObjectBody {
     ) -> Poll<Result<Bytes, CacheError>> {
         if self.pending_read.is_none() {
             let ready_bytes = match &self.form {
-                BodyForm::Framed => self.object.next_bytes_now(window),
+                BodyForm::Framed => self.object.try_next_bytes(window),
                 BodyForm::Mapped(slices) => {
                     slices.slice(window.clone()).filter(|_| self.object.is_ready(window.clone()))
                 }
@@ -221,7 +221,7 @@ impl ObjectBody {
         result
     }
 
-    fn start_read(&self, window: Range<u64>) -> Job {
+    fn start_read(&self, window: Range<u64>) -> ReadFuture {
         let object = self.object.clone();
         let reason = self.exchange.copy_reason();
         let mapped_bytes = match &self.form {
@@ -264,7 +264,7 @@ impl Drop for ObjectBody {
             // Unpin the object now. Any bytes still queued are in memory buffers, and do not point into the cache file.
             self.exchange.set_object(None);
         }
-        self.exchange.enter(Phase::Flushing);
+        self.exchange.set_phase(Phase::Flushing);
     }
 }
 
@@ -272,7 +272,7 @@ impl BodyPiece {
     fn len(&self) -> u64 {
         match self {
             Self::Framing(bytes) => bytes.len() as u64,
-            Self::Span(range) => range.end - range.start,
+            Self::Range(range) => range.end - range.start,
         }
     }
 }

@@ -19,7 +19,7 @@ use super::cache_status::{CACHE_STATUS, HIT};
 use super::conditional::{Current, format_date};
 use super::{cache_control, date, digest, etag};
 use crate::objects::ObjectDescription;
-use crate::objects::fields::{CDN_CACHE_CONTROL, StoredFields};
+use crate::objects::fields::{CDN_CACHE_CONTROL, StoredHeaders};
 
 /// Number of slots in each network thread's header cache. Must be a power of two.
 const SLOTS: usize = 1024;
@@ -43,8 +43,10 @@ pub(crate) fn with_cached<R>(
     let attributes = description.map_or(object.attributes(), ObjectDescription::attributes);
     // Prefer the cluster-wide metadata, because each member's copy of an object has different timestamps.
     let build_headers = |version| match description {
-        Some(description) => ObjectHeaders::new(version, &description.meta(), description.fields()),
-        None => ObjectHeaders::new(version, object.meta(), StoredFields::decode(attributes)),
+        Some(description) => {
+            ObjectHeaders::new(version, &description.meta(), description.stored_headers())
+        }
+        None => ObjectHeaders::new(version, object.meta(), StoredHeaders::decode(attributes)),
     };
     // Bypass the header cache if the stored headers are too large, or came from another member's copy. The cache is keyed by the local
     // copy's version, which does not identify another copy's headers.
@@ -90,7 +92,7 @@ pub(crate) struct ObjectHeaders {
 }
 
 impl ObjectHeaders {
-    fn new(version: Option<Version>, meta: &ObjectMeta, fields: StoredFields) -> Self {
+    fn new(version: Option<Version>, meta: &ObjectMeta, fields: StoredHeaders) -> Self {
         let stored_ms = meta.stored_ms;
         let is_sent_in_304 =
             |(name, _): &(HeaderName, HeaderValue)| NOT_MODIFIED_HEADERS.contains(name);
@@ -138,7 +140,7 @@ impl ObjectHeaders {
 
     /// Builds the response headers from cluster metadata, for an object that has no local copy.
     pub(crate) fn from_description(description: &ObjectDescription) -> Self {
-        Self::new(None, &description.meta(), description.fields())
+        Self::new(None, &description.meta(), description.stored_headers())
     }
 
     /// Returns the validators (`ETag` and modification time) for evaluating conditional requests.
@@ -245,16 +247,16 @@ fn to_header_value(text: String) -> HeaderValue {
 }
 
 fn slot_of(version: Version) -> usize {
-    let mut hasher = Mixer(0);
+    let mut hasher = SlotHasher(0);
     version.hash(&mut hasher);
     usize::try_from(hasher.finish() >> 32).unwrap_or(0) & (SLOTS - 1)
 }
 
 /// A fast multiplicative hasher that maps an object version to a slot of the header cache. It needs no DoS resistance, because clients do
 /// not choose versions and a collision only evicts one entry.
-struct Mixer(u64);
+struct SlotHasher(u64);
 
-impl Hasher for Mixer {
+impl Hasher for SlotHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -294,7 +296,7 @@ mod tests {
             let mut head = ObjectHeaders::new(
                 None,
                 &meta(),
-                StoredFields { headers: list, ..StoredFields::default() },
+                StoredHeaders { headers: list, ..StoredHeaders::default() },
             );
             // At the end, the clock is set back to before the object was stored.
             for now_ms in [1_300_000, 1_301_000, 999_000] {
@@ -318,7 +320,7 @@ mod tests {
         ] {
             let list = kept.map(|value| (CACHE_CONTROL, HeaderValue::from_static(value)));
             let fields =
-                StoredFields { headers: list.into_iter().collect(), ..StoredFields::default() };
+                StoredHeaders { headers: list.into_iter().collect(), ..StoredHeaders::default() };
             let mut headers = HeaderMap::new();
             ObjectHeaders::new(None, &meta(), fields).add_validators(&mut headers, 1_300_999);
             assert_eq!(headers[AGE], age, "{expected}");

@@ -28,7 +28,7 @@ impl ParkingState {
         self.is_busy.swap(is_busy, Relaxed)
     }
 
-    pub(crate) fn set_starved(&self, is_read_blocked: bool) {
+    pub(crate) fn set_read_blocked(&self, is_read_blocked: bool) {
         self.is_read_blocked.store(is_read_blocked, Relaxed);
     }
 
@@ -37,15 +37,15 @@ impl ParkingState {
         self.open_body_number.store(0, Relaxed);
     }
 
-    /// Records the start of a request body. Returns its sequence number, which the caller passes to [`Self::body_ended`].
-    pub(super) fn body_began(&self) -> u64 {
+    /// Records the start of a request body. Returns its sequence number, which the caller passes to [`Self::on_body_end`].
+    pub(super) fn on_body_start(&self) -> u64 {
         let body_number = self.body_count.fetch_add(1, Relaxed) + 1;
         self.open_body_number.store(body_number, Relaxed);
         body_number
     }
 
     /// Records that the body with this sequence number has ended. Has no effect if the next request has already begun.
-    pub(super) fn body_ended(&self, body_number: u64) {
+    pub(super) fn on_body_end(&self, body_number: u64) {
         if self.open_body_number.load(Relaxed) == body_number {
             self.on_bodyless_request();
         }
@@ -67,12 +67,12 @@ mod tests {
     #[test]
     fn a_connection_is_not_parked_inside_a_body() {
         let parking = ParkingState::default();
-        parking.set_starved(true);
-        let first = parking.body_began();
-        let second = parking.body_began();
-        parking.body_ended(first);
+        parking.set_read_blocked(true);
+        let first = parking.on_body_start();
+        let second = parking.on_body_start();
+        parking.on_body_end(first);
         assert!(!parking.may_park());
-        parking.body_ended(second);
+        parking.on_body_end(second);
         assert!(parking.may_park());
         parking.set_busy(true);
         assert!(!parking.may_park());

@@ -9,7 +9,7 @@ const SILENCE_MS: u64 = 1500;
 /// Measures the time since any bytes were sent to a client whose request is waiting for an origin. After a long silence, the node checks
 /// whether the client has disconnected. Used only on the connection's thread.
 #[derive(Debug, Default)]
-pub(crate) struct SilenceWatch {
+pub(crate) struct SilenceTimer {
     /// Identifies the watched request by its start time.
     request_start: AtomicU64,
     /// The number of response bytes that had been sent at the last periodic check.
@@ -20,7 +20,7 @@ pub(crate) struct SilenceWatch {
     is_probed: AtomicBool,
 }
 
-impl SilenceWatch {
+impl SilenceTimer {
     /// Starts watching a request, which is identified by its start time `request_start`.
     pub(super) fn watch(&self, request_start: u64) {
         self.request_start.store(request_start, Relaxed);

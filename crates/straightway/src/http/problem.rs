@@ -149,7 +149,7 @@ impl Problem {
     }
 
     /// Copies the error message into the `X-Error-Message` header. Model hub clients display that header, even for a `HEAD` request.
-    pub(super) fn with_message_field(mut self) -> Self {
+    pub(super) fn with_message_header(mut self) -> Self {
         if self.status == StatusCode::UNAUTHORIZED {
             self.detail.push_str(". For hf, set HF_TOKEN to a token of this node");
         }
@@ -221,15 +221,15 @@ impl From<ObjectError> for Problem {
             ObjectError::Precondition => Self::precondition(),
             ObjectError::Invalid(reason) => Self::new(StatusCode::BAD_REQUEST, reason),
             ObjectError::Cache(error) => Self::from_cache(&error),
-            ObjectError::NoRoom => Self::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
-            ObjectError::Moved
+            ObjectError::NoSpace => Self::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+            ObjectError::Relocated
             | ObjectError::Cluster(_)
             | ObjectError::NoBytes
-            | ObjectError::Unsorted => Self::busy(error.to_string()),
-            ObjectError::Unrecorded(_) => {
+            | ObjectError::KeyIndexRebuilding => Self::busy(error.to_string()),
+            ObjectError::SoftPurgeNotSaved(_) => {
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
             }
-            ObjectError::BrokeOff => Self::new(StatusCode::BAD_GATEWAY, error.to_string()),
+            ObjectError::Truncated => Self::new(StatusCode::BAD_GATEWAY, error.to_string()),
         }
     }
 }
@@ -246,20 +246,20 @@ impl From<KeepError> for Problem {
             KeepError::Invalid(reason) => Self::new(StatusCode::BAD_REQUEST, reason),
             KeepError::NotFound(reason) => Self::new(StatusCode::NOT_FOUND, reason),
             KeepError::Conflict(reason) => Self::new(StatusCode::CONFLICT, reason),
-            KeepError::NoRoom(reason) => Self::new(StatusCode::INSUFFICIENT_STORAGE, reason),
+            KeepError::NoSpace(reason) => Self::new(StatusCode::INSUFFICIENT_STORAGE, reason),
             KeepError::Cache(error) => ObjectError::from(error).into(),
             KeepError::Cluster(error) => ObjectError::from(error).into(),
             KeepError::Transfer(error) => Self::new(error.status(), error.to_string()),
-            KeepError::Unrecorded(error) => ObjectError::Unrecorded(error).into(),
-            KeepError::Ledger(_) if error.is_lack_of_room() => {
+            KeepError::SoftPurgeNotPersisted(error) => ObjectError::SoftPurgeNotSaved(error).into(),
+            KeepError::Ledger(_) if error.is_out_of_space() => {
                 Self::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
             }
             KeepError::Ledger(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
             KeepError::Busy(_)
-            | KeepError::MemberAway(_)
+            | KeepError::MemberUnreachable(_)
             | KeepError::Inventory(_)
             | KeepError::NewerLedger
-            | KeepError::LedgerAtStake => Self::busy(error.to_string()),
+            | KeepError::LedgerMissing => Self::busy(error.to_string()),
         }
     }
 }
@@ -306,9 +306,9 @@ mod tests {
             (ObjectError::Precondition, 412),
             (ObjectError::from(refused), 400),
             (ObjectError::from(ClusterError::Busy { what: "the queue of readers" }), 503),
-            (ObjectError::Moved, 503),
+            (ObjectError::Relocated, 503),
             (ObjectError::NoBytes, 503),
-            (ObjectError::NoRoom, 507),
+            (ObjectError::NoSpace, 507),
             (CacheError::NoSpace { len: 1 }.into(), 507),
         ] {
             let text = error.to_string();

@@ -15,7 +15,7 @@ use http_body_util::BodyExt as _;
 use straightway_caching::{Forward, RequestDirectives};
 use tokio::sync::oneshot;
 
-use super::authorize::{authorize, authorize_aliases, authorize_purge, is_listed};
+use super::authorize::{authorize, authorize_aliases, authorize_purge, is_in_allow_clients};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -34,7 +34,7 @@ use upload::ForwardedBody;
 const MAX_CACHE_ATTEMPTS: usize = 3;
 
 /// Handles a request that matches `route`, from the cache or the origin.
-pub(super) async fn answer(
+pub(super) async fn handle(
     exchange: &Arc<Exchange>,
     proxy: &Arc<Proxy>,
     route: Arc<Route>,
@@ -43,8 +43,8 @@ pub(super) async fn answer(
 ) -> Result<Response<Body>, Problem> {
     if parts.method.as_str() == "PURGE" {
         authorize_purge(exchange.node(), &parts.headers, &route, &parts.uri)?;
-        let key = route.spelled_key(host_of(&parts.uri, &parts.headers), &parts.uri);
-        return purge::answer_key(exchange, &parts.headers, key).boxed().await;
+        let key = route.unnormalized_key(host_of(&parts.uri, &parts.headers), &parts.uri);
+        return purge::handle_key(exchange, &parts.headers, key).boxed().await;
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let is_websocket = tunnel::is_websocket_upgrade(&parts);
@@ -58,11 +58,11 @@ pub(super) async fn answer(
     }
     let mut may_write = true;
     if is_forwarded
-        && exchange.node().tokens.guard_reads()
-        && is_listed(exchange, &route) != Some(true)
+        && exchange.node().tokens.has_private_paths()
+        && is_in_allow_clients(exchange, &route) != Some(true)
         && let Err(problem) = authorize_forward(exchange.node(), &route, &parts)
     {
-        if !route.may_only_read(&parts.method, parts.uri.path()) {
+        if !route.looks_read_only(&parts.method, parts.uri.path()) {
             if !body.is_end_stream() {
                 exchange.linger();
             }
@@ -84,7 +84,8 @@ pub(super) async fn answer(
     let request = build_request(exchange, route, parts);
     // Read the applied Raft log index before the cache lookup, so that the response is at least as recent as the index reported to the
     // member.
-    let applied_header = if exchange.client.is_member() { proxy.applied() } else { None };
+    let applied_header =
+        if exchange.client.is_member() { proxy.applied_index_header() } else { None };
     let mut response = if is_forwarded {
         // Box the forwarding future, so that its size does not add to the future of every `GET`.
         Box::pin(forward(exchange, proxy, &request, version, body, may_write)).await?
@@ -113,7 +114,7 @@ async fn require_stored(
     }
     let mut get_parts = parts.clone();
     get_parts.method = Method::GET;
-    match proxy.check(&build_request(exchange, route.clone(), get_parts)).await.stored {
+    match proxy.check_stored(&build_request(exchange, route.clone(), get_parts)).await.stored {
         Some(_) => Ok(()),
         None => Err(Problem::new(
             StatusCode::GATEWAY_TIMEOUT,
@@ -172,7 +173,7 @@ fn upstream_extensions(
     // Forward 1xx responses only to HTTP/1.1 clients. HTTP/1.0 clients do not understand them (RFC 9110 §15.2).
     let mut extensions =
         if version == Version::HTTP_11 { exchange.interim_responses() } else { Extensions::new() };
-    if request.signs_in()
+    if request.uses_connection_auth()
         && let Some(handshake) = exchange.client.handshake()
     {
         extensions.insert(handshake);
@@ -195,7 +196,7 @@ async fn get(
         }
     }
     let response =
-        proxy.pass(request, Forward::Miss, upstream_extensions(exchange, request, version)).await;
+        proxy.bypass(request, Forward::Miss, upstream_extensions(exchange, request, version)).await;
     Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable_error)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use http::header::VARY;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-use straightway_proxy::{FROM_MEMBER, PublicUrl};
+use straightway_proxy::{MEMBER_AUTH_HEADER, PublicUrl};
 
 use super::admission::route_of;
 use super::exchange::Exchange;
@@ -45,11 +45,12 @@ pub(super) fn attach_url(exchange: &Exchange, parts: &mut Parts, had_prefix: boo
     let configured_url = node.request_settings.public_url.as_ref();
     let trusted_proxies = &node.request_settings.trust_proxy;
     // Skip requests from cluster members. The member caches the response and rewrites the links for each of its own clients.
-    if !may_have_public_url(node, &parts.headers) || parts.headers.contains_key(FROM_MEMBER) {
+    if !may_have_public_url(node, &parts.headers) || parts.headers.contains_key(MEMBER_AUTH_HEADER)
+    {
         return;
     }
     let host = host_of(&parts.uri, &parts.headers);
-    let Some(request_url) = PublicUrl::of_host(exchange.is_https(), host) else { return };
+    let Some(request_url) = PublicUrl::from_authority(exchange.is_https(), host) else { return };
     if configured_url == Some(&request_url) {
         return;
     }
@@ -76,7 +77,7 @@ fn may_have_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
 /// from `straightway warm`. Always `false` if no public URL can apply to the request.
 pub(super) fn may_skip_public_url(node: &NodeState, headers: &HeaderMap) -> bool {
     may_have_public_url(node, headers)
-        && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
+        && (headers.contains_key(MEMBER_AUTH_HEADER) || is_warm_command(headers))
 }
 
 /// Adds the headers that identify cluster members and `straightway warm` to `Vary`. Responses to those senders can contain different links,

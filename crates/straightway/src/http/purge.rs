@@ -31,18 +31,18 @@ pub(crate) const SOFT_PURGE_NOTE: &str =
     "the node's own objects have no origin, and are left as they are";
 
 /// Handles PURGE. Responds with 200 even if the key has no object.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let path = parts.uri.path();
     let key = key::from_target(path, parts.uri.query())?.into_owned();
     authorize(exchange.node(), &parts.headers, GuardedAction::Write(path))?;
-    answer_key(exchange, &parts.headers, key).await
+    handle_key(exchange, &parts.headers, key).await
 }
 
 /// Purges `key` and builds the response. The caller must have authorized the request.
-pub(super) async fn answer_key(
+pub(super) async fn handle_key(
     exchange: &Exchange,
     headers: &HeaderMap,
     key: String,
@@ -50,7 +50,7 @@ pub(super) async fn answer_key(
     let node = exchange.node();
     let target = Purge::Key(key);
     let document = if is_soft(headers)? {
-        purge_softly(node, target).await?
+        soft_purge(node, target).await?
     } else {
         purge(node, target, requester(node, headers, exchange.client_ip())).await?
     };
@@ -151,7 +151,7 @@ fn normalize_purge(target: &Purge) -> Option<Purge> {
 
 /// Marks the cached origin responses that match `target` as stale, without removing them. Returns the JSON result for the client. Uploaded
 /// objects are not affected.
-pub(crate) async fn purge_softly(
+pub(crate) async fn soft_purge(
     node: &NodeState,
     target: Purge,
 ) -> Result<serde_json::Value, Problem> {

@@ -10,7 +10,7 @@ use straightway_proxy::BackgroundHasher;
 
 use super::authorize::authorize;
 use super::body::Body;
-use super::described::{UploadDescription, bad_request};
+use super::described::{UploadMetadata, bad_request};
 use super::digest::{AnnouncedDigests, BodyHasher};
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
@@ -21,7 +21,7 @@ use crate::counters::bump;
 use crate::objects::{ObjectOptions, ObjectUpload, WriteCondition};
 
 /// Handles PUT.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     mut parts: Parts,
     body: RequestBody,
@@ -58,8 +58,8 @@ async fn store(
     authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let len = upload.body.size_hint().exact();
-    let description = UploadDescription::from_headers(headers, &exchange.node().request_settings)?;
-    let UploadDescription {
+    let description = UploadMetadata::from_headers(headers, &exchange.node().request_settings)?;
+    let UploadMetadata {
         content_type,
         ttl,
         tags,
@@ -84,9 +84,9 @@ async fn receive_body(
     let mut hasher = BackgroundHasher::new(announced_digests.hasher(), BodyHasher::update);
     let shutdown_error = |_| Problem::busy("the node is stopping; send the request again");
     loop {
-        exchange.enter(Phase::Receiving);
+        exchange.set_phase(Phase::Receiving);
         let frame = upload.body.frame().await;
-        exchange.enter(Phase::Handling);
+        exchange.set_phase(Phase::Handling);
         let Some(frame) = frame else {
             upload.is_fully_read = true;
             return announced_digests

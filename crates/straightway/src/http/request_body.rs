@@ -47,7 +47,7 @@ pub(crate) struct Http2Body {
 
 /// Why the body of a request is incomplete.
 #[derive(Debug, Error)]
-pub(crate) enum BrokeOff {
+pub(crate) enum RequestBodyError {
     /// The connection failed, or the framing is wrong.
     #[error(transparent)]
     Http1(#[from] hyper::Error),
@@ -63,7 +63,7 @@ impl RequestBody {
             exchange.parking.on_bodyless_request();
             return Self::Empty;
         }
-        let body_number = exchange.parking.body_began();
+        let body_number = exchange.parking.on_body_start();
         Self::Http1(Box::new(Http1Body { incoming, exchange: exchange.clone(), body_number }))
     }
 
@@ -93,7 +93,7 @@ impl RequestBody {
     }
 
     /// Waits for the first byte or the end of an HTTP/2 body, so that [`Body::is_end_stream`] says whether there is any content.
-    pub(super) async fn peek(&mut self) -> Result<(), BrokeOff> {
+    pub(super) async fn peek(&mut self) -> Result<(), RequestBodyError> {
         let Self::Http2(body) = self else { return Ok(()) };
         while let Some(frame) = std::future::poll_fn(|cx| body.poll_frame(cx)).await {
             body.peeked_chunk = frame?.into_data().ok().filter(|bytes| !bytes.is_empty());
@@ -107,16 +107,16 @@ impl RequestBody {
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = BrokeOff;
+    type Error = RequestBodyError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, RequestBodyError>>> {
         match self.get_mut() {
             Self::Empty => Poll::Ready(None),
-            Self::Http1(body) => body.poll_frame(cx).map_err(BrokeOff::from),
-            Self::Http2(body) => body.poll_frame(cx).map_err(BrokeOff::from),
+            Self::Http1(body) => body.poll_frame(cx).map_err(RequestBodyError::from),
+            Self::Http2(body) => body.poll_frame(cx).map_err(RequestBodyError::from),
         }
     }
 
@@ -141,7 +141,7 @@ impl Http1Body {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let frame = ready!(Pin::new(&mut self.incoming).poll_frame(cx)?);
         if frame.is_none() || self.incoming.is_end_stream() {
-            self.exchange.parking.body_ended(self.body_number);
+            self.exchange.parking.on_body_end(self.body_number);
         }
         Poll::Ready(frame.map(Ok))
     }

@@ -94,7 +94,7 @@ async fn respond(
         (None, None) => check_host(exchange, parts),
         (None, Some(proxy)) => {
             if body.is_end_stream()
-                && let Some(response) = proxied::plain::answer(exchange, proxy, parts).await
+                && let Some(response) = proxied::plain::try_serve(exchange, proxy, parts).await
             {
                 return Ok(response);
             }
@@ -102,7 +102,7 @@ async fn respond(
                 if !body.is_end_stream() {
                     exchange.linger();
                 }
-                if let Some(response) = command::answer(exchange, proxy, parts).boxed().await? {
+                if let Some(response) = command::handle(exchange, proxy, parts).boxed().await? {
                     return Ok(response);
                 }
             }
@@ -115,7 +115,7 @@ async fn respond(
                     let preset = route.preset();
                     // Box the proxy's future, so that its size does not add to the memory of connections that never use an origin.
                     let answer =
-                        || proxied::answer(exchange, proxy, route, take_head(parts), take(body));
+                        || proxied::handle(exchange, proxy, route, take_head(parts), take(body));
                     return boxed::in_place(answer)
                         .await
                         .map_err(|problem| add_hub_error_header(problem, preset));
@@ -131,7 +131,7 @@ async fn respond(
         exchange.linger();
     }
     if parts.uri.path() == "/"
-        && let Some(welcome_page) = welcome::answer(exchange, parts, refusal.as_ref())
+        && let Some(welcome_page) = welcome::page_response(exchange, parts, refusal.as_ref())
     {
         return Ok(welcome_page);
     }
@@ -142,7 +142,7 @@ async fn respond(
             protocols::map_auth_error(exchange.node(), parts, add_hub_error_header(problem, preset))
         }
         (None, &Method::GET | &Method::HEAD) => {
-            let answer = get::answer(exchange, parts).await;
+            let answer = get::handle(exchange, parts).await;
             get::count_url(exchange, &parts.uri, &answer);
             answer.map_err(|problem| welcome::with_hub_hint(exchange, parts, problem))
         }
@@ -152,7 +152,7 @@ async fn respond(
 
 /// Adds an `X-Error-Message` header to `problem` if the route mirrors a model hub, whose clients display that header.
 fn add_hub_error_header(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
-    if preset.is_some_and(Preset::is_hub) { problem.with_message_field() } else { problem }
+    if preset.is_some_and(Preset::is_hub) { problem.with_message_header() } else { problem }
 }
 
 fn take_head(parts: &mut Parts) -> Parts {
@@ -162,9 +162,9 @@ fn take_head(parts: &mut Parts) -> Parts {
 /// Waits for the first byte or the end of the request body, subject to the upload timeout. Needed because only requests with an empty body
 /// can be served from the cache.
 async fn peek_body(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
-    exchange.enter(Phase::Receiving);
+    exchange.set_phase(Phase::Receiving);
     let result = body.peek().await;
-    exchange.enter(Phase::Handling);
+    exchange.set_phase(Phase::Handling);
     result
         .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the request broke off; send it again"))
 }
@@ -180,14 +180,14 @@ fn finish(
     if exchange.node().is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    date::stamp(response.headers_mut());
+    date::insert_if_missing(response.headers_mut());
     exchange.counters().count_request(method, response.status());
     if let Some(log_record) = log_record {
         exchange.store_record(log_record, response.status());
     }
     // Streamed bodies enter `Phase::Flushing` themselves when they end.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
-        exchange.enter(Phase::Flushing);
+        exchange.set_phase(Phase::Flushing);
     }
 }
 
@@ -209,14 +209,14 @@ fn handle_other_methods<'a>(
 ) -> Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>> {
     Box::pin(async move {
         match parts.method {
-            Method::PUT => put::answer(exchange, parts, body).await,
-            Method::DELETE => delete::answer(exchange, parts).await,
+            Method::PUT => put::handle(exchange, parts, body).await,
+            Method::DELETE => delete::handle(exchange, parts).await,
             Method::OPTIONS if parts.headers.contains_key(command::COMMAND_HEADER) => {
                 Ok(command::options_response(command::TO_CACHE))
             }
             // No RFC defines PURGE, but other caches use the same method name.
-            ref method if method.as_str() == "PURGE" => purge::answer(exchange, parts).await,
-            _ => protocols::answer(exchange, parts, body).await,
+            ref method if method.as_str() == "PURGE" => purge::handle(exchange, parts).await,
+            _ => protocols::handle(exchange, parts, body).await,
         }
     })
 }

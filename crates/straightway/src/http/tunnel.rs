@@ -18,7 +18,7 @@ use tokio::io::copy_bidirectional;
 
 use super::body::Body;
 use super::exchange::{Exchange, Phase};
-use crate::counters::CutReason;
+use crate::counters::DisconnectReason;
 
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 
@@ -59,15 +59,15 @@ pub(crate) async fn run(
     exchange: &Exchange,
     client: impl Read + Write + Unpin,
     origin: OnUpgrade,
-) -> Option<CutReason> {
-    exchange.enter(Phase::Tunnelling);
+) -> Option<DisconnectReason> {
+    exchange.set_phase(Phase::Tunnelling);
     let mut copy_future = pin!(async {
         let mut origin = TokioIo::new(origin.await.map_err(std::io::Error::other)?);
         copy_bidirectional(&mut TokioIo::new(client), &mut origin).await
     });
     let cut_reason = poll_fn(|cx| {
-        if exchange.cut_reason().is_some() || exchange.node().is_draining() {
-            return Poll::Ready(exchange.cut_reason());
+        if exchange.disconnect_reason().is_some() || exchange.node().is_draining() {
+            return Poll::Ready(exchange.disconnect_reason());
         }
         copy_future.as_mut().poll(cx).map(|result| {
             if let Err(error) = result {
@@ -77,6 +77,6 @@ pub(crate) async fn run(
         })
     })
     .await;
-    exchange.enter(Phase::Idle);
+    exchange.set_phase(Phase::Idle);
     cut_reason
 }

@@ -6,12 +6,12 @@ use http::header::CACHE_CONTROL;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use straightway_artifacts::warm::{LIST_FROM, MIRROR_PATH, WHERE_IS};
-use straightway_mirrors::{Preset, named};
-use straightway_proxy::explain::{CHECK, QUESTION};
+use straightway_artifacts::warm::{BUCKET_QUERY_PREFIX, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX};
+use straightway_mirrors::{Preset, find_preset};
+use straightway_proxy::explain::{CHECK_COMMAND, EXPLAIN_HEADER};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
 
-use super::authorize::{authorize, is_listed};
+use super::authorize::{authorize, is_in_allow_clients};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
@@ -21,7 +21,7 @@ use crate::state::NodeState;
 
 /// Handles the `OPTIONS` queries of `straightway warm`: a mirror's path, a bucket listing, or whether a response is cached. Returns `None`
 /// for other requests, or if no suitable route matches.
-pub(super) async fn answer(
+pub(super) async fn handle(
     exchange: &Exchange,
     proxy: &Arc<Proxy>,
     parts: &Parts,
@@ -31,16 +31,18 @@ pub(super) async fn answer(
         let routes = proxy.routes.load();
         let host = proxied::host_of(&parts.uri, &parts.headers);
         let path = mirror_path(proxy, host, kind);
-        if let Some(path) = path.as_ref().filter(|_| node.tokens.guard_reads())
+        if let Some(path) = path.as_ref().filter(|_| node.tokens.has_private_paths())
             && let Ok(Some(route)) = routes.choose(host, path)
-            && is_listed(exchange, route) != Some(true)
+            && is_in_allow_clients(exchange, route) != Some(true)
         {
             authorize(node, &parts.headers, GuardedAction::Read(path))?;
         }
         return Ok(Some(mirror_path_response(path).map(|()| Body::Empty)));
     }
     let page_token = requested_page(&parts.headers);
-    if page_token.is_none() && parts.headers.get(QUESTION.0).is_none_or(|value| value != CHECK) {
+    if page_token.is_none()
+        && parts.headers.get(EXPLAIN_HEADER.0).is_none_or(|value| value != CHECK_COMMAND)
+    {
         return Ok(None);
     }
     let Some(route) = proxied::find_route(node, proxy, parts)? else { return Ok(None) };
@@ -53,7 +55,7 @@ pub(super) async fn answer(
     admission::identify_member(exchange, parts);
     let mut get_parts = parts.clone();
     get_parts.method = Method::GET;
-    get_parts.headers.remove(QUESTION.0);
+    get_parts.headers.remove(EXPLAIN_HEADER.0);
     let request = proxied::build_request(exchange, route, get_parts);
     let report = match page_token {
         Some(page_token) => list_bucket(proxy, &request, &page_token).await?,
@@ -70,7 +72,7 @@ pub(crate) async fn check_cached(
     proxy: &Proxy,
     request: &Arc<ProxyRequest>,
 ) -> Bytes {
-    let mut report = proxy.check(request).await;
+    let mut report = proxy.check_stored(request).await;
     report.members = node.cluster().map_or(0, |cluster| cluster.catalogue().members().len() as u64);
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
@@ -91,13 +93,14 @@ pub(crate) async fn list_bucket(
 
 /// Returns the continuation token if the request asks for a bucket listing. The token is empty for the first page.
 pub(crate) fn requested_page(headers: &HeaderMap) -> Option<String> {
-    let page_token = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
+    let page_token =
+        headers.get(EXPLAIN_HEADER.0)?.to_str().ok()?.strip_prefix(BUCKET_QUERY_PREFIX)?;
     Some(percent_decode_str(page_token).decode_utf8_lossy().into_owned())
 }
 
 /// If the request asks for a mirror's path, returns the type of mirror that it is looking for.
 pub(crate) fn requested_kind(headers: &HeaderMap) -> Option<&'static dyn Preset> {
-    named(headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(WHERE_IS)?)
+    find_preset(headers.get(EXPLAIN_HEADER.0)?.to_str().ok()?.strip_prefix(MIRROR_QUERY_PREFIX)?)
 }
 
 /// Finds the path of a mirror of type `kind` that is reachable under `host`. Prefers the type's default path, then the first matching
@@ -125,7 +128,7 @@ pub(crate) fn mirror_path_response(path: Option<String>) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::NO_CONTENT;
     if let Some(Ok(path)) = path.map(HeaderValue::try_from) {
-        response.headers_mut().insert(MIRROR_PATH, path);
+        response.headers_mut().insert(MIRROR_PATH_HEADER, path);
     }
     response
 }

@@ -16,7 +16,7 @@ use crate::mirror_list::{ListedMirror, format_origins, reachable_routes};
 /// Builds the welcome page for `GET /`, which lists the mirrors that this client may read. `refusal` is the error that the request would
 /// otherwise get, if any. Returns `None` if the page does not apply or would be empty.
 #[cold]
-pub(super) fn answer(
+pub(super) fn page_response(
     exchange: &Exchange,
     parts: &Parts,
     refusal: Option<&Problem>,
@@ -35,7 +35,7 @@ pub(super) fn answer(
     if !should_show {
         return None;
     }
-    let request_url = PublicUrl::of_host(exchange.is_https(), host)?;
+    let request_url = PublicUrl::from_authority(exchange.is_https(), host)?;
     let url = public::attached_url(parts).unwrap_or(&request_url);
     let mut text = String::new();
     let mut anonymous_parts = parts.clone();
@@ -75,7 +75,7 @@ pub(super) fn with_hub_hint(exchange: &Exchange, parts: &Parts, problem: Problem
         && let Some(mirror) = readable_hub(exchange, parts)
     {
         let hint = format!("no mirror has this path; for hf, set {}", mirror.setting);
-        return problem.append_detail(&hint).with_message_field();
+        return problem.append_detail(&hint).with_message_header();
     }
     problem
 }
@@ -85,7 +85,7 @@ fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
     let node = exchange.node();
     let routes = node.proxy()?.routes.load();
     let host = proxied::host_of(&parts.uri, &parts.headers);
-    let request_url = PublicUrl::of_host(exchange.is_https(), host)?;
+    let request_url = PublicUrl::from_authority(exchange.is_https(), host)?;
     let url = public::attached_url(parts).unwrap_or(&request_url);
     let hubs = routes.iter().filter(|route| route.preset().is_some_and(Preset::is_hub));
     hubs.filter_map(|route| ListedMirror::from_route(&route.settings, &node.tokens, url))
@@ -98,5 +98,5 @@ fn may_read(exchange: &Exchange, parts: &Parts, mirror: &ListedMirror) -> Option
     let mut request = parts.clone();
     request.uri = mirror.path.parse().ok()?;
     request.headers.insert(HOST, url.authority()?.as_str().parse().ok()?);
-    Some(admission::check_reader(exchange, &request).is_none())
+    Some(admission::check_read_access(exchange, &request).is_none())
 }

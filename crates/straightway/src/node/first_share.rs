@@ -17,9 +17,9 @@ const MARKER: &str = "copying";
 /// Indicates that a new member must still copy its share of the cluster's kept (eviction-protected) files. Holds the path of the [`MARKER`]
 /// file, which preserves this state across restarts.
 #[derive(Debug)]
-pub(super) struct FirstShare(PathBuf);
+pub(super) struct InitialReplication(PathBuf);
 
-impl FirstShare {
+impl InitialReplication {
     /// If this member still has to copy its share of the kept (eviction-protected) files, creates the marker file and returns `Some`. A
     /// member counts as new if its cache keeps nothing. So call this before the member learns which files the cluster keeps.
     pub(super) fn begin_if_needed(settings: &Settings, storage: &Storage) -> Option<Self> {
@@ -39,7 +39,7 @@ impl FirstShare {
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
         node.is_copying_replicas.store(true, Ordering::Relaxed);
         async move {
-            node.artifacts.keeps.fetch_share().await;
+            node.artifacts.keeps.fetch_assigned_replicas().await;
             // Ignore errors. A leftover marker only makes the next start check the replicas again.
             drop(fs::remove_file(self.0));
             node.is_copying_replicas.store(false, Ordering::Relaxed);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use straightway_cluster::node::{PeerDiscovery, PeerList};
 use straightway_cluster::{Cluster, ClusterConfig, ClusterError, JoinRole, Start};
-use straightway_proxy::MissedPurges;
+use straightway_proxy::MissedPurgeCause;
 use tokio::runtime::Runtime;
 
 use super::error::NodeError;
@@ -121,13 +121,13 @@ async fn follow_purges(
     if !has_routes && last_identity.is_none() && storage.keep_names().is_empty() {
         return Ok(());
     }
-    observer.member.use_responses(storage.responses());
+    observer.member.set_response_store(storage.responses());
     let last_identity = last_identity.unwrap_or_default();
     if last_identity == identity {
         return Ok(());
     }
     if !last_identity.is_empty() {
-        storage.responses().missed_purges(MissedPurges::OtherCache).await?;
+        storage.responses().handle_missed_purges(MissedPurgeCause::OtherCache).await?;
     }
     let folder = marker.parent().unwrap_or(marker);
     std::fs::create_dir_all(folder)?;
@@ -225,7 +225,7 @@ async fn start_member(
 /// Waits until every member is known to be reachable. This matters because missing kept files are requested only from reachable members,
 /// and the cluster can be ready before the first heartbeats arrive.
 async fn wait_for_all_members(cluster: &Cluster) {
-    while !cluster.catalogue().members().iter().all(|member| cluster.answers(member.id)) {
+    while !cluster.catalogue().members().iter().all(|member| cluster.is_responsive(member.id)) {
         tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::sleep_until;
 use super::checks::check_exposure;
 use crate::auth::TokenChange;
 use crate::config::groups::{self, ListenerSettings, LiveSettings, Settings};
-use crate::config::named_files::NamedFile;
+use crate::config::named_files::ReferencedFile;
 use crate::config::options;
 use crate::config::settings::{DiskSettings, TokenSettings};
 use crate::config::sources::ConfigSources;
@@ -31,7 +31,7 @@ const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Performs configuration reloads, one at a time.
 #[derive(Debug)]
 pub(super) struct Reloader {
-    reader: Arc<Reader>,
+    reader: Arc<ConfigReader>,
     /// The active settings as TOML. Settings that need a restart keep their startup values.
     settings_table: toml::Table,
     /// The disks in the active configuration, including failed ones.
@@ -39,20 +39,20 @@ pub(super) struct Reloader {
     /// The access tokens in the active configuration.
     tokens: Vec<TokenSettings>,
     /// The digests of the files that the active settings refer to, taken when each file was last applied.
-    file_digests: Contents,
+    file_digests: FileDigests,
 }
 
 /// Maps each file that the configuration refers to onto the digest of its content.
-type Contents = BTreeMap<NamedFile, [u8; 32]>;
+type FileDigests = BTreeMap<ReferencedFile, [u8; 32]>;
 
-fn digest_named_files(settings_table: &toml::Table) -> Contents {
-    let files = NamedFile::all(settings_table).into_iter();
+fn digest_referenced_files(settings_table: &toml::Table) -> FileDigests {
+    let files = ReferencedFile::all(settings_table).into_iter();
     files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
 }
 
 /// Reads and validates the configuration for a reload. Runs on a blocking thread, because it reads files.
 #[derive(Debug)]
-struct Reader {
+struct ConfigReader {
     /// Where the settings are read from. `None` if an embedding program passed them in directly.
     sources: Option<ConfigSources>,
     certificate: Option<Arc<RenewableCertificate>>,
@@ -61,11 +61,11 @@ struct Reader {
 }
 
 /// A reloaded configuration that has been validated but not yet applied.
-struct Checked {
+struct ValidatedConfig {
     live: LiveSettings,
     storage_settings: groups::StorageSettings,
     settings_table: toml::Table,
-    file_digests: Contents,
+    file_digests: FileDigests,
     warnings: Vec<String>,
     new_certificate: Option<LoadedCertificate>,
     /// The TLS configuration for connections to origins.
@@ -73,12 +73,12 @@ struct Checked {
 }
 
 /// Why settings cannot be used.
-type Fault = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
-impl Reader {
+impl ConfigReader {
     /// Rereads and validates the configuration. If the node was configured in code, there is nothing to reread, so this only reloads the
     /// TLS certificate and returns `None`.
-    fn read(&self, is_member: bool) -> Result<Option<Checked>, Fault> {
+    fn read(&self, is_member: bool) -> Result<Option<ValidatedConfig>, BoxError> {
         let Some(sources) = &self.sources else {
             self.certificate.as_ref().map_or(Ok(()), |certificate| certificate.reload())?;
             return Ok(None);
@@ -89,13 +89,13 @@ impl Reader {
             tracing::warn!("{warning}");
         }
         let settings_table = config.to_table();
-        let file_digests = digest_named_files(&settings_table);
+        let file_digests = digest_referenced_files(&settings_table);
         let Settings { live, storage: storage_settings, .. } = config.settings;
         check_exposure(&self.listeners, &live.access)?;
         let certificate_paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
         let new_certificate = certificate_paths.map(LoadedCertificate::read).transpose()?;
         let origin_tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
-        Ok(Some(Checked {
+        Ok(Some(ValidatedConfig {
             live,
             storage_settings,
             settings_table,
@@ -115,11 +115,11 @@ impl Reloader {
         settings: &Settings,
     ) -> Self {
         let (sources, settings_table) = startup_config.unzip();
-        let reader = Arc::new(Reader { sources, certificate, listeners });
+        let reader = Arc::new(ConfigReader { sources, certificate, listeners });
         let settings_table = settings_table.unwrap_or_default();
         Self {
             reader,
-            file_digests: digest_named_files(&settings_table),
+            file_digests: digest_referenced_files(&settings_table),
             settings_table,
             disks: settings.storage.disks.clone(),
             tokens: settings.live.access.tokens.clone(),
@@ -202,7 +202,7 @@ impl Reloader {
     fn apply(
         &mut self,
         node: &NodeState,
-        new_config: Checked,
+        new_config: ValidatedConfig,
         token_changes: Vec<TokenChange>,
     ) -> ReloadOutcome {
         let changed_files = self.changed_files(&new_config.file_digests);
@@ -211,7 +211,7 @@ impl Reloader {
         let (pending_settings, applied_settings): (Vec<String>, Vec<String>) = changed_settings
             .into_iter()
             .partition(|name| self.needs_restart(name, node, &new_config));
-        let Checked {
+        let ValidatedConfig {
             live,
             storage_settings: _,
             settings_table,
@@ -260,7 +260,7 @@ impl Reloader {
                 None => drop(self.settings_table.remove(name)),
             }
         }
-        let is_applied = |file: &NamedFile| !pending_settings.contains(&file.setting);
+        let is_applied = |file: &ReferencedFile| !pending_settings.contains(&file.setting);
         self.file_digests.retain(|file, _| !is_applied(file));
         self.file_digests.extend(file_digests.into_iter().filter(|(file, _)| is_applied(file)));
         let mut files: Vec<_> =
@@ -277,7 +277,7 @@ impl Reloader {
     }
 
     /// Returns the files whose digest in `file_digests` has changed since they were last applied.
-    fn changed_files(&self, file_digests: &Contents) -> Vec<NamedFile> {
+    fn changed_files(&self, file_digests: &FileDigests) -> Vec<ReferencedFile> {
         let known_files = file_digests.keys().filter(|file| self.file_digests.contains_key(*file));
         known_files
             .filter(|file| self.file_digests.get(*file) != file_digests.get(*file))
@@ -295,7 +295,7 @@ impl Reloader {
     }
 
     /// Whether a change to the setting `name` takes effect only after a restart.
-    fn needs_restart(&self, name: &str, node: &NodeState, new_config: &Checked) -> bool {
+    fn needs_restart(&self, name: &str, node: &NodeState, new_config: &ValidatedConfig) -> bool {
         // A cluster member needs a restart to gain its first origin, because cluster purges reach cached responses only if the member
         // started with routes.
         let lacks_purges = || node.cluster().is_some() && node.proxy().is_none();

@@ -95,16 +95,18 @@ impl EarlyListeners {
             Some(address) => Some(bind(address).await?),
             None => None,
         };
-        Ok(Self { admin: StartupAdmin::begin(admin), monitor: monitor.map(StartupAdmin::begin) })
+        Ok(Self { admin: StartupAdmin::start(admin), monitor: monitor.map(StartupAdmin::start) })
     }
 
     /// Stops answering startup health checks, and returns the admin and monitoring sockets.
-    pub(super) async fn end(self) -> Result<(TcpListener, Option<TcpListener>), NodeError> {
+    pub(super) async fn into_sockets(
+        self,
+    ) -> Result<(TcpListener, Option<TcpListener>), NodeError> {
         let system_error = |resource| move |source| NodeError::System { what: resource, source };
-        let admin = self.admin.end().await.map_err(system_error("the admin listener"))?;
+        let admin = self.admin.stop().await.map_err(system_error("the admin listener"))?;
         let monitor = match self.monitor {
             Some(monitor) => {
-                Some(monitor.end().await.map_err(system_error("the monitoring listener"))?)
+                Some(monitor.stop().await.map_err(system_error("the monitoring listener"))?)
             }
             None => None,
         };

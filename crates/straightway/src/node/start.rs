@@ -17,21 +17,21 @@ use tokio::task::JoinHandle;
 
 use super::checks::check_exposure;
 use super::error::NodeError;
-use super::first_share::FirstShare;
+use super::first_share::InitialReplication;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
 use super::names::{host_name, public_url, url};
 use super::reload::Reloader;
 use super::sockets::{EarlyListeners, ListeningSockets, bound_address};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
-use crate::artifacts::pulls::SavedTables;
+use crate::artifacts::pulls::PullCountSaver;
 use crate::boxed;
 use crate::config::groups::Settings;
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::ConfigSources;
 use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
-use crate::objects::cluster::{ClusterObserver, RaftLink, check_keeps, warn_of_member};
+use crate::objects::cluster::{ClusterObserver, RaftLink, check_keeps, warn_if_former_member};
 use crate::server::DataServer;
 use crate::server::inherited::InheritedSockets;
 use crate::server::listen::DataListener;
@@ -80,7 +80,7 @@ pub struct Node {
     admin_server: AdminServer,
     /// The background task that refetches kept files after they are lost.
     keep_task: JoinHandle<()>,
-    saved_tables: Option<SavedTables>,
+    saved_tables: Option<PullCountSaver>,
     /// The runtime of the cluster's connections.
     cluster_runtime: Option<ClusterRuntime>,
 }
@@ -145,7 +145,7 @@ impl Node {
         let ledger = open_ledger(&settings, &storage).await?;
         let joined_cluster = match &settings.cluster {
             Some(cluster) => {
-                observer.member.use_ledger(&ledger);
+                observer.member.set_ledger(&ledger);
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
 
                 let joined_cluster = join(config, &settings, &storage, &observer).await?;
@@ -167,9 +167,9 @@ impl Node {
         let addresses = NodeAddresses::new(config_sources, &bound_listeners, is_encrypted);
         let reloader = Reloader::new(sources, renewable_cert, bound_listeners, &settings);
         let url = url(&data_addresses, is_encrypted);
-        let first_share = FirstShare::begin_if_needed(&settings, &storage);
+        let first_share = InitialReplication::begin_if_needed(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
-        observer.member.use_artifacts(&artifacts);
+        observer.member.set_artifacts(&artifacts);
         let parts = NodeParts {
             storage,
             url,
@@ -182,7 +182,7 @@ impl Node {
             reload_handle,
             artifacts,
         };
-        let (admin_listener, monitor) = early_listeners.end().await?;
+        let (admin_listener, monitor) = early_listeners.into_sockets().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
         let saved_tables = open_tables(&state, &data_dir).await;
@@ -208,7 +208,7 @@ impl Node {
         boxed::spawn(reloader.run(Arc::downgrade(&state), reload_requests));
         let keep_task =
             boxed::spawn(future::join(state.artifacts.clone().maintain(), first_share).map(drop));
-        state.artifacts.keeps.first_survey().await;
+        state.artifacts.keeps.wait_for_first_scan().await;
         Ok(Self {
             state,
             ready,
@@ -275,7 +275,7 @@ async fn open_observed_storage(
         return open_storage(settings, cluster_observer.clone()).await;
     }
     let storage = open_storage(settings, Arc::new(CacheEvents::new(feed.observer()))).await?;
-    warn_of_member(&storage, &settings.storage.data_dir).await;
+    warn_if_former_member(&storage, &settings.storage.data_dir).await;
     Ok(storage)
 }
 
@@ -368,7 +368,7 @@ fn raise_open_file_limit() {
     }
 }
 
-async fn open_tables(state: &NodeState, data_dir: &Path) -> Option<SavedTables> {
+async fn open_tables(state: &NodeState, data_dir: &Path) -> Option<PullCountSaver> {
     let is_cache_empty = state.storage.info().recovered_objects == 0;
-    Some(SavedTables::open(state.proxy()?.clone(), data_dir, is_cache_empty).await)
+    Some(PullCountSaver::open(state.proxy()?.clone(), data_dir, is_cache_empty).await)
 }

@@ -14,8 +14,8 @@ pub(crate) trait BodySource: Send {
     /// Polls for the next bytes.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>>;
 
-    /// Finds a new source for the remaining `range`, after this source has returned [`SourceStep::Elsewhere`].
-    fn rest(self: Box<Self>, range: Range<u64>) -> RestSearch;
+    /// Finds a new source for the remaining `range`, after this source has returned [`SourceStep::Interrupted`].
+    fn rest(self: Box<Self>, range: Range<u64>) -> ResumeFuture;
 }
 
 /// The result of polling a [`BodySource`].
@@ -23,19 +23,19 @@ pub(crate) enum SourceStep {
     /// The next bytes.
     Bytes(Bytes),
     /// This source sends no more. The rest of the object may be available elsewhere.
-    Elsewhere,
+    Interrupted,
     /// The object is complete.
     End,
 }
 
 /// A future that finds a new source for an object's remaining bytes.
-pub(crate) type RestSearch =
-    Pin<Box<dyn Future<Output = Result<RestLocation, ObjectError>> + Send>>;
+pub(crate) type ResumeFuture =
+    Pin<Box<dyn Future<Output = Result<ResumeSource, ObjectError>> + Send>>;
 
 /// Where an interrupted transfer can get the object's remaining bytes.
-pub(crate) enum RestLocation {
+pub(crate) enum ResumeSource {
     /// The object is now in this node's cache.
-    Here(Object),
+    Local(Object),
     /// The remaining bytes are streamed from this source.
     Arriving(Box<dyn BodySource>),
 }

@@ -3,7 +3,7 @@ use straightway_cache::CacheError;
 use straightway_cluster::ClusterError;
 use thiserror::Error;
 
-use super::fields::TooLong;
+use super::fields::HeadersTooLong;
 
 /// An error of an operation on an object. The messages are for clients.
 #[derive(Debug, Error)]
@@ -19,7 +19,7 @@ pub(crate) enum ObjectError {
     Invalid(String),
     /// A conditional write failed because the cache relocated the existing object on disk during the upload. The client should retry.
     #[error("the object was moved while the body came in; nothing was stored, send it again")]
-    Moved,
+    Relocated,
     /// The cache of this node failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
@@ -28,25 +28,25 @@ pub(crate) enum ObjectError {
     Cluster(ClusterError),
     /// Too few members have room for the object.
     #[error("a majority of the members has no room")]
-    NoRoom,
+    NoSpace,
     /// No member that was asked sent any bytes of the object.
     #[error("no member sent the object's bytes")]
     NoBytes,
     /// Sorted listing is unavailable: the cache is rebuilding its key index after a crash, and has too many objects to sort on demand.
     #[error("the keys are being sorted after a crash; ask again in a minute")]
-    Unsorted,
+    KeyIndexRebuilding,
     /// A soft purge could not be recorded on disk, so a restart would undo it.
     #[error(
         "a restart would undo the soft purge, because it cannot be recorded ({0}); check --data-dir and repeat it"
     )]
-    Unrecorded(std::io::Error),
+    SoftPurgeNotSaved(std::io::Error),
     /// The response of an origin ended before its last byte.
     #[error("the origin's response broke off")]
-    BrokeOff,
+    Truncated,
 }
 
-impl From<TooLong> for ObjectError {
-    fn from(error: TooLong) -> Self {
+impl From<HeadersTooLong> for ObjectError {
+    fn from(error: HeadersTooLong) -> Self {
         Self::Invalid(error.to_string())
     }
 }

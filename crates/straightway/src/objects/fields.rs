@@ -41,34 +41,34 @@ static COMMON_HEADERS: [HeaderName; 8] = [
 #[error(
     "the headers that are kept with an object take more than 16 KiB; send fewer or shorter ones"
 )]
-pub(crate) struct TooLong;
+pub(crate) struct HeadersTooLong;
 
 /// The response headers that are stored with an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct StoredFields {
+pub(crate) struct StoredHeaders {
     /// Header names and values. A name may occur more than once.
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether another version of the object may have been stored in the same second. If so, `Last-Modified` is not a strong validator.
     pub(crate) shared_second: bool,
 }
 
-impl StoredFields {
+impl StoredHeaders {
     /// Encodes the headers for storage. The result is empty if there are no headers and `shared_second` is false.
-    pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
+    pub(crate) fn encode(&self) -> Result<Bytes, HeadersTooLong> {
         let mut bytes = BytesMut::new();
         for (name, value) in &self.headers {
             if let Some(index) = COMMON_HEADERS.iter().position(|common| common == name) {
                 put_record(&mut bytes, kind_of(index), &[value.as_bytes()])?;
             } else {
                 let name = name.as_str().as_bytes();
-                let len = u8::try_from(name.len()).map_err(|_| TooLong)?;
+                let len = u8::try_from(name.len()).map_err(|_| HeadersTooLong)?;
                 put_record(&mut bytes, KIND_NAMED_HEADER, &[&[len], name, value.as_bytes()])?;
             }
         }
         if self.shared_second {
             put_record(&mut bytes, KIND_SHARED_SECOND, &[])?;
         }
-        if bytes.len() > MAX_BYTES { Err(TooLong) } else { Ok(bytes.freeze()) }
+        if bytes.len() > MAX_BYTES { Err(HeadersTooLong) } else { Ok(bytes.freeze()) }
     }
 
     /// Decodes headers written by [`Self::encode`]. Skips unknown record kinds, and returns no headers for an unknown format version.
@@ -81,7 +81,7 @@ impl StoredFields {
             rest = tail;
             if kind == KIND_SHARED_SECOND {
                 stored_headers.shared_second = true;
-            } else if let Some((name, value)) = decode_field(kind, payload)
+            } else if let Some((name, value)) = decode_header(kind, payload)
                 && let Ok(value) = HeaderValue::from_maybe_shared(bytes.slice_ref(value))
             {
                 stored_headers.headers.push((name, value));
@@ -98,13 +98,13 @@ impl StoredFields {
     }
 }
 
-fn put_record(bytes: &mut BytesMut, kind: u8, payload: &[&[u8]]) -> Result<(), TooLong> {
+fn put_record(bytes: &mut BytesMut, kind: u8, payload: &[&[u8]]) -> Result<(), HeadersTooLong> {
     if bytes.is_empty() {
         bytes.put_u8(VERSION);
     }
     let len = payload.iter().map(|part| part.len()).sum::<usize>();
     bytes.put_u8(kind);
-    bytes.put_u16_le(u16::try_from(len).map_err(|_| TooLong)?);
+    bytes.put_u16_le(u16::try_from(len).map_err(|_| HeadersTooLong)?);
     for part in payload {
         bytes.put_slice(part);
     }
@@ -116,7 +116,7 @@ const fn kind_of(index: usize) -> u8 {
     index as u8 + 1
 }
 
-fn decode_field(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
+fn decode_header(kind: u8, payload: &[u8]) -> Option<(HeaderName, &[u8])> {
     if kind == KIND_NAMED_HEADER {
         let (len, rest) = payload.split_first()?;
         let (name, value) = rest.split_at_checked(usize::from(*len))?;
@@ -149,16 +149,16 @@ mod tests {
             shared_second: bool,
             unknown in (kind_of(COMMON_HEADERS.len())..=u8::MAX, prop::collection::vec(any::<u8>(), 0..40)),
         ) {
-            let fields = StoredFields { headers: list, shared_second };
+            let fields = StoredHeaders { headers: list, shared_second };
             let bytes = fields.encode().expect("short");
-            prop_assert_eq!(bytes.is_empty(), fields == StoredFields::default());
-            prop_assert_eq!(&StoredFields::decode(&bytes), &fields);
+            prop_assert_eq!(bytes.is_empty(), fields == StoredHeaders::default());
+            prop_assert_eq!(&StoredHeaders::decode(&bytes), &fields);
             let (kind, payload) = unknown;
             if kind != KIND_SHARED_SECOND {
                 let mut later = BytesMut::new();
                 put_record(&mut later, kind, &[&payload]).expect("short");
                 later.extend_from_slice(bytes.get(1..).unwrap_or_default());
-                prop_assert_eq!(&StoredFields::decode(&later.freeze()), &fields);
+                prop_assert_eq!(&StoredHeaders::decode(&later.freeze()), &fields);
             }
         }
 
@@ -167,13 +167,13 @@ mod tests {
             if let Some(first) = bytes.first_mut() {
                 *first = VERSION;
             }
-            let _ = StoredFields::decode(&bytes.into());
+            let _ = StoredHeaders::decode(&bytes.into());
         }
     }
 
     #[test]
     fn fields_over_the_limit_of_the_store_are_refused() {
-        let fields = |len| StoredFields {
+        let fields = |len| StoredHeaders {
             headers: vec![(
                 http::header::LINK,
                 HeaderValue::try_from("x".repeat(len)).expect("text"),
@@ -183,14 +183,14 @@ mod tests {
         // One byte of version, three before the payload.
         assert_eq!(fields(MAX_BYTES - 4).encode().map(|bytes| bytes.len()), Ok(MAX_BYTES));
         for len in [MAX_BYTES - 3, 70_000] {
-            assert_eq!(fields(len).encode(), Err(TooLong));
+            assert_eq!(fields(len).encode(), Err(HeadersTooLong));
         }
     }
 
     /// The format is on disks: this text may only grow.
     #[test]
     fn the_encoding_stays_as_it_is() {
-        let fields = StoredFields {
+        let fields = StoredHeaders {
             headers: vec![
                 (http::header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
                 (HeaderName::from_static("x-a"), HeaderValue::from_static("b")),

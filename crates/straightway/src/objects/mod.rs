@@ -20,7 +20,7 @@ mod sorted;
 mod storing;
 pub(crate) mod usage;
 
-pub(crate) use arriving::{ArrivingObject, BodySource, RestLocation, RestSearch, SourceStep};
+pub(crate) use arriving::{ArrivingObject, BodySource, ResumeFuture, ResumeSource, SourceStep};
 pub(crate) use cluster::{ObjectDescription, RemoteObject};
 pub(crate) use condition::WriteCondition;
 pub(crate) use count::ObjectCount;
@@ -35,9 +35,9 @@ pub(crate) use storing::ObjectUpload;
 /// The result of looking a key up: where its object is.
 pub(crate) enum ObjectLocation {
     /// The object is in this node's cache. In a cluster, the second field holds its cluster-wide metadata.
-    Here(straightway_cache::Object, Option<cluster::ObjectDescription>),
+    Local(straightway_cache::Object, Option<cluster::ObjectDescription>),
     /// Only other cluster members hold the object.
-    Elsewhere(cluster::RemoteObject),
+    Remote(cluster::RemoteObject),
     /// The key has no object.
-    Nothing,
+    NotFound,
 }

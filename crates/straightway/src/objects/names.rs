@@ -33,12 +33,12 @@ pub(crate) fn is_object_key(key: &str) -> bool {
 
 /// Whether `key` belongs to a cached origin response, or to a variant or slice of such a response.
 pub(crate) fn is_url(key: &str) -> bool {
-    ResponseKey::of_response(key).is_some()
+    ResponseKey::parse_if_response(key).is_some()
 }
 
 /// Strips the variant suffix from a cached response's key, leaving the URL. Other keys are returned unchanged.
 pub(crate) fn url_of_key(key: &str) -> &str {
-    let parsed = ResponseKey::of_response(key).filter(|parsed| !parsed.is_slice());
+    let parsed = ResponseKey::parse_if_response(key).filter(|parsed| !parsed.is_slice());
     parsed
         .and_then(|parsed| parsed.variant.filter(|variant| variant.list == parsed.url))
         .map_or(key, |variant| variant.list)
@@ -49,16 +49,20 @@ pub(crate) fn url_of_key(key: &str) -> &str {
 ///
 /// Returns `None` for a key without a suffix. Also returns `None` for a mirror's blob key, which is identical on all members and sorts
 /// after the URL's other keys.
-pub(super) fn family_of_key(key: &str) -> Option<&str> {
+pub(super) fn variant_prefix_of_key(key: &str) -> Option<&str> {
     key.get(
-        ..=ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)?.url.len(),
+        ..=ResponseKey::parse_if_response(key)
+            .filter(|parsed| parsed.form != KeyForm::Blob)?
+            .url
+            .len(),
     )
 }
 
 /// Normalizes a response key so that it can be compared between cluster members. Removes the parts that differ per member: the ID of the
 /// list of `Vary` variants, and any hash computed with a mirror's secret.
 pub(super) fn cluster_wide_key(key: &str) -> String {
-    let Some(parsed) = ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
+    let Some(parsed) =
+        ResponseKey::parse_if_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
     else {
         return key.to_owned();
     };
@@ -70,7 +74,9 @@ pub(super) fn cluster_wide_key(key: &str) -> String {
 /// Returns the name to report for `key` in events. Returns `None` for a slice of a large response, because only the whole response is
 /// reported.
 pub(crate) fn name_of_key(key: &str) -> Option<&str> {
-    ResponseKey::of_response(key).is_none_or(|parsed| !parsed.is_slice()).then(|| url_of_key(key))
+    ResponseKey::parse_if_response(key)
+        .is_none_or(|parsed| !parsed.is_slice())
+        .then(|| url_of_key(key))
 }
 
 #[cfg(test)]
@@ -110,7 +116,10 @@ mod tests {
         ] {
             assert_eq!(cluster_wide_key(&format!("http://a/{rest}")), format!("http://a/{common}"));
         }
-        assert_eq!(["http://a/#name", "a#name"].map(family_of_key), [Some("http://a/#"), None]);
+        assert_eq!(
+            ["http://a/#name", "a#name"].map(variant_prefix_of_key),
+            [Some("http://a/#"), None]
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The description of an object that a client stores.
 use std::time::Duration;
 
-use super::fields::StoredFields;
+use super::fields::StoredHeaders;
 
 /// The properties of an object that are known before its body.
 #[derive(Debug)]
@@ -16,5 +16,5 @@ pub(crate) struct ObjectOptions {
     pub(crate) tags: Vec<String>,
     /// The headers to return when the object is read. The flag `stored_headers.has_weak_date` (another version may have been stored in the
     /// same second) is not set until the object is stored.
-    pub(crate) stored_headers: StoredFields,
+    pub(crate) stored_headers: StoredHeaders,
 }

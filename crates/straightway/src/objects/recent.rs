@@ -27,7 +27,7 @@ const KEY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.
 #[derive(Debug)]
 pub(super) struct RecentKeys {
-    hashes: Mutex<Recent>,
+    hashes: Mutex<RecentKeyHashes>,
     key_locks: Box<[Turns<()>]>,
     /// One second after startup. Until then, any write may get the same timestamp as a version from the previous run. `None` if the cache
     /// started empty.
@@ -48,7 +48,7 @@ impl RecentKeys {
     pub(super) fn new(is_cache_empty: bool) -> Self {
         let now = Instant::now();
         Self {
-            hashes: Mutex::new(Recent::new(now)),
+            hashes: Mutex::new(RecentKeyHashes::new(now)),
             key_locks: (0..LOCK_SHARDS).map(|_| Turns::default()).collect(),
             ambiguous_until: (!is_cache_empty).then(|| now + Duration::from_secs(1)),
         }
@@ -72,13 +72,13 @@ impl RecentKeys {
 
 /// The hashes of the keys written in the current and the previous [`WINDOW`].
 #[derive(Debug)]
-struct Recent {
+struct RecentKeyHashes {
     window_start: Instant,
     current: HashSet<u64>,
     previous: HashSet<u64>,
 }
 
-impl Recent {
+impl RecentKeyHashes {
     fn new(window_start: Instant) -> Self {
         Self { window_start, current: HashSet::new(), previous: HashSet::new() }
     }
@@ -123,7 +123,7 @@ mod tests {
     fn a_key_is_remembered_for_one_window_at_least() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut recent = Recent::new(start);
+        let mut recent = RecentKeyHashes::new(start);
         assert!(!recent.check_and_insert(1, at(2999)));
         assert!(recent.check_and_insert(1, at(3000)) && recent.check_and_insert(1, at(5998)));
         assert!(!recent.check_and_insert(2, at(5999)));
@@ -135,7 +135,7 @@ mod tests {
     fn a_key_that_a_full_window_left_out_is_recent_in_the_next() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut recent = Recent::new(start);
+        let mut recent = RecentKeyHashes::new(start);
         recent.current.extend((10_u64..).take(MAX_KEYS));
         assert!(recent.check_and_insert(1, at(2999)));
         assert!(recent.check_and_insert(1, at(3000)));

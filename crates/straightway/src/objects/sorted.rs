@@ -38,7 +38,7 @@ async fn keys_by_full_scan(
     let deadline = Instant::now() + SCAN_TIMEOUT;
     loop {
         let next = timeout_at(deadline, walk.next()).await;
-        let Some(next) = next.map_err(|_| ObjectError::Unsorted)? else { break };
+        let Some(next) = next.map_err(|_| ObjectError::KeyIndexRebuilding)? else { break };
         let key = next?.key;
         if key.starts_with(prefix) && Some(key.as_str()) > after {
             keys.insert(key);

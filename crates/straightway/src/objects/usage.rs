@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use straightway_proxy::Routes;
-use straightway_proxy::usage::{UsageCounter, UsageSurvey};
+use straightway_proxy::usage::{CacheUsage, UsageCounter};
 use tokio::sync::Semaphore;
 
 use super::names::{is_object_key, is_url};
@@ -29,11 +29,11 @@ pub(crate) async fn survey(
     routes: Arc<Routes>,
     (prefix, host): (String, String),
     scope: SurveyScope,
-) -> Result<UsageSurvey, String> {
+) -> Result<CacheUsage, String> {
     run_exclusively(move || {
         let mut counter = UsageCounter::new(&routes, &prefix, &host);
         let is_complete = storage.measure(
-            &counter.ranges(),
+            &counter.prefixes_to_scan(),
             UsageCounter::needs_attributes,
             |key, bytes, attributes| {
                 if is_url(key) || (scope == SurveyScope::All && !is_object_key(key)) {
@@ -51,8 +51,8 @@ pub(crate) async fn survey(
 /// Runs the disk usage scan `survey` on a blocking thread, after earlier scans have finished. A running scan holds its permit until it
 /// ends, even if the future is dropped.
 pub(super) async fn run_exclusively(
-    survey: impl FnOnce() -> Result<UsageSurvey, String> + Send + 'static,
-) -> Result<UsageSurvey, String> {
+    survey: impl FnOnce() -> Result<CacheUsage, String> + Send + 'static,
+) -> Result<CacheUsage, String> {
     let permit = SCAN_LOCK.acquire().await;
     let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;

@@ -24,10 +24,10 @@ pub fn listen(
 ) -> Result<(), ProbeError> {
     let socket = bind(address)?;
     on_ready(socket.local_addr().map_err(|source| ProbeError::Bind { address, source })?);
-    answer(Arc::new(socket), stop)
+    reply_to_probes(Arc::new(socket), stop)
 }
 
-fn answer(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
+fn reply_to_probes(socket: Arc<UdpSocket>, stop: &AtomicBool) -> Result<(), ProbeError> {
     let pool = BufferPool::new(PoolConfig { name: "probe", ..PoolConfig::packets() })?;
     let mut sender = BatchSender::<SharedPacket>::new(socket.clone(), SendOptions::default())?;
     let options = ReceiveOptions {

@@ -104,7 +104,7 @@ pub fn probe(
     on_progress("looking for the listener");
     prober.check_reachable(options.timeout)?;
     let mut report = Report {
-        path_mtu: prober.path_mtu(options.mtu_timeout, &mut on_progress)?,
+        path_mtu: prober.discover_path_mtu(options.mtu_timeout, &mut on_progress)?,
         ..Report::default()
     };
     for &size in &options.sizes {
@@ -216,7 +216,7 @@ impl Prober {
     }
 
     /// Finds the path MTU by binary search.
-    fn path_mtu(
+    fn discover_path_mtu(
         &mut self,
         timeout: Duration,
         on_progress: &mut impl FnMut(&str),

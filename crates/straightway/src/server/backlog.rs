@@ -16,14 +16,14 @@ use crate::http::exchange::Exchange;
 /// The backlog accepts no more data once it holds this many bytes. That is enough for hyper's whole write queue, which stays below 2.5 MiB.
 const MAX_BYTES: usize = 3 << 20;
 
-type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
+type CopyFuture = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
 /// The copied bytes that one connection has yet to send, in order.
 #[derive(Default)]
 pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,
     /// A copy operation in progress on another thread. It copies the first slice of hyper's write queue out of the cache file.
-    pending_copy: Option<Copying>,
+    pending_copy: Option<CopyFuture>,
 }
 
 impl SendBacklog {

@@ -54,14 +54,14 @@ pub(super) async fn serve<T: Transport>(
 ) {
     // Register the waker only once, because it stays the same for the task's lifetime.
     poll_fn(|cx| {
-        exchange.register(cx.waker());
+        exchange.register_waker(cx.waker());
         Poll::Ready(())
     })
     .await;
     let mut parked_socket = Some(ClientSocket::new(transport, exchange.clone()));
     while let Some(mut socket) = parked_socket {
         poll_fn(|cx| {
-            let should_unpark = exchange.cut_reason().is_some()
+            let should_unpark = exchange.disconnect_reason().is_some()
                 || exchange.node().is_draining()
                 || socket.has_work(cx);
             if should_unpark { Poll::Ready(()) } else { Poll::Pending }
@@ -76,8 +76,8 @@ pub(super) async fn serve<T: Transport>(
 }
 
 /// Why hyper has stopped serving a connection.
-enum End {
-    Cut,
+enum ServeOutcome {
+    Aborted,
     Closed,
     Parked,
     /// The client began HTTP/2 with prior knowledge (RFC 9113 §3.3).
@@ -98,8 +98,8 @@ async fn serve_until_idle<T: Transport>(
     let mut connection = pool.http1_builder.serve_connection(socket, service);
     let mut is_draining = false;
     let end = poll_fn(|cx| {
-        if exchange.cut_reason().is_some() {
-            return Poll::Ready(End::Cut);
+        if exchange.disconnect_reason().is_some() {
+            return Poll::Ready(ServeOutcome::Aborted);
         }
         let mut progress = Pin::new(&mut connection).poll(cx);
         if progress.is_pending() && !is_draining && exchange.should_drain() {
@@ -109,21 +109,21 @@ async fn serve_until_idle<T: Transport>(
             progress = Pin::new(&mut connection).poll(cx);
         }
         match progress {
-            Poll::Ready(Ok(())) => Poll::Ready(End::Closed),
+            Poll::Ready(Ok(())) => Poll::Ready(ServeOutcome::Closed),
             Poll::Ready(Err(error)) => {
                 tracing::debug!(%error, "a connection ended early");
-                let is_http2 = error.is_parse_version_h2() && pool.speaks_http2();
-                Poll::Ready(if is_http2 { End::Http2 } else { End::Closed })
+                let is_http2 = error.is_parse_version_h2() && pool.allows_http2();
+                Poll::Ready(if is_http2 { ServeOutcome::Http2 } else { ServeOutcome::Closed })
             }
             // While draining, close a reused connection whose next request head is incomplete. hyper's state is rebuilt after an idle
             // period, so hyper would treat the connection as new and wait for the rest.
             Poll::Pending
                 if is_draining && exchange.had_request() && exchange.phase() == Phase::Head =>
             {
-                Poll::Ready(End::Closed)
+                Poll::Ready(ServeOutcome::Closed)
             }
             Poll::Pending if exchange.should_park() && !exchange.node().is_draining() => {
-                Poll::Ready(End::Parked)
+                Poll::Ready(ServeOutcome::Parked)
             }
             Poll::Pending => Poll::Pending,
         }
@@ -136,10 +136,12 @@ async fn serve_until_idle<T: Transport>(
     };
     // Box the HTTP/2 and tunnel futures, so that their size does not add to the memory of ordinary HTTP/1 connections.
     match (end, exchange.take_tunnel()) {
-        (End::Parked, _) => return Some(socket),
-        (End::Http2, _) => Box::pin(http2::serve(pool, socket, exchange.clone())).await,
-        (End::Closed, Some(origin)) => Box::pin(tunnel::run(exchange, socket, origin)).await,
-        (End::Closed | End::Cut, _) => None,
+        (ServeOutcome::Parked, _) => return Some(socket),
+        (ServeOutcome::Http2, _) => Box::pin(http2::serve(pool, socket, exchange.clone())).await,
+        (ServeOutcome::Closed, Some(origin)) => {
+            Box::pin(tunnel::run(exchange, socket, origin)).await
+        }
+        (ServeOutcome::Closed | ServeOutcome::Aborted, _) => None,
     };
     None
 }

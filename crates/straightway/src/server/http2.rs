@@ -26,7 +26,7 @@ use super::http2_socket::{GatheringSocket, Http2Socket};
 use super::pool::{ConnectionRegistration, WorkerConnections};
 use super::socket::ClientSocket;
 use super::transport::Transport;
-use crate::counters::CutReason;
+use crate::counters::DisconnectReason;
 use crate::http::body::Body;
 use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
@@ -68,7 +68,7 @@ struct Stream {
 impl Stream {
     fn begin(connection: &Arc<Connection>) -> Self {
         if connection.open_streams.fetch_add(1, Ordering::Relaxed) == 0 {
-            connection.exchange.enter(Phase::Handling);
+            connection.exchange.set_phase(Phase::Handling);
         }
         let exchange = Arc::new(Exchange::for_stream(&connection.exchange));
         let registration =
@@ -77,20 +77,25 @@ impl Stream {
     }
 
     /// Spawns a task that handles the request. The task ends early if the stream is aborted, for example by a timeout.
-    fn spawn(self, request: Request<RecvStream>, responder: SendResponse<Piece>, unsent: Unsent) {
+    fn spawn(
+        self,
+        request: Request<RecvStream>,
+        responder: SendResponse<TrackedChunk>,
+        unsent: UnsentTracker,
+    ) {
         tokio::spawn(async move {
             // Moves all of `self` into the task.
             let stream = self;
             let exchange = &stream.exchange;
-            let mut task = pin!(answer(exchange, request, responder, &unsent));
+            let mut task = pin!(handle_request(exchange, request, responder, &unsent));
             let mut is_registered = false;
             let result = poll_fn(|cx| {
                 if !is_registered {
-                    exchange.register(cx.waker());
+                    exchange.register_waker(cx.waker());
                     is_registered = true;
                 }
                 // To abort the stream, just end the task. h2 resets a stream when its handles are dropped.
-                if exchange.cut_reason().is_some() {
+                if exchange.disconnect_reason().is_some() {
                     Poll::Ready(Ok(()))
                 } else {
                     task.as_mut().poll(cx)
@@ -108,7 +113,7 @@ impl Drop for Stream {
         let connection = &self.connection;
         connection.exchange.count_sent();
         if connection.open_streams.fetch_sub(1, Ordering::Relaxed) == 1 {
-            connection.exchange.enter(Phase::Waiting);
+            connection.exchange.set_phase(Phase::NoStreams);
         }
     }
 }
@@ -118,14 +123,14 @@ pub(super) async fn serve<T: Transport>(
     pool: &Arc<WorkerConnections>,
     mut io: ClientSocket<T>,
     exchange: Arc<Exchange>,
-) -> Option<CutReason> {
+) -> Option<DisconnectReason> {
     let connection = Arc::new(Connection {
         pool: pool.clone(),
         exchange: exchange.clone(),
         open_streams: AtomicUsize::new(0),
     });
     io.is_http2 = true;
-    let unsent = Unsent::default();
+    let unsent = UnsentTracker::default();
     let io = Mutex::new(GatheringSocket::new(io));
     let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
@@ -134,7 +139,7 @@ pub(super) async fn serve<T: Transport>(
         .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(MAX_HEAD_BYTES)
-        .handshake::<_, Piece>(TokioIo::new(Http2Socket(&io)));
+        .handshake::<_, TrackedChunk>(TokioIo::new(Http2Socket(&io)));
     let mut h2_connection = None;
     let mut poll_requests = |cx: &mut Context<'_>, is_closing: bool| {
         let h2_connection = match &mut h2_connection {
@@ -158,11 +163,11 @@ pub(super) async fn serve<T: Transport>(
     let mut is_registered = false;
     let cut_reason = poll_fn(|cx| {
         if !is_registered {
-            exchange.register(cx.waker());
+            exchange.register_waker(cx.waker());
             is_registered = true;
         }
-        let cut_reason = exchange.cut_reason();
-        if matches!(cut_reason, Some(CutReason::Stalled | CutReason::Revoked)) {
+        let cut_reason = exchange.disconnect_reason();
+        if matches!(cut_reason, Some(DisconnectReason::Stalled | DisconnectReason::Revoked)) {
             return Poll::Ready(cut_reason);
         }
         // While draining, delay GOAWAY on a new connection, so that the client's first request is still served.
@@ -174,7 +179,7 @@ pub(super) async fn serve<T: Transport>(
         let has_open_streams = || connection.open_streams.load(Ordering::Relaxed) > 0;
         let idle_time = goaway_timer
             .as_mut()
-            .and_then(|goaway_timer| goaway_timer.poll_unused(cx, has_open_streams()));
+            .and_then(|goaway_timer| goaway_timer.poll_idle_time(cx, has_open_streams()));
         let progress = poll_requests(cx, is_closing);
         let flush_result = io.lock().poll_flush(cx);
         if let Poll::Ready(result) = progress {
@@ -198,16 +203,16 @@ pub(super) async fn serve<T: Transport>(
     })
     .await;
     // Mark the connection as waiting, so that closing it does not count as an unanswered request. Each stream counts its own request.
-    exchange.enter(Phase::Waiting);
+    exchange.set_phase(Phase::NoStreams);
     cut_reason
 }
 
 /// Handles a request and sends the response. The handler is dropped as soon as the client resets the stream.
-async fn answer(
+async fn handle_request(
     exchange: &Arc<Exchange>,
     mut request: Request<RecvStream>,
-    mut responder: SendResponse<Piece>,
-    unsent: &Unsent,
+    mut responder: SendResponse<TrackedChunk>,
+    unsent: &UnsentTracker,
 ) -> Result<(), h2::Error> {
     convert_to_http1(&mut request);
     let is_head = request.method() == Method::HEAD;
@@ -247,7 +252,7 @@ async fn answer(
         send_body(exchange, body, &mut stream, unsent).await?;
     }
     // Treat the response as flushed. h2 still buffers at most `SEND_BUFFER_BYTES` plus one body chunk.
-    exchange.enter(Phase::Flushing);
+    exchange.set_phase(Phase::Flushing);
     exchange.on_flushed();
     Ok(())
 }
@@ -256,8 +261,8 @@ async fn answer(
 async fn send_body(
     exchange: &Exchange,
     mut body: Body,
-    stream: &mut SendStream<Piece>,
-    unsent: &Unsent,
+    stream: &mut SendStream<TrackedChunk>,
+    unsent: &UnsentTracker,
 ) -> Result<(), h2::Error> {
     // Frames that were taken from the body before the client had room for them.
     let mut buffered_frames = VecDeque::new();
@@ -303,7 +308,7 @@ async fn send_body(
                 capacity.await.ok_or(Reason::CANCEL)??;
             }
         }
-        stream.send_data(Piece { bytes, _unsent: unsent.clone() }, is_last)?;
+        stream.send_data(TrackedChunk { bytes, _unsent: unsent.clone() }, is_last)?;
         exchange.on_sent(len, 0);
         if is_last {
             return Ok(());
@@ -352,21 +357,21 @@ fn join_cookies(headers: &mut HeaderMap) {
 /// A reference count that shows whether a connection still has unwritten response data. Each body chunk holds a clone, because h2 may keep
 /// chunks queued after the stream's task has ended.
 #[derive(Clone, Default)]
-struct Unsent(Arc<()>);
+struct UnsentTracker(Arc<()>);
 
-impl Unsent {
+impl UnsentTracker {
     fn has_any(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 }
 
 /// A piece of a body, which counts as unsent until h2 drops it.
-struct Piece {
+struct TrackedChunk {
     bytes: Bytes,
-    _unsent: Unsent,
+    _unsent: UnsentTracker,
 }
 
-impl Buf for Piece {
+impl Buf for TrackedChunk {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }

@@ -27,7 +27,7 @@ impl GoawayTimer {
 
     /// Returns how long the connection has been idle (without open streams), once that time has reached [`GOAWAY_GRACE`]. The time is
     /// reported only once per timer tick, and all other calls return `None`. Pass `true` for `has_open_streams` if a stream is open now.
-    pub(super) fn poll_unused(
+    pub(super) fn poll_idle_time(
         &mut self,
         cx: &mut Context<'_>,
         has_open_streams: bool,

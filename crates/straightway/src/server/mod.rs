@@ -58,7 +58,7 @@ impl DataServer {
         tls: Option<&TlsAcceptor>,
         thread_count: usize,
     ) -> io::Result<Self> {
-        let (stop_tx, stop_rx) = watch::channel(StopCommand::No);
+        let (stop_tx, stop_rx) = watch::channel(StopCommand::Run);
         let workers = (0..thread_count.max(1))
             .map(|index| NetworkThread::start(index, node.clone(), tls.cloned(), stop_rx.clone()))
             .collect::<io::Result<Vec<_>>>()?;
@@ -69,7 +69,7 @@ impl DataServer {
             tasks.spawn(listen::accept(listener, queues.clone(), node.clone(), stop_rx.clone()));
         }
         tokio::spawn(tick_disk_watch(node.storage.disk_watch().clone(), stop_rx.clone()));
-        tasks.spawn(sweep_deliveries(node.clone(), stop_rx));
+        tasks.spawn(sweep_lingering_sockets(node.clone(), stop_rx));
         Ok(Self { node: node.clone(), stop_tx, tasks, workers })
     }
 
@@ -97,7 +97,7 @@ impl DataServer {
                 open = self.node.http_stats().connections_open(),
                 "requests were cut off at the drain limit"
             );
-            let _ = self.stop_tx.send(StopCommand::Now);
+            let _ = self.stop_tx.send(StopCommand::Abort);
             join_workers.await;
         }
     }
@@ -110,7 +110,7 @@ async fn tick_disk_watch(disk_watch: DiskWatch, mut stop: watch::Receiver<StopCo
     }
 }
 
-async fn sweep_deliveries(node: Arc<NodeState>, mut stop: watch::Receiver<StopCommand>) {
+async fn sweep_lingering_sockets(node: Arc<NodeState>, mut stop: watch::Receiver<StopCommand>) {
     let send_timeout = || node.limits().send_timeout;
     tokio::select! {
         () = node.deliveries.sweep(send_timeout) => {}

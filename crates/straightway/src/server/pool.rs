@@ -49,7 +49,7 @@ impl WorkerConnections {
     }
 
     /// Whether connections may speak HTTP/2.
-    pub(super) fn speaks_http2(&self) -> bool {
+    pub(super) fn allows_http2(&self) -> bool {
         !self.node.listeners.http1_only
     }
 

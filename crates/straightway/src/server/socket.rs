@@ -36,7 +36,7 @@ use super::backlog::SendBacklog;
 use super::cork::Cork;
 use super::pace::{self, BandwidthPacer};
 use super::transport::{Transport, write_in_chunks};
-use crate::counters::{CutReason, bump};
+use crate::counters::{DisconnectReason, bump};
 use crate::deliveries::set_reset_on_close;
 use crate::http::exchange::{DiskRead, Exchange, Phase};
 
@@ -52,7 +52,7 @@ const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 
 /// Describes where the body data in a vectored write comes from.
 #[derive(Default)]
-struct LongSlices {
+struct BodyDataSources {
     /// Whether the write includes cached body data. More data then follows immediately, so `TCP_CORK` causes no delay.
     has_cached_data: bool,
     /// Whether any slice points into one of the cache's in-memory buffers for large bodies.
@@ -269,8 +269,8 @@ impl<T: Transport> ClientSocket<T> {
 
     /// Classifies the body slices of a write, and counts the bytes that hyper copied unexpectedly. Fails for a memory-mapped slice on a TLS
     /// connection, because encryption would read it in user space.
-    fn classify_slices(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
-        let mut long_slices = LongSlices::default();
+    fn classify_slices(&self, slices: &[IoSlice<'_>]) -> io::Result<BodyDataSources> {
+        let mut long_slices = BodyDataSources::default();
         let counters = self.exchange.counters();
         for slice in slices.iter().filter(|slice| slice.len() > MAX_FRAMING_BYTES) {
             let storage = &self.exchange.node().storage;
@@ -332,7 +332,7 @@ impl<T: Transport> Write for ClientSocket<T> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.ack = AckState::Sent;
-        this.exchange.parking.set_starved(false);
+        this.exchange.parking.set_read_blocked(false);
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
             && let Some(copied_bytes) = ready!(this.poll_copy_to_backlog(cx, slices))?
         {
@@ -406,7 +406,7 @@ impl<T: Transport> Write for ClientSocket<T> {
         if this.poll_flush_tls(cx)?.is_pending() {
             // Prevent parking (freeing the buffers) while TLS output is pending. The connection would unpark at once to flush, and would
             // loop without yielding.
-            this.exchange.parking.set_starved(false);
+            this.exchange.parking.set_read_blocked(false);
             this.exchange.on_write_blocked();
             return Poll::Pending;
         }
@@ -420,7 +420,7 @@ impl<T: Transport> Write for ClientSocket<T> {
         {
             // Restart the idle timer, because the grace period for another request should begin only when the client has received this
             // response.
-            this.exchange.enter(Phase::Idle);
+            this.exchange.set_phase(Phase::Idle);
         }
         Poll::Ready(Ok(()))
     }
@@ -444,7 +444,7 @@ impl<T: Transport> Write for ClientSocket<T> {
                 return Poll::Ready(Ok(()));
             }
             // Entering this phase starts the linger timeout. Incoming bytes do not extend it.
-            this.exchange.enter(Phase::Lingering);
+            this.exchange.set_phase(Phase::Lingering);
         }
         let mut scratch = [0; 4096];
         loop {
@@ -470,7 +470,7 @@ impl<T: Transport> Read for ClientSocket<T> {
             this.read_buffered(buffer);
             Poll::Ready(Ok(()))
         };
-        this.exchange.parking.set_starved(result.is_pending());
+        this.exchange.parking.set_read_blocked(result.is_pending());
         if let Poll::Ready(Ok(())) = result {
             this.ack.on_received();
             this.exchange.on_received();
@@ -486,7 +486,10 @@ impl<T: Transport> Drop for ClientSocket<T> {
         let node = self.exchange.node();
         let socket = self.io.inner().tcp().as_fd();
         // Reset the connection to free its kernel buffers at once. A client that stops reading can leave megabytes queued there.
-        if matches!(self.exchange.cut_reason(), Some(CutReason::Stalled | CutReason::Revoked)) {
+        if matches!(
+            self.exchange.disconnect_reason(),
+            Some(DisconnectReason::Stalled | DisconnectReason::Revoked)
+        ) {
             set_reset_on_close(socket, true);
             return;
         }

@@ -68,19 +68,19 @@ impl Error for TlsError {
 #[derive(Debug)]
 pub(crate) struct RenewableCertificate {
     current: ServedCertificate,
-    files: Mutex<Files>,
+    files: Mutex<CertificateFiles>,
 }
 
 /// The paths of the certificate and key files, with their digests as of the last read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Files {
+struct CertificateFiles {
     paths: TlsPaths,
     /// The digests of the certificate file and the key file, each `None` if unreadable. Comparing mtime and size instead would miss a
     /// permission fix, or a copy that preserves the mtime.
     seen: [Option<[u8; 32]>; 2],
 }
 
-impl Files {
+impl CertificateFiles {
     fn from_paths(paths: &TlsPaths) -> Self {
         let digest_file = |path: &Path| -> Option<[u8; 32]> {
             // Hash only regular files. Reading a pipe here would consume its content before the certificate is loaded.
@@ -92,13 +92,13 @@ impl Files {
 }
 
 /// A certificate that has been read and is not in use yet.
-pub(crate) struct LoadedCertificate(Arc<CertifiedKey>, Files);
+pub(crate) struct LoadedCertificate(Arc<CertifiedKey>, CertificateFiles);
 
 impl LoadedCertificate {
     /// Reads certificate and key, and checks that they belong together.
     pub(crate) fn read(paths: &TlsPaths) -> Result<Self, TlsError> {
         // Hash the files before loading them, so that a change in between is detected by the next check.
-        let files = Files::from_paths(paths);
+        let files = CertificateFiles::from_paths(paths);
         Ok(Self(Arc::new(read(paths)?), files))
     }
 }
@@ -128,7 +128,7 @@ impl RenewableCertificate {
     /// Reloads the certificate if its files have changed. Returns `None` if they are unchanged.
     pub(crate) fn reload_if_changed(&self) -> Option<Result<(), TlsError>> {
         let previous_files = self.files.lock().clone();
-        let files = Files::from_paths(&previous_files.paths);
+        let files = CertificateFiles::from_paths(&previous_files.paths);
         if files == previous_files {
             return None;
         }
@@ -162,8 +162,8 @@ fn read(paths: &TlsPaths) -> Result<CertifiedKey, TlsError> {
         let path = path.clone();
         move |source| TlsError::Pem { what, path, source }
     };
-    let mut chain = pem::chain(&paths.cert).map_err(pem_error("certificate", &paths.cert))?;
-    let key = pem::private_key(&paths.key).map_err(pem_error("private key", &paths.key))?;
+    let mut chain = pem::read_chain(&paths.cert).map_err(pem_error("certificate", &paths.cert))?;
+    let key = pem::read_private_key(&paths.key).map_err(pem_error("private key", &paths.key))?;
     let pair = |chain| CertifiedKey::from_der(chain, key.clone_key(), &ring::default_provider());
     let pair = match pair(chain.clone()) {
         // Retry with the chain reversed, because some files list the CA first. Clients expect the leaf certificate first.

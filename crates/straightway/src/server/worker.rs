@@ -52,7 +52,7 @@ impl NetworkThread {
         stop: watch::Receiver<StopCommand>,
     ) -> io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
-            .on_thread_start(straightway_cache::run_in_long_slices)
+            .on_thread_start(straightway_cache::use_long_time_slice)
             .enable_all()
             .build()?;
         node.first_runtime.get_or_init(|| runtime.handle().clone());
@@ -102,11 +102,11 @@ impl NetworkThread {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopCommand {
     /// Keep running.
-    No,
+    Run,
     /// Finish the requests in progress, then stop.
     Drain,
     /// Stop immediately, closing all open connections.
-    Now,
+    Abort,
 }
 
 async fn run(
@@ -122,7 +122,7 @@ async fn run(
                 None => break,
             },
             changed = stop.changed() => {
-                if changed.is_err() || *stop.borrow() != StopCommand::No {
+                if changed.is_err() || *stop.borrow() != StopCommand::Run {
                     break;
                 }
             }
@@ -138,7 +138,7 @@ async fn run(
         // Also wait for the proxy's cache writes, which run on this thread and can continue after their clients have received the last
         // byte.
         if let Some(proxy) = pool.node.proxy() {
-            proxy.stores_finished().await;
+            proxy.wait_for_pending_writes().await;
         }
     };
     tokio::pin!(wait_for_drain);
@@ -146,7 +146,7 @@ async fn run(
         tokio::select! {
             () = &mut wait_for_drain => break,
             changed = stop.changed() => {
-                if changed.is_err() || *stop.borrow() == StopCommand::Now {
+                if changed.is_err() || *stop.borrow() == StopCommand::Abort {
                     break;
                 }
             }

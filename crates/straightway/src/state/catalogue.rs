@@ -22,19 +22,19 @@ const ROW_CACHE_TTL: Duration = Duration::from_mins(1);
 
 /// The cached catalogue rows for each artifact type. The `u64` is the artifact ledger's change counter when the rows were built. The rows
 /// are valid only while the counter has that value.
-type RowsByKind = HashMap<&'static str, (u64, Arc<[NameRow]>)>;
+type RowsByKind = HashMap<&'static str, (u64, Arc<[CatalogueRow]>)>;
 
 /// A cache of artifact catalogue rows, shared by all requests.
 #[derive(Debug, Default)]
-pub(crate) struct SharedRows(Arc<Mutex<RowsByKind>>);
+pub(crate) struct CatalogueRowCache(Arc<Mutex<RowsByKind>>);
 
 /// A lock guard for listing the artifact catalogue. Listings run one at a time, so that they cannot crowd out the inventory scans of CLI
 /// commands.
-pub(crate) struct ListingTurn(OwnedMutexGuard<RowsByKind>);
+pub(crate) struct ListingGuard(OwnedMutexGuard<RowsByKind>);
 
 /// A catalogue row, which summarizes all versions of one artifact across all mirrors.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct NameRow {
+pub(crate) struct CatalogueRow {
     name: String,
     /// The tags or revisions of up to [`MAX_LABELS`] versions, for display. The default tag comes first.
     labels: Vec<String>,
@@ -51,38 +51,38 @@ pub(crate) struct NameRow {
     spellings: Vec<(String, String)>,
 }
 
-impl SharedRows {
+impl CatalogueRowCache {
     /// Waits for earlier listings to finish, and acquires the listing lock.
-    pub(crate) async fn lock(&self) -> ListingTurn {
-        ListingTurn(self.0.clone().lock_owned().await)
+    pub(crate) async fn lock(&self) -> ListingGuard {
+        ListingGuard(self.0.clone().lock_owned().await)
     }
 }
 
-impl ListingTurn {
+impl ListingGuard {
     /// Returns the catalogue rows for the artifact type `kind`, sorted by name. Uses cached rows if they are still valid.
     pub(crate) fn rows(
         &mut self,
         inventory: Inventory<'_>,
         kind: &'static dyn Preset,
         kept_versions: &KeptVersions,
-    ) -> Result<Arc<[NameRow]>, InventoryError> {
+    ) -> Result<Arc<[CatalogueRow]>, InventoryError> {
         let change_counter = kept_versions.last_change();
         if let Some(rows) = self.cached_rows(kind.about().name, change_counter) {
             return Ok(rows);
         }
-        let rows: Arc<[NameRow]> = rows_of(inventory, kind, kept_versions)?.into();
+        let rows: Arc<[CatalogueRow]> = rows_of(inventory, kind, kept_versions)?.into();
         if !inventory.lacks_member() {
             self.cache_rows(kind.about().name, change_counter, &rows);
         }
         Ok(rows)
     }
 
-    fn cached_rows(&self, kind: &str, change_counter: u64) -> Option<Arc<[NameRow]>> {
+    fn cached_rows(&self, kind: &str, change_counter: u64) -> Option<Arc<[CatalogueRow]>> {
         let (cached_counter, rows) = self.0.get(kind)?;
         (*cached_counter == change_counter).then(|| rows.clone())
     }
 
-    fn cache_rows(&mut self, kind: &'static str, change_counter: u64, rows: &Arc<[NameRow]>) {
+    fn cache_rows(&mut self, kind: &'static str, change_counter: u64, rows: &Arc<[CatalogueRow]>) {
         let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_VERSIONS_TO_CACHE;
         // Start an expiry timer only for a new entry. Replacement rows expire with the timer that is already running.
         if is_large && self.0.insert(kind, (change_counter, rows.clone())).is_none() {
@@ -99,11 +99,11 @@ fn rows_of(
     inventory: Inventory<'_>,
     kind: &'static dyn Preset,
     kept_versions: &KeptVersions,
-) -> Result<Vec<NameRow>, InventoryError> {
-    let mut rows: Vec<NameRow> = Vec::new();
+) -> Result<Vec<CatalogueRow>, InventoryError> {
+    let mut rows: Vec<CatalogueRow> = Vec::new();
     let mut current_name: Option<ArtifactName> = None;
     let mut counted_keys = HashSet::new();
-    inventory.each(&ArtifactName::all(kind), |artifact| {
+    inventory.for_each_artifact(&ArtifactName::all(kind), |artifact| {
         let repository = &artifact.name.repository;
         // Compare the lengths too, because `selects` alone would treat `alpine` and `library/alpine` as the same repository.
         let is_same_repository = current_name.as_ref().is_some_and(|name| {
@@ -111,7 +111,7 @@ fn rows_of(
         });
         if !is_same_repository {
             let name = ArtifactName { version: None, ..artifact.name.clone() };
-            rows.push(NameRow { name: name.to_string(), ..NameRow::default() });
+            rows.push(CatalogueRow { name: name.to_string(), ..CatalogueRow::default() });
             current_name = Some(name);
             counted_keys.clear();
         }
@@ -122,7 +122,7 @@ fn rows_of(
     Ok(rows)
 }
 
-impl NameRow {
+impl CatalogueRow {
     /// Whether any version in this row matches the lower-case `search`. It must be a substring of the artifact's name, or exactly the name
     /// with its version.
     pub(crate) fn matches_search(&self, search: &str) -> bool {
@@ -143,7 +143,7 @@ impl NameRow {
         self.versions += 1;
         self.kept += usize::from(kept_versions.until_ms(artifact).is_some());
         self.incomplete += usize::from(!artifact.is_complete());
-        self.lost += usize::from(artifact.has_lost_lists || artifact.lost_files() > 0);
+        self.lost += usize::from(artifact.has_lost_lists || artifact.lost_file_count() > 0);
         self.short_of_replicas += usize::from(kept_versions.shortage(artifact).is_some());
         self.last_pulled_ms = self.last_pulled_ms.max(artifact.pulls.last_ms);
         for (key, bytes) in artifact.objects() {
@@ -173,12 +173,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_large_kinds_are_shared_until_a_change_or_the_end_of_their_time() {
-        let catalogue = SharedRows::default();
+        let catalogue = CatalogueRowCache::default();
         let mut turn = catalogue.lock().await;
         for (kind, versions) in
             [("docker", MIN_VERSIONS_TO_CACHE - 1), ("npm", MIN_VERSIONS_TO_CACHE)]
         {
-            let rows: Arc<[NameRow]> = vec![NameRow { versions, ..NameRow::default() }].into();
+            let rows: Arc<[CatalogueRow]> =
+                vec![CatalogueRow { versions, ..CatalogueRow::default() }].into();
             turn.cache_rows(kind, 7, &rows);
         }
         assert!(turn.cached_rows("docker", 7).is_none());

@@ -1,4 +1,4 @@
-//! [`ClientLists`], which restricts client addresses according to the `allow_clients` setting.
+//! [`ClientAllowlist`], which restricts client addresses according to the `allow_clients` setting.
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use crate::config::settings::Network;
 
 /// The node-wide `allow_clients` list. A route without a list of its own gets a copy of this list.
 #[derive(Debug, Default)]
-pub(crate) struct ClientLists {
+pub(crate) struct ClientAllowlist {
     /// Whether any `allow_clients` list has been configured since startup. Never reset, because a reload may leave the old routes and their
     /// lists active.
     is_configured: AtomicBool,
@@ -18,7 +18,7 @@ pub(crate) struct ClientLists {
     allowed_networks: ArcSwap<Vec<Network>>,
 }
 
-impl ClientLists {
+impl ClientAllowlist {
     /// Installs the `allow_clients` list from `routing`. Call this before the routes in `routing` become active.
     pub(crate) fn replace(&self, routing: &RoutingSettings) {
         self.allowed_networks.store(Arc::new(routing.allow_clients.clone()));
@@ -28,7 +28,7 @@ impl ClientLists {
     }
 
     /// Whether client addresses must be checked against `allow_clients`.
-    pub(crate) fn are_used(&self) -> bool {
+    pub(crate) fn is_configured(&self) -> bool {
         self.is_configured.load(Ordering::Acquire)
     }
 

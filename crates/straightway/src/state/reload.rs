@@ -51,7 +51,7 @@ pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 #[derive(Debug)]
 pub(crate) struct ReloadHandle {
     sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
-    /// The sources of the settings. [`Self::would_admit`] rereads them to check a token that is not loaded yet, so an unauthenticated
+    /// The sources of the settings. [`Self::is_admin_token_on_disk`] rereads them to check a token that is not loaded yet, so an unauthenticated
     /// client can trigger a read. The lock allows one read at a time, so such clients occupy at most one thread.
     sources: Option<Arc<Mutex<ConfigSources>>>,
 }
@@ -66,7 +66,7 @@ impl ReloadHandle {
     }
 
     /// Whether the request's token is an admin token in the configuration on disk, which may not have been loaded yet.
-    pub(crate) async fn would_admit(&self, headers: &HeaderMap) -> bool {
+    pub(crate) async fn is_admin_token_on_disk(&self, headers: &HeaderMap) -> bool {
         let Some(sources) = self.sources.clone().filter(|_| headers.contains_key(AUTHORIZATION))
         else {
             return false;

@@ -1,4 +1,4 @@
-//! [`InProcess`]: the transport by which a node warms itself.
+//! [`InProcessTransport`]: the transport by which a node warms itself.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,11 +7,13 @@ use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use straightway_artifacts::Requester;
-use straightway_artifacts::keep::messages::{KeepRequest, LeaseAnswer, LeaseRequest};
-use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
+use straightway_artifacts::keep::messages::{KeepRequest, LeaseRequest, LeaseResponse};
+use straightway_artifacts::warm::{
+    KeepListFuture, Keeper, NodeReply, Transport, WarmError, display_path,
+};
 use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
 
-use crate::client::detail_of;
+use crate::client::extract_error_detail;
 use crate::http::command::COMMAND_HEADER;
 use crate::http::problem::Problem;
 use crate::http::{proxied, warming};
@@ -21,7 +23,7 @@ use crate::state::NodeState;
 /// read all paths.
 ///
 /// Use it only on the first network thread, because origin connections belong to the thread that opened them.
-pub(crate) struct InProcess {
+pub(crate) struct InProcessTransport {
     pub(crate) node: Arc<NodeState>,
     /// The host by which clients reach the node, with its port.
     pub(crate) host: String,
@@ -30,8 +32,8 @@ pub(crate) struct InProcess {
     pub(crate) requester: Requester,
 }
 
-impl InProcess {
-    async fn answer(
+impl InProcessTransport {
+    async fn handle(
         &self,
         method: Method,
         path: &str,
@@ -71,10 +73,12 @@ impl InProcess {
         let ProxyResponse { head, body, .. } =
             response.map_err(|error| proxied::problem_from_error(&error))?;
         let node = self.node.clone();
-        let path = shown(path);
+        let path = display_path(path);
         let chunks = stream::iter(body.into_delivery()).flatten().then(move |chunk| {
-            let transfer_error =
-                |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
+            let transfer_error = |error| WarmError::IncompleteResponse {
+                path: path.clone(),
+                source: Box::new(error),
+            };
             let chunk = if node.is_draining() {
                 Err(WarmError::Stopped)
             } else {
@@ -90,7 +94,7 @@ impl InProcess {
     }
 }
 
-impl Transport for InProcess {
+impl Transport for InProcessTransport {
     fn send<'a>(
         &'a self,
         method: Method,
@@ -101,13 +105,13 @@ impl Transport for InProcess {
             if self.node.is_draining() {
                 return Err(WarmError::Stopped);
             }
-            let result = self.answer(method, path, headers).await;
+            let result = self.handle(method, path, headers).await;
             Ok(result.unwrap_or_else(|problem| problem.into_response().map(single_chunk_stream)))
         })
     }
 
     fn detail_of(&self, status: StatusCode, body: &str) -> String {
-        detail_of(status, body)
+        extract_error_detail(status, body)
     }
 
     fn url_of(&self, path: &str) -> Option<Uri> {
@@ -120,20 +124,20 @@ impl Transport for InProcess {
     }
 }
 
-impl Keeper for InProcess {
-    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+impl Keeper for InProcessTransport {
+    fn make(&self, request: KeepRequest) -> KeepListFuture<'_> {
         Box::pin(async move {
             Ok(self.node.artifacts.keep(request, self.token.clone(), &self.requester).await?)
         })
     }
 
-    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
         Box::pin(async move {
             Ok(self.node.artifacts.keeps.release(name, lock, &self.requester).await?)
         })
     }
 
-    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
         Box::pin(
             async move { Ok(self.node.artifacts.keeps.lease(request, &self.requester).await?) },
         )
@@ -143,7 +147,7 @@ impl Keeper for InProcess {
         self.node.artifacts.keeps.end_lease(lease_id, &self.requester)
     }
 
-    fn all(&self) -> KeepAnswer<'_> {
+    fn all(&self) -> KeepListFuture<'_> {
         Box::pin(async move { Ok(self.node.artifacts.keeps.list()) })
     }
 }

@@ -3,6 +3,6 @@ mod in_process;
 mod remote;
 mod time;
 
-pub(crate) use in_process::InProcess;
+pub(crate) use in_process::InProcessTransport;
 pub(crate) use remote::HttpTransport;
 pub(crate) use time::parse_keep_time;

@@ -8,16 +8,18 @@ use http_body_util::{BodyExt as _, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use straightway_artifacts::keep::messages::{
-    ChoiceRequest, KeepRequest, LeaseAnswer, LeaseRequest,
+    ChoiceRequest, KeepRequest, LeaseRequest, LeaseResponse,
 };
-use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
+use straightway_artifacts::warm::{
+    KeepListFuture, Keeper, NodeReply, Transport, WarmError, display_path,
+};
 
-use crate::client::{Client, ClientError, detail_of};
+use crate::client::{Client, ClientError, extract_error_detail};
 
 const KEEPS_ENDPOINT: &str = "/api/keeps";
 const LEASES_ENDPOINT: &str = "/api/leases";
 /// Maximum size of an admin API response that is read.
-const MAX_ANSWER_BYTES: usize = 128 << 20;
+const MAX_RESPONSE_BYTES: usize = 128 << 20;
 
 /// The transport by which the `warm` command reaches a listener of a node over HTTP.
 pub(crate) struct HttpTransport(pub(crate) Client);
@@ -60,7 +62,7 @@ impl Transport for HttpTransport {
     }
 
     fn detail_of(&self, status: StatusCode, body: &str) -> String {
-        detail_of(status, body)
+        extract_error_detail(status, body)
     }
 
     fn url_of(&self, path: &str) -> Option<Uri> {
@@ -73,12 +75,12 @@ impl Transport for HttpTransport {
 }
 
 impl Keeper for HttpTransport {
-    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+    fn make(&self, request: KeepRequest) -> KeepListFuture<'_> {
         let body = serde_json::to_vec(&request).unwrap_or_default();
         Box::pin(request_json(&self.0, Method::POST, KEEPS_ENDPOINT.to_owned(), Some(body.into())))
     }
 
-    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
         let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let lock = lock.map(|lock| format!("&lock={}", encode(lock))).unwrap_or_default();
         Box::pin(request_json(
@@ -89,7 +91,7 @@ impl Keeper for HttpTransport {
         ))
     }
 
-    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
         let body = serde_json::to_vec(&request).unwrap_or_default();
         Box::pin(request_json(&self.0, Method::POST, LEASES_ENDPOINT.to_owned(), Some(body.into())))
     }
@@ -106,7 +108,7 @@ impl Keeper for HttpTransport {
         )
     }
 
-    fn all(&self) -> KeepAnswer<'_> {
+    fn all(&self) -> KeepListFuture<'_> {
         Box::pin(request_json(&self.0, Method::GET, KEEPS_ENDPOINT.to_owned(), None))
     }
 }
@@ -124,27 +126,29 @@ async fn request_json<T: DeserializeOwned>(
     let response = admin.expect_success(method, resource, &path, headers, body).await;
     let response = response.map_err(|error| match error {
         ClientError::Refused { status: StatusCode::INSUFFICIENT_STORAGE, detail, .. } => {
-            WarmError::NoRoom(detail)
+            WarmError::NoSpace(detail)
         }
         ClientError::Refused { status: StatusCode::BAD_REQUEST, detail, .. } => {
             WarmError::NotKeepable(detail)
         }
         ClientError::Refused { status, .. } if !matches!(status.as_u16(), 404 | 405) => {
-            WarmError::Keeps(error.into())
+            WarmError::KeepRequestFailed(error.into())
         }
         ClientError::Refused { .. } | ClientError::Connect { .. } => {
-            WarmError::NoAdmin(error.into())
+            WarmError::AdminUnreachable(error.into())
         }
-        error => WarmError::Keeps(error.into()),
+        error => WarmError::KeepRequestFailed(error.into()),
     })?;
-    let parse_result = serde_json::from_str(&response.text(MAX_ANSWER_BYTES).await);
-    parse_result.map_err(|error| WarmError::NoAdmin(error.into()))
+    let parse_result = serde_json::from_str(&response.text(MAX_RESPONSE_BYTES).await);
+    parse_result.map_err(|error| WarmError::AdminUnreachable(error.into()))
 }
 
 fn to_warm_error(path: &str, source: ClientError) -> WarmError {
     match source {
-        ClientError::Connect { .. } | ClientError::Tls { .. } => WarmError::NoNode(source.into()),
-        source => WarmError::Broken { path: shown(path), source: source.into() },
+        ClientError::Connect { .. } | ClientError::Tls { .. } => {
+            WarmError::NodeUnreachable(source.into())
+        }
+        source => WarmError::IncompleteResponse { path: display_path(path), source: source.into() },
     }
 }
 

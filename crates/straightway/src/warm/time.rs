@@ -1,18 +1,18 @@
 //! Reads the value of `--keep`.
-use straightway_artifacts::warm::KeepTime;
+use straightway_artifacts::warm::KeepDuration;
 
-use crate::config::units::{clean, duration};
+use crate::config::units::{duration, trim_space_and_bom};
 
-pub(crate) fn parse_keep_time(text: &str) -> Result<KeepTime, String> {
-    let text = clean(text);
+pub(crate) fn parse_keep_time(text: &str) -> Result<KeepDuration, String> {
+    let text = trim_space_and_bom(text);
     if text.eq_ignore_ascii_case("forever") {
-        return Ok(KeepTime::Forever);
+        return Ok(KeepDuration::Forever);
     }
     // Other options read a bare number as seconds, but `--keep 30` is more likely to mean days.
     let has_unit = text.contains(char::is_alphabetic);
     match duration(text).map(|time| u64::try_from(time.as_millis())) {
-        Ok(Ok(0)) => Ok(KeepTime::Release),
-        Ok(Ok(ms)) if has_unit => Ok(KeepTime::Millis(ms)),
+        Ok(Ok(0)) => Ok(KeepDuration::Release),
+        Ok(Ok(ms)) if has_unit => Ok(KeepDuration::Millis(ms)),
         _ => Err("write a time with its unit, such as 12h or 30d, or forever, or 0 to release"
             .to_owned()),
     }
@@ -25,9 +25,9 @@ mod tests {
     #[test]
     fn a_time_needs_its_unit() {
         let read = |text: &str| parse_keep_time(text).ok();
-        assert_eq!(read(" Forever"), Some(KeepTime::Forever));
-        assert_eq!(read("1h"), Some(KeepTime::Millis(3_600_000)));
-        assert_eq!([read("0"), read("0d")], [Some(KeepTime::Release); 2]);
+        assert_eq!(read(" Forever"), Some(KeepDuration::Forever));
+        assert_eq!(read("1h"), Some(KeepDuration::Millis(3_600_000)));
+        assert_eq!([read("0"), read("0d")], [Some(KeepDuration::Release); 2]);
         assert_eq!(["30", "-1d", "", "ever", "1M"].map(read), [None; 5]);
     }
 }

@@ -74,7 +74,7 @@ fn the_public_url_is_for_all_but_members_and_warm() {
     assert_shows(&setup, "GET /npm/a", warming, "\"http://node/npm/a/-/");
     assert_shows(&setup, "GET /npm/a", warming, "straightway-member, straightway-warm\r\n");
     assert_shows(&setup, "GET /npm/a", &format!("{warming}via: 1.1 office\r\n"), public);
-    let of_member = format!("{PROXIED}{}: 1\r\n", straightway_proxy::FROM_MEMBER);
+    let of_member = format!("{PROXIED}{}: 1\r\n", straightway_proxy::MEMBER_AUTH_HEADER);
     assert_shows(&setup, "GET /npm/a", &of_member, "\"http://node/npm/a/-/");
     assert_shows(&setup, "GET /team/", "", public);
     assert!(setup.node.lines.iter().any(|line| line.ends_with(public)));

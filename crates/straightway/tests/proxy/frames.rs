@@ -33,7 +33,7 @@ fn a_response_is_received_into_frames_and_its_first_hit_needs_no_disk() {
     let memory = cache(&node).memory_stats();
     assert_eq!((paths.cold_reads, paths.bytes_copied, memory.bytes_from_disk), (0, 0, 0));
     assert!(memory.bytes_from_memory > 4 * SLICE as u64, "{memory:?}");
-    assert!(cache(&node).long_pools().iter().all(|pool| pool.stats().allocations == 0));
+    assert!(cache(&node).large_buffer_pools().iter().all(|pool| pool.stats().allocations == 0));
 }
 
 #[test]

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::error::WireError;
-use crate::rpc::{RpcRequestView, RpcResponseView, put_answer, put_names};
+use crate::rpc::{RpcRequestView, RpcResponseView, put_names, put_reply_status};
 use crate::segments::Segments;
 
 /// An RPC request that owns its fields; [`RpcRequestView`] is the form without copies.
@@ -56,7 +56,7 @@ pub struct RpcResponse {
 impl RpcResponse {
     /// Encodes this response and appends it to `out`, without a frame header.
     pub fn encode(&self, out: &mut Segments) {
-        put_answer(out, self.success, self.payload.is_some(), self.error.as_deref());
+        put_reply_status(out, self.success, self.payload.is_some(), self.error.as_deref());
         out.push_copy(self.payload.as_deref().unwrap_or_default());
     }
 

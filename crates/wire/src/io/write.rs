@@ -46,23 +46,23 @@ pub async fn write_payload_chunked_above<W: AsyncWrite + Unpin>(
     threshold: usize,
 ) -> Result<(), WireError> {
     if payload.len() <= threshold {
-        let mut head = Head::default();
+        let mut head = HeaderBuffer::default();
         head.add(header, payload)?;
         return write_all(stream, [head.bytes(), payload].map(IoSlice::new), timeout).await;
     }
     let mut heads = ChunkHeaders::new(header, 0)?;
-    let mut head = Head::default();
+    let mut head = HeaderBuffer::default();
     head.add(heads.begin(payload.len())?, &[])?;
     let chunks = payload.len().div_ceil(CHUNK_BYTES);
     for (index, chunk) in payload.chunks(CHUNK_BYTES).enumerate() {
         head.add(heads.chunk(), chunk)?;
-        let mut tail = Head::default();
+        let mut tail = HeaderBuffer::default();
         if index + 1 == chunks {
             tail.add(heads.end(false), &[])?;
         }
         let parts = [head.bytes(), chunk, tail.bytes()].map(IoSlice::new);
         write_all(stream, parts, timeout).await?;
-        head = Head::default();
+        head = HeaderBuffer::default();
     }
     Ok(())
 }
@@ -102,18 +102,18 @@ async fn write_parts<W: AsyncWrite + Unpin>(
 }
 
 /// A buffer for up to two encoded frame headers, so that a `StreamBegin` header and the first chunk's header can be written together.
-struct Head {
+struct HeaderBuffer {
     bytes: [u8; 2 * MAX_HEADER_SIZE],
     len: usize,
 }
 
-impl Default for Head {
+impl Default for HeaderBuffer {
     fn default() -> Self {
         Self { bytes: [0; 2 * MAX_HEADER_SIZE], len: 0 }
     }
 }
 
-impl Head {
+impl HeaderBuffer {
     fn add(&mut self, mut header: MessageHeader, payload: &[u8]) -> Result<(), WireError> {
         header.payload_len = payload_len(payload.len())?;
         header.payload_crc = header.payload_crc.map(|_| crc32c(payload));

@@ -146,7 +146,7 @@ impl ProtoDecode for Message {
                     }
                 }
                 0x40 => message.commit = reader.varint()?,
-                0x4a if message.snapshot.is_some() => return Err(ProtoError::Twice),
+                0x4a if message.snapshot.is_some() => return Err(ProtoError::DuplicateField),
                 0x4a => message.set_snapshot(Snapshot::nested(&mut reader, source)?),
                 0x50 => message.reject = reader.flag()?,
                 0x58 => message.reject_hint = reader.varint()?,
@@ -196,7 +196,7 @@ impl ProtoDecode for Snapshot {
         while !reader.is_empty() {
             match reader.tag()? {
                 0x0a => snapshot.data = source.bytes(&mut reader)?,
-                0x12 if snapshot.metadata.is_some() => return Err(ProtoError::Twice),
+                0x12 if snapshot.metadata.is_some() => return Err(ProtoError::DuplicateField),
                 0x12 => snapshot.set_metadata(SnapshotMetadata::nested(&mut reader, source)?),
                 tag => reader.skip(tag, 2)?,
             }
@@ -214,7 +214,7 @@ impl ProtoDecode for SnapshotMetadata {
         let metadata = self;
         while !reader.is_empty() {
             match reader.tag()? {
-                0x0a if metadata.conf_state.is_some() => return Err(ProtoError::Twice),
+                0x0a if metadata.conf_state.is_some() => return Err(ProtoError::DuplicateField),
                 0x0a => metadata.set_conf_state(ConfState::nested(&mut reader, source)?),
                 0x10 => metadata.index = reader.varint()?,
                 0x18 => metadata.term = reader.varint()?,

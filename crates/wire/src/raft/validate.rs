@@ -25,10 +25,10 @@ pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
     // Check the message type first. With prost, `msg_type` is a plain integer, and raft-rs panics on an unknown value.
     let number = message.msg_type as u64;
     let Ok(msg_type) = message_type(number) else {
-        let judge = Judge { message, msg_type: MessageType::default(), facts };
+        let judge = MessageValidator { message, msg_type: MessageType::default(), facts };
         return judge.refuse_hostile("a message has a known type", number, 0);
     };
-    let judge = Judge { message, msg_type, facts };
+    let judge = MessageValidator { message, msg_type, facts };
     judge.check_envelope()?;
     judge.check_terms_and_indices()?;
     judge.check_unexpected_fields()?;
@@ -51,39 +51,45 @@ pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
     }
 }
 
-struct Judge<'a> {
+struct MessageValidator<'a> {
     message: &'a Message,
     msg_type: MessageType,
     facts: &'a Facts,
 }
 
-type Verdict = Result<(), Refusal>;
+type ValidationResult = Result<(), Refusal>;
 
-impl Judge<'_> {
-    fn refuse(&self, severity: Severity, rule: &'static str, found: u64, expected: u64) -> Verdict {
+impl MessageValidator<'_> {
+    fn refuse(
+        &self,
+        severity: Severity,
+        rule: &'static str,
+        found: u64,
+        expected: u64,
+    ) -> ValidationResult {
         Err(Refusal { rule, severity, msg_type: self.msg_type, found, expected })
     }
 
     #[cold]
-    fn refuse_hostile(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+    fn refuse_hostile(&self, rule: &'static str, found: u64, expected: u64) -> ValidationResult {
         self.refuse(Severity::Hostile, rule, found, expected)
     }
 
     #[cold]
-    fn refuse_stale(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+    fn refuse_stale(&self, rule: &'static str, found: u64, expected: u64) -> ValidationResult {
         self.refuse(Severity::Stale, rule, found, expected)
     }
 
-    fn require_at_most(&self, rule: &'static str, found: u64, limit: u64) -> Verdict {
+    fn require_at_most(&self, rule: &'static str, found: u64, limit: u64) -> ValidationResult {
         if found > limit { self.refuse_hostile(rule, found, limit) } else { Ok(()) }
     }
 
-    fn require_equal(&self, rule: &'static str, found: u64, expected: u64) -> Verdict {
+    fn require_equal(&self, rule: &'static str, found: u64, expected: u64) -> ValidationResult {
         if found == expected { Ok(()) } else { self.refuse_hostile(rule, found, expected) }
     }
 
     /// Checks that the message is from the authenticated peer, is addressed to this node, and arrived on the right connection for its type.
-    fn check_envelope(&self) -> Verdict {
+    fn check_envelope(&self) -> ValidationResult {
         let Self { message, facts, .. } = *self;
         match lane_of(self.msg_type) {
             Some(lane) if lane == facts.lane => {}
@@ -100,7 +106,7 @@ impl Judge<'_> {
 
     /// Checks that terms and indices are plausible and cannot overflow. Every message except `MsgReadIndex` must have a term, because
     /// raft-rs treats a message without a term as local.
-    fn check_terms_and_indices(&self) -> Verdict {
+    fn check_terms_and_indices(&self) -> ValidationResult {
         let m = self.message;
         for number in [m.term, m.log_term, m.index, m.commit, m.commit_term, m.reject_hint] {
             self.require_at_most(
@@ -123,7 +129,7 @@ impl Judge<'_> {
 
     /// Rejects fields that do not belong to this message type. Also rejects two fields that this crate never uses: `priority` can panic a
     /// node that has no term, and `request_snapshot` can panic a node that has no snapshot.
-    fn check_unexpected_fields(&self) -> Verdict {
+    fn check_unexpected_fields(&self) -> ValidationResult {
         let m = self.message;
         self.require_equal("priorities are not used", m.priority.cast_unsigned(), 0)?;
         self.require_equal("priorities are not used", m.deprecated_priority, 0)?;
@@ -153,7 +159,7 @@ impl Judge<'_> {
 
     /// Checks that a message of the current term comes from that term's leader, if the leader is
     /// known.
-    fn check_sent_by_leader(&self) -> Verdict {
+    fn check_sent_by_leader(&self) -> ValidationResult {
         let Self { message, facts, .. } = *self;
         if message.term == facts.term && facts.leader != INVALID_ID {
             self.require_equal("one member leads in a term", message.from, facts.leader)?;
@@ -163,7 +169,7 @@ impl Judge<'_> {
 
     /// Checks that `index` and `log_term` are both 0 or both non-zero. raft-rs reports term 0 for an unknown index, so a `log_term` of 0
     /// would match an index beyond the end of the log.
-    fn check_log_position(&self) -> Verdict {
+    fn check_log_position(&self) -> ValidationResult {
         let m = self.message;
         if (m.index == 0) == (m.log_term == 0) {
             return Ok(());
@@ -171,7 +177,7 @@ impl Judge<'_> {
         self.refuse_hostile("an index has a term, and the other way round", m.log_term, m.index)
     }
 
-    fn check_append(&self) -> Verdict {
+    fn check_append(&self) -> ValidationResult {
         let m = self.message;
         self.check_sent_by_leader()?;
         self.check_log_position()?;
@@ -195,7 +201,7 @@ impl Judge<'_> {
         self.require_at_most("terms and indices stay below 2^62", last, TERM_AND_INDEX_LIMIT - 1)
     }
 
-    fn check_heartbeat(&self) -> Verdict {
+    fn check_heartbeat(&self) -> ValidationResult {
         let Self { message, facts, .. } = *self;
         self.check_sent_by_leader()?;
         // A heartbeat's commit index covers only entries that this member has acknowledged, and raft-rs panics if they are missing from the
@@ -207,7 +213,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    fn check_snapshot(&self) -> Verdict {
+    fn check_snapshot(&self) -> ValidationResult {
         let Self { message, facts, .. } = *self;
         self.check_sent_by_leader()?;
         let metadata = message.get_snapshot().get_metadata();
@@ -239,7 +245,7 @@ impl Judge<'_> {
 
     /// On the leader, checks that an append or heartbeat response refers to no index beyond the end of the log. Otherwise the leader would
     /// count nonexistent entries as replicated, and continue sending from there.
-    fn check_acknowledgement(&self) -> Verdict {
+    fn check_acknowledgement(&self) -> ValidationResult {
         let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
             return Ok(());
@@ -261,7 +267,7 @@ impl Judge<'_> {
         )
     }
 
-    fn check_vote_request(&self) -> Verdict {
+    fn check_vote_request(&self) -> ValidationResult {
         let Self { message: m, facts, .. } = *self;
         self.check_log_position()?;
         let behind = (m.log_term, m.index) < (facts.last_term, facts.last_index);
@@ -280,7 +286,7 @@ impl Judge<'_> {
     /// Rejects a vote response that could elect this node before it is ready to lead. The check applies while the node knows no leader. A
     /// node is ready if it is eligible and has persisted all its log entries; raft-rs panics if a node wins with unpersisted entries.
     /// Legitimate votes pass, because a candidate persists its log before requesting votes.
-    fn check_vote_response(&self) -> Verdict {
+    fn check_vote_response(&self) -> ValidationResult {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {
             return self.refuse_stale(
@@ -294,7 +300,7 @@ impl Judge<'_> {
 
     /// Rejects `MsgTimeoutNow`, which starts an election, while the log has unpersisted entries. A sole voter would win immediately, and
     /// raft-rs panics if a new leader has such entries.
-    fn check_timeout_now(&self) -> Verdict {
+    fn check_timeout_now(&self) -> ValidationResult {
         self.check_sent_by_leader()?;
         if !self.facts.settled {
             return self.refuse_stale("elections begin when the log is on the disk", 0, 1);
@@ -302,7 +308,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    fn check_read_request(&self) -> Verdict {
+    fn check_read_request(&self) -> ValidationResult {
         let facts = self.facts;
         if facts.leader != facts.self_id {
             return self.refuse_stale("reads are asked of the leader", facts.self_id, facts.leader);
@@ -315,12 +321,12 @@ impl Judge<'_> {
         self.check_read_context()
     }
 
-    fn check_read_response(&self) -> Verdict {
+    fn check_read_response(&self) -> ValidationResult {
         self.check_sent_by_leader()?;
         self.check_read_context()
     }
 
-    fn check_read_context(&self) -> Verdict {
+    fn check_read_context(&self) -> ValidationResult {
         let [entry] = self.message.get_entries() else {
             return self.refuse_hostile(
                 "a read has one context",

@@ -1,7 +1,7 @@
 //! Looks up in the ledger which versions, files and tags of an export are kept, and for which lock files.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{Item, ItemId, Ledger, MirrorId, Owner, RepositoryId};
+use straightway_ledger::{HoldOwner, Item, ItemId, Ledger, MirrorId, RepositoryId};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{ArtifactShape, RecordKind};
 
@@ -141,7 +141,7 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
 pub(super) fn add_locks(ledger: &Ledger, artifacts: &mut [Artifact]) {
     for artifact in artifacts {
         for hold in ledger.item(&item_of(artifact)).into_iter().flat_map(Item::holds) {
-            if let Owner::Lock(lock) = &hold.owner {
+            if let HoldOwner::Lock(lock) = &hold.owner {
                 artifact.locks.insert(lock.to_string());
             }
         }

@@ -3,13 +3,13 @@ use std::collections::BTreeSet;
 
 use straightway_mirrors::ArtifactName;
 
-use super::{ExportChoice, ExportRequest, check_size, choose};
+use super::{ExportRequest, ExportSelection, check_size, select_artifacts};
 use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::Artifact;
 use crate::needs::{
-    MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency, ModelNeeds, is_configuration,
-    unreadable_warning,
+    DependencyCollector, MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency,
+    is_configuration, unreadable_warning,
 };
 use crate::service::Artifacts;
 
@@ -19,7 +19,7 @@ pub(super) async fn follow_dependencies(
     artifacts: &Artifacts,
     reader: &ArtifactReader,
     request: &ExportRequest,
-    selection: &mut ExportChoice,
+    selection: &mut ExportSelection,
 ) -> Result<Vec<String>, KeepError> {
     let mut warnings = Vec::new();
     let mut seen_names = BTreeSet::new();
@@ -50,7 +50,7 @@ async fn read_dependencies(
     model: &Artifact,
     warnings: &mut Vec<String>,
 ) -> Vec<ModelDependency> {
-    let mut dependencies = ModelNeeds::new(&model.name);
+    let mut dependencies = DependencyCollector::new(&model.name);
     for file in &model.files {
         if file.missing.is_none() && is_configuration(&model.name, &file.name) {
             match reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await {
@@ -70,7 +70,7 @@ async fn read_dependencies(
 async fn add_dependency(
     artifacts: &Artifacts,
     request: &ExportRequest,
-    selection: &mut ExportChoice,
+    selection: &mut ExportSelection,
     dependency: &ModelDependency,
     name: &ArtifactName,
 ) -> Result<Option<String>, KeepError> {
@@ -81,7 +81,7 @@ async fn add_dependency(
         ..ExportRequest::default()
     };
     let is_required = request.with_needed && !request.partial;
-    let mut additions = match choose(artifacts, &dependency_request).await {
+    let mut additions = match select_artifacts(artifacts, &dependency_request).await {
         Ok(additions) => additions,
         Err(KeepError::NotFound(_) | KeepError::Conflict(_)) => {
             let advice = if request.kept {
@@ -114,7 +114,7 @@ async fn add_dependency(
 }
 
 /// Whether the export already includes an artifact that matches `name`.
-fn is_included(selection: &ExportChoice, name: &ArtifactName) -> bool {
+fn is_included(selection: &ExportSelection, name: &ArtifactName) -> bool {
     selection.artifacts.iter().any(|artifact| {
         let is_fallback =
             name.version.as_ref().is_some_and(|tag| artifact.fallback_for.contains(tag));

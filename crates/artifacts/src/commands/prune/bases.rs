@@ -10,7 +10,9 @@ use super::messages::PruneReason;
 use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, Inventory, MissingReason};
-use crate::needs::{MAX_CONFIGURATION_BYTES, ModelNeeds, is_adapter_config, is_configuration};
+use crate::needs::{
+    DependencyCollector, MAX_CONFIGURATION_BYTES, is_adapter_config, is_configuration,
+};
 use crate::service::Artifacts;
 
 /// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
@@ -34,8 +36,9 @@ impl Artifacts {
         let listing = self.with_inventory(|inventory: Inventory<'_>| {
             let mut models = Vec::new();
             for kind in inventory.kinds().into_iter().filter(|kind| kind.is_hub()) {
-                inventory
-                    .each(&ArtifactName::all(kind), |model| models.extend(as_adapter(model)))?;
+                inventory.for_each_artifact(&ArtifactName::all(kind), |model| {
+                    models.extend(as_adapter(model));
+                })?;
             }
             Ok(models)
         });
@@ -66,7 +69,7 @@ fn as_adapter(mut model: Artifact) -> Option<Artifact> {
 }
 
 async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<ArtifactName>> {
-    let mut dependencies = ModelNeeds::new(&model.name);
+    let mut dependencies = DependencyCollector::new(&model.name);
     for file in &model.files {
         let bytes = reader
             .read_file(model, file, MAX_CONFIGURATION_BYTES)

@@ -15,13 +15,13 @@ use bases::{AdapterVersion, NeededBases, find_needed_bases};
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
-use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Position, Removal};
+use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Removal, VersionVector};
 use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
 use straightway_proxy::transfer::BundleOperator;
-use survey::PruneSurvey;
+use survey::PruneEvaluator;
 
 use super::names::no_match_text;
 use super::remove::{note_of, with_discards};
@@ -34,13 +34,13 @@ use crate::service::Artifacts;
 const MAX_RETRIES: usize = 2;
 
 /// The state of one `prune` command.
-struct Pruning {
+struct PruneJob {
     request: PruneRequest,
     names: Vec<ArtifactName>,
     ledger: Arc<SiteLedger>,
     /// The ledger position when the command began. Retries reuse it, so versions that a concurrent command has changed since are not
     /// pruned.
-    as_of: Position,
+    as_of: VersionVector,
     members: Vec<u64>,
     adapters: Vec<AdapterVersion>,
 }
@@ -71,7 +71,7 @@ impl Artifacts {
                 ));
             }
             let ledger = self.ledger.clone();
-            if !ledger.has_switched().await? {
+            if !ledger.has_migrated().await? {
                 return Err(KeepError::Busy(
                     "nothing is pruned while the cluster has no ledger; upgrade and start all members",
                 ));
@@ -90,10 +90,10 @@ impl Artifacts {
             let has_models = names.iter().any(|name| name.kind.is_hub());
             let adapters =
                 if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
-            let pruning = Arc::new(Pruning { request, names, ledger, as_of, members, adapters });
+            let pruning = Arc::new(PruneJob { request, names, ledger, as_of, members, adapters });
             for _ in 0..MAX_RETRIES {
                 match self.prune_once(&pruning, requester).await {
-                    Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
+                    Err(KeepError::Ledger(LedgerError::PruneConflict(_))) => {}
                     outcome => return outcome,
                 }
             }
@@ -103,7 +103,7 @@ impl Artifacts {
 
     /// Parses a name argument of `prune`. The text is treated as a prefix only if no repository has exactly that name.
     async fn name_to_prune(&self, input: &str) -> Result<ArtifactName, KeepError> {
-        let prefix = self.required_name(input, true)?;
+        let prefix = self.parse_required_name(input, true)?;
         if prefix.version.is_some() {
             return Err(KeepError::Invalid(format!(
                 "{prefix} is one version; give prune the name without it, or remove that version with rm"
@@ -125,7 +125,7 @@ impl Artifacts {
 
     async fn prune_once(
         &self,
-        pruning: &Arc<Pruning>,
+        pruning: &Arc<PruneJob>,
         requester: &Requester,
     ) -> Result<PruneReport, KeepError> {
         let planner = Arc::clone(pruning);
@@ -164,7 +164,7 @@ impl Artifacts {
     }
 }
 
-impl Pruning {
+impl PruneJob {
     fn plan(&self, inventory: Inventory<'_>) -> Result<PrunePlan, InventoryError> {
         let (hub_kinds, other_kinds): (Vec<_>, Vec<_>) =
             inventory.kinds().into_iter().partition(|kind| kind.is_hub());
@@ -210,7 +210,7 @@ impl Pruning {
             });
             let rules =
                 PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_since_ms };
-            let survey = PruneSurvey {
+            let survey = PruneEvaluator {
                 inventory,
                 ledger: &self.ledger,
                 as_of: &self.as_of,
@@ -220,7 +220,7 @@ impl Pruning {
             };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {
                 let mut pruned_revisions = HashSet::new();
-                for (revision, row) in survey.judge(artifacts) {
+                for (revision, row) in survey.evaluate(artifacts) {
                     pruned_revisions.extend(row.remove.then_some(revision));
                     rows.push(row);
                 }

@@ -14,7 +14,7 @@ pub(super) struct PruneRules {
 /// How a version came to be stored, from lowest to highest priority. Under the `keep_last` rule, a version can be displaced only by newer
 /// versions of the same or higher priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum VersionFirmness {
+pub(super) enum VersionPriority {
     PartlyPulled,
     Pulled,
     Imported,
@@ -29,7 +29,7 @@ pub(super) struct VersionFacts {
     /// Set if removal is unsafe because information is missing, for example when a member is unreachable. The version is then retained.
     /// This reason is reported only if there is no other reason to retain it.
     pub(super) uncertainty: Option<PruneReason>,
-    pub(super) priority: VersionFirmness,
+    pub(super) priority: VersionPriority,
     pub(super) is_complete: bool,
     pub(super) is_own_model: bool,
     pub(super) is_highest: bool,
@@ -46,9 +46,9 @@ pub(super) struct VersionFacts {
 impl VersionFacts {
     /// Returns a key that sorts versions from oldest to newest. If all compared versions are imported or kept, the key is the ledger
     /// sequence number. Other versions may lack that number, so the key is then the wall-clock time. `min_priority`, the lowest
-    /// [`VersionFirmness`] among the compared versions, selects the case.
-    fn age_key(&self, min_priority: VersionFirmness) -> (u64, usize) {
-        let is_in_ledger = min_priority >= VersionFirmness::Imported;
+    /// [`VersionPriority`] among the compared versions, selects the case.
+    fn age_key(&self, min_priority: VersionPriority) -> (u64, usize) {
+        let is_in_ledger = min_priority >= VersionPriority::Imported;
         (
             if is_in_ledger { self.change_number } else { self.time_ms.unwrap_or_default() },
             self.tie_breaker,
@@ -58,12 +58,12 @@ impl VersionFacts {
 
 impl PruneRules {
     /// Decides for each version whether to remove or retain it, and returns the reasons in the same order.
-    pub(super) fn judge(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
+    pub(super) fn evaluate(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
         let priorities = [
-            VersionFirmness::PartlyPulled,
-            VersionFirmness::Pulled,
-            VersionFirmness::Imported,
-            VersionFirmness::Kept,
+            VersionPriority::PartlyPulled,
+            VersionPriority::Pulled,
+            VersionPriority::Imported,
+            VersionPriority::Kept,
         ];
         let competing_keys = priorities.map(|priority| competing_age_keys(priority, versions));
         let judge_one = |version: &VersionFacts| {
@@ -117,10 +117,10 @@ impl PruneRules {
 
 /// Returns the sorted age keys of the versions that count towards `keep_last` when a version of the given `priority` is judged. Only
 /// versions of the same or a higher priority count. Incomplete versions count only if `priority` is `PartlyPulled`.
-fn competing_age_keys(priority: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
+fn competing_age_keys(priority: VersionPriority, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let competitors = versions.iter().filter(|version| {
         version.priority >= priority
-            && (version.is_complete || priority == VersionFirmness::PartlyPulled)
+            && (version.is_complete || priority == VersionPriority::PartlyPulled)
     });
     let mut age_keys: Vec<_> = competitors.map(|version| version.age_key(priority)).collect();
     age_keys.sort_unstable();
@@ -132,13 +132,13 @@ mod tests {
     use super::PruneReason::{
         Arrived, Highest, LastOwn, Lock, MemberAway, Newest, Old, Pulled, UnknownPulls,
     };
-    use super::{PruneReason, PruneRules, VersionFacts, VersionFirmness};
+    use super::{PruneReason, PruneRules, VersionFacts, VersionPriority};
 
     fn kept(number: u64) -> VersionFacts {
         VersionFacts {
             retain_reason: None,
             uncertainty: None,
-            priority: VersionFirmness::Kept,
+            priority: VersionPriority::Kept,
             is_complete: true,
             is_own_model: false,
             is_highest: false,
@@ -167,8 +167,8 @@ mod tests {
             (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),
             (last(1), |all| all[1].change_number = 3, [Old, Newest, Newest]),
             (last(1), |all| all[2].is_complete = false, [Old, Newest, Newest]),
-            (last(1), |all| all[2].priority = VersionFirmness::Pulled, [Old, Newest, Newest]),
-            (last(1), |all| all[1].priority = VersionFirmness::Pulled, [Old, Old, Newest]),
+            (last(1), |all| all[2].priority = VersionPriority::Pulled, [Old, Newest, Newest]),
+            (last(1), |all| all[1].priority = VersionPriority::Pulled, [Old, Old, Newest]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(24), [Old, Old, Arrived]),
             (since(Ok(25)), |all| all[0].time_ms = None, [UnknownPulls, Old, Arrived]),
@@ -179,7 +179,7 @@ mod tests {
         for (row, (rules, edit, expected)) in table.iter().enumerate() {
             let mut versions = [1, 2, 3].map(kept);
             edit(&mut versions);
-            assert_eq!(rules.judge(&versions), *expected, "row {row}");
+            assert_eq!(rules.evaluate(&versions), *expected, "row {row}");
         }
     }
 }

@@ -1,26 +1,26 @@
-//! [`PruneSurvey`]: gathers what the caches and the ledger know about the versions of a repository, and has the rules judge them.
+//! [`PruneEvaluator`]: gathers what the caches and the ledger know about the versions of a repository, and has the rules judge them.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Deserialize;
 use straightway_ledger::{
-    Item, ItemId, Ledger, Moment, Owner, Position, PruneObstacle, RepositoryId,
+    ChangeTime, HoldOwner, Item, ItemId, Ledger, PruneObstacle, RepositoryId, VersionVector,
 };
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 
 use super::bases::NeededBases;
 use super::messages::{PruneReason, PruneRow};
-use super::rules::{PruneRules, VersionFacts, VersionFirmness};
+use super::rules::{PruneRules, VersionFacts, VersionPriority};
 use crate::inventory::{Artifact, Inventory, LastPulls};
 use crate::ledger::SiteLedger;
 
 /// The inputs for deciding which versions to prune among the repositories of one mirror kind.
-pub(super) struct PruneSurvey<'a> {
+pub(super) struct PruneEvaluator<'a> {
     pub(super) inventory: Inventory<'a>,
     pub(super) ledger: &'a SiteLedger,
     /// The position of the ledger when the command began.
-    pub(super) as_of: &'a Position,
+    pub(super) as_of: &'a VersionVector,
     pub(super) needed_bases: &'a NeededBases,
     pub(super) last_pulls: LastPulls,
     pub(super) rules: PruneRules,
@@ -35,22 +35,22 @@ struct NpmTags {
     tags: BTreeMap<String, String>,
 }
 
-impl PruneSurvey<'_> {
+impl PruneEvaluator<'_> {
     /// Applies the prune rules to the versions of one repository. Returns each revision with its report row.
-    pub(super) fn judge(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
+    pub(super) fn evaluate(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
         let mut tags = TagsByVersion::new();
         for artifact in artifacts {
             let version_tags = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
             tags.entry(revision_of(artifact).to_owned()).or_default().extend(version_tags);
         }
         let versions = distinct_versions(artifacts);
-        let rows = self.judge_with(&versions, tags.clone(), None);
+        let rows = self.evaluate_with(&versions, tags.clone(), None);
         // npm metadata pages are large, so read their `dist-tags` only if a version would otherwise be removed.
         if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
             return rows;
         }
         let are_tags_known = self.add_page_tags(artifacts, &mut tags);
-        self.judge_with(&versions, tags, (!are_tags_known).then_some(PruneReason::UnknownTags))
+        self.evaluate_with(&versions, tags, (!are_tags_known).then_some(PruneReason::UnknownTags))
     }
 
     /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `true` if any tags were found, or if every page
@@ -72,7 +72,7 @@ impl PruneSurvey<'_> {
         has_tags || !has_failed
     }
 
-    fn judge_with(
+    fn evaluate_with(
         &self,
         versions: &[(ItemId, &Artifact)],
         mut tags: TagsByVersion,
@@ -102,7 +102,7 @@ impl PruneSurvey<'_> {
         }
         let mut rows = Vec::new();
         for (((id, artifact), facts), reason) in
-            versions.iter().zip(&all_facts).zip(self.rules.judge(&all_facts))
+            versions.iter().zip(&all_facts).zip(self.rules.evaluate(&all_facts))
         {
             let arrival = ledger.item(id).and_then(Item::arrival);
             let row = PruneRow {
@@ -111,7 +111,7 @@ impl PruneSurvey<'_> {
                 reason,
                 tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
                 needed_by: self.needed_bases.get(id).map(|(_, adapter)| adapter.clone()),
-                kept: facts.priority == VersionFirmness::Kept,
+                kept: facts.priority == VersionPriority::Kept,
                 bytes: artifact.stored_bytes(),
                 arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),
                 last_pulled_ms: facts.last_pulled_ms,
@@ -127,14 +127,14 @@ impl PruneSurvey<'_> {
         ledger: &Ledger,
         id: &ItemId,
         artifact: &Artifact,
-        recency: Option<(Moment, usize)>,
+        recency: Option<(ChangeTime, usize)>,
     ) -> VersionFacts {
         let item = ledger.item(id);
         let priority = match item {
-            Some(item) if item.is_held() => VersionFirmness::Kept,
-            Some(item) if item.reason() == RecordReason::Imported => VersionFirmness::Imported,
-            None if artifact.is_complete() => VersionFirmness::Pulled,
-            _ => VersionFirmness::PartlyPulled,
+            Some(item) if item.is_held() => VersionPriority::Kept,
+            Some(item) if item.reason() == RecordReason::Imported => VersionPriority::Imported,
+            None if artifact.is_complete() => VersionPriority::Pulled,
+            _ => VersionPriority::PartlyPulled,
         };
         let retain_reason =
             ledger.prune_obstacle(id, self.as_of).map(|retain_reason| match retain_reason {
@@ -143,16 +143,17 @@ impl PruneSurvey<'_> {
                 PruneObstacle::Command => PruneReason::Command,
             });
         let mut holds = item.into_iter().flat_map(Item::holds);
-        let may_be_locked = is_package(artifact) && holds.any(|hold| hold.owner == Owner::Unknown);
+        let may_be_locked =
+            is_package(artifact) && holds.any(|hold| hold.owner == HoldOwner::Unknown);
         let is_held_as_paths =
-            priority != VersionFirmness::Kept && artifact.files.iter().any(|file| file.is_kept);
+            priority != VersionPriority::Kept && artifact.files.iter().any(|file| file.is_kept);
         let is_own_model = item.is_some_and(Item::is_own);
         // An unreachable member matters only for versions that were merely pulled, because their tags exist only in the caches. The tags of
         // kept and imported versions are in the ledger.
         let uncertainty = if may_be_locked || is_held_as_paths {
             Some(PruneReason::UnknownHold)
         } else {
-            (self.inventory.lacks_member() && priority < VersionFirmness::Imported)
+            (self.inventory.lacks_member() && priority < VersionPriority::Imported)
                 .then_some(PruneReason::MemberAway)
         };
         let (moment, tie_breaker) = recency.unwrap_or_default();

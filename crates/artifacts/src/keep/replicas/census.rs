@@ -1,21 +1,21 @@
-//! [`StemCensus`]: the replicas that the reachable members have under one stem (key prefix).
+//! [`ReplicaListing`]: the replicas that the reachable members have under one stem (key prefix).
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use straightway_ledger::FileParts;
 use straightway_proxy::keep::Replica;
 
-use crate::cluster::StemHolding;
+use crate::cluster::StemReplicaReport;
 use crate::placement::{Placement, extent_at};
 
 /// The replicas that each member has reported under one stem (key prefix), by member ID.
 #[derive(Debug, Default)]
-pub(in crate::keep) struct StemCensus(pub(in crate::keep) BTreeMap<u64, StemHolding>);
+pub(in crate::keep) struct ReplicaListing(pub(in crate::keep) BTreeMap<u64, StemReplicaReport>);
 
 /// The replicas of one version of a response, as `(member ID, replica)`, the newest first. Never empty.
 pub(in crate::keep) type ReplicaSources<'a> = Vec<(u64, &'a Replica)>;
 
-impl StemCensus {
+impl ReplicaListing {
     /// Groups the members' replicas by response and version.
     pub(in crate::keep) fn versions(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = BTreeMap::<_, ReplicaSources<'_>>::new();
@@ -37,7 +37,7 @@ impl StemCensus {
     /// Selects the version of each response to replicate: the newest complete version, or the newest version if none is complete.
     pub(super) fn current_versions(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = self.versions();
-        versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
+        versions.sort_by_cached_key(|sources| Reverse((is_complete(sources), sources[0].1.time)));
         // A key has either one response or a set of `Vary` variants, never both. The best version of each key decides which form is
         // replicated.
         let mut has_variants = BTreeMap::new();
@@ -59,7 +59,7 @@ impl StemCensus {
         sources: &ReplicaSources<'_>,
         part: u64,
     ) -> bool {
-        let offset = sources[0].1.place_of(part);
+        let offset = sources[0].1.placement_offset(part);
         sources.iter().any(|(id, replica)| *id == member && replica.has(part))
             && self.0.get(&member).is_some_and(|holding| {
                 holding.is_kept && extent_at(&holding.duties, offset) == Some(true)
@@ -68,7 +68,7 @@ impl StemCensus {
 
     /// Whether a complete, non-empty body can be assembled from the members' slices.
     pub(super) fn has_body(&self) -> bool {
-        self.current_versions().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
+        self.current_versions().iter().any(|sources| sources[0].1.len > 0 && is_complete(sources))
     }
 
     /// Whether the file under the key prefix `stem` still needs more replicas. `placement` assigns the replicas to voters. Only the voters
@@ -127,12 +127,15 @@ impl StemCensus {
                     })
                     .count()
             };
-            reference.parts().map(|part| (holder_count(part), reference.place_of(part))).min()
+            reference
+                .parts()
+                .map(|part| (holder_count(part), reference.placement_offset(part)))
+                .min()
         };
         let complete_versions: Vec<_> = self
             .current_versions()
             .into_iter()
-            .filter(is_whole)
+            .filter(is_complete)
             .map(|sources| sources[0].1)
             .collect();
         let best_replicated = |is_needed: bool, is_component: fn(&Replica) -> bool| {
@@ -144,7 +147,7 @@ impl StemCensus {
             best_count.or(is_needed.then_some((0, 0)))
         };
         [
-            best_replicated(needed_parts.name, Replica::opens_path),
+            best_replicated(needed_parts.name, Replica::is_reachable_by_url),
             best_replicated(needed_parts.body, |reference| reference.len > 0),
         ]
         .into_iter()
@@ -153,6 +156,6 @@ impl StemCensus {
     }
 }
 
-pub(in crate::keep) fn is_whole(sources: &ReplicaSources<'_>) -> bool {
+pub(in crate::keep) fn is_complete(sources: &ReplicaSources<'_>) -> bool {
     sources[0].1.parts().all(|part| sources.iter().any(|(_, replica)| replica.has(part)))
 }

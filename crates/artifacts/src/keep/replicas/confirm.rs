@@ -9,11 +9,11 @@ use straightway_proxy::redacted;
 use tokio::time::sleep;
 
 use super::replicator::Replicator;
-use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, ask};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, try_call};
 use crate::error::KeepError;
 use crate::keep::members::split_into_batches;
-use crate::keep::stored::stored_parts;
-use crate::placement::VoterPresence;
+use crate::keep::stored::stored_stems;
+use crate::placement::VoterReachability;
 
 /// Maximum number of attempts to store a majority of each file's replicas. Retries help because a busy disk or a burst of purges can make
 /// copying fail temporarily.
@@ -51,10 +51,10 @@ impl Replicator {
     ) -> Result<StemShortages, KeepError> {
         let mut needed_parts: BTreeMap<&Text, FileParts> = files
             .iter()
-            .flat_map(|file| stored_parts(file))
+            .flat_map(|file| stored_stems(file))
             .map(|stored_part| (stored_part.stem, FileParts::default()))
             .collect();
-        for stored_part in required_files.iter().flat_map(|file| stored_parts(file)) {
+        for stored_part in required_files.iter().flat_map(|file| stored_stems(file)) {
             // Do not require the body of an empty file, because a replica listing cannot distinguish an empty body from a bodiless URL
             // mapping.
             needed_parts.insert(
@@ -93,7 +93,7 @@ impl Replicator {
         for stems in split_into_batches(&stems) {
             for ((stem, census), needed_parts) in stems
                 .iter()
-                .zip(self.take_census(&mut other_members, stems).await)
+                .zip(self.list_replicas(&mut other_members, stems).await)
                 .zip(parts.by_ref())
             {
                 let Some((replicas, offset)) = census.least_replicated(*needed_parts, |member| {
@@ -103,11 +103,11 @@ impl Replicator {
                 };
                 let reachable_holders = placement
                     .holders(stem, offset)
-                    .filter(|voter| voter.presence == VoterPresence::Answering)
+                    .filter(|voter| voter.presence == VoterReachability::Reachable)
                     .count();
                 let target_replicas = placement.copies;
                 if replicas < reachable_holders.min(target_replicas / 2 + 1).max(1) {
-                    return Err(KeepError::MemberAway(format!(
+                    return Err(KeepError::MemberUnreachable(format!(
                         "nothing new is kept, because {} has only {replicas} of {target_replicas} replicas; check the disks and the members, and repeat the command",
                         redacted(stem)
                     )));
@@ -118,7 +118,7 @@ impl Replicator {
                         ReplicaShortage {
                             replicas,
                             wanted: target_replicas,
-                            lacks_room: placement.lacks_room(stem),
+                            lacks_room: placement.lacks_space(stem),
                         },
                     );
                 }
@@ -130,7 +130,7 @@ impl Replicator {
     /// Asks `members` to flush their caches to disk, and returns the members that succeeded.
     pub(super) async fn flush(&self, members: &[u64]) -> Vec<u64> {
         let flush = |member| async move {
-            let response = ask(&*self.cluster, member, MemberCall::Flush).await;
+            let response = try_call(&*self.cluster, member, MemberCall::Flush).await;
             matches!(response, Some(MemberAnswer::Flush(true))).then_some(member)
         };
         join_all(members.iter().copied().map(flush).collect::<Vec<_>>())

@@ -1,11 +1,13 @@
 //! Exchanges replica listings and replica data between members.
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
-use straightway_proxy::keep::{ReplicaObject, ReplicaSource, ReplicaStream, StoreError};
+use straightway_proxy::keep::{ReplicaObjectId, ReplicaSource, ReplicaStream, StoreError};
 
-use super::census::StemCensus;
+use super::census::ReplicaListing;
 use super::replicator::Replicator;
-use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemHolding, ask};
+use crate::cluster::{
+    CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemReplicaReport, try_call,
+};
 
 /// The error message with which a member refuses to list or send its replicas while it may have missed a purge.
 const IN_DOUBT: &str = "it may have missed a purge";
@@ -13,24 +15,24 @@ const IN_DOUBT: &str = "it may have missed a purge";
 impl Replicator {
     /// Lists this member's replicas under each key prefix, for [`MemberCall::Holdings`]. Fails if the cache is unreadable or may
     /// have missed a purge.
-    pub(in crate::keep) async fn holdings_for_member(
+    pub(in crate::keep) async fn replica_reports_for_member(
         &self,
         stems: &[String],
-    ) -> Result<Vec<StemHolding>, CallError> {
-        if self.store().doubt().is_some() {
+    ) -> Result<Vec<StemReplicaReport>, CallError> {
+        if self.store().missed_purge_count().is_some() {
             return Err(IN_DOUBT.into());
         }
-        let holdings = self.holdings(stems).await;
+        let holdings = self.replica_reports(stems).await;
         holdings.map_err(|error| CallError(format!("it cannot tell what it holds: {error}")))
     }
 
     /// Opens a stored object for another member to copy. Fails if this member lacks the object, cannot read it, or may have missed a purge.
     pub(in crate::keep) async fn object_for_member(
         &self,
-        request: &ReplicaObject,
+        request: &ReplicaObjectId,
     ) -> Result<ReplicaStream, CallError> {
         let applied_index = self.cluster.applied();
-        if self.store().doubt().is_some() {
+        if self.store().missed_purge_count().is_some() {
             return Err(IN_DOUBT.into());
         }
         match self.store().send_replica(request, applied_index).await {
@@ -45,7 +47,7 @@ impl Replicator {
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
         let mut other_members = self.other_members();
         let member_count = other_members.len() + 1;
-        let census = self.take_census(&mut other_members, &[stem.to_owned()]).await;
+        let census = self.list_replicas(&mut other_members, &[stem.to_owned()]).await;
         census
             .iter()
             .any(|stem_census| stem_census.0.len() == member_count && !stem_census.has_body())
@@ -53,21 +55,22 @@ impl Replicator {
 
     /// Lists the replicas under each key prefix in `stems`, on this member and on the members in `other_members`. Afterwards,
     /// `other_members` contains only the members that responded.
-    pub(in crate::keep) async fn take_census(
+    pub(in crate::keep) async fn list_replicas(
         &self,
         other_members: &mut Vec<u64>,
         stems: &[String],
-    ) -> Vec<StemCensus> {
+    ) -> Vec<ReplicaListing> {
         let calls = other_members.drain(..).map(|id| async move {
-            match ask(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await? {
+            match try_call(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await? {
                 MemberAnswer::Holdings(holdings) => Some((id, holdings)),
                 _ => None,
             }
         });
-        let (responses, local_holdings) = tokio::join!(join_all(calls), self.holdings(stems));
+        let (responses, local_holdings) =
+            tokio::join!(join_all(calls), self.replica_reports(stems));
         let local_holdings = local_holdings.inspect_err(log_listing_error).ok();
         other_members.extend(responses.iter().flatten().map(|(id, _)| *id));
-        let mut censuses: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
+        let mut censuses: Vec<_> = stems.iter().map(|_| ReplicaListing::default()).collect();
         for (id, holdings) in responses
             .into_iter()
             .flatten()
@@ -80,13 +83,16 @@ impl Replicator {
         censuses
     }
 
-    pub(super) async fn holding(&self, stem: &str) -> Option<StemHolding> {
-        self.holdings(&[stem.to_owned()]).await.inspect_err(log_listing_error).ok()?.pop()
+    pub(super) async fn replica_report(&self, stem: &str) -> Option<StemReplicaReport> {
+        self.replica_reports(&[stem.to_owned()]).await.inspect_err(log_listing_error).ok()?.pop()
     }
 
-    async fn holdings(&self, stems: &[String]) -> Result<Vec<StemHolding>, StoreError> {
+    async fn replica_reports(
+        &self,
+        stems: &[String],
+    ) -> Result<Vec<StemReplicaReport>, StoreError> {
         let placement = self.placement();
-        let holding = |(stem, replicas): (&String, _)| StemHolding {
+        let holding = |(stem, replicas): (&String, _)| StemReplicaReport {
             duties: placement.assigned_extents(stem, self.cluster.id()),
             is_kept: self.store().is_kept(stem),
             replicas,
@@ -97,10 +103,10 @@ impl Replicator {
 }
 
 impl ReplicaSource for Replicator {
-    fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>> {
+    fn pull(&self, member: u64, object: ReplicaObjectId) -> BoxFuture<'_, Option<ReplicaStream>> {
         Box::pin(async move {
             let permit = self.pull_permits.clone().acquire_owned().await;
-            let response = ask(&*self.cluster, member, MemberCall::Object(object)).await?;
+            let response = try_call(&*self.cluster, member, MemberCall::Object(object)).await?;
             let MemberAnswer::Object(ReplicaObjectStream((header, bytes))) = response else {
                 return None;
             };
@@ -118,7 +124,7 @@ impl ReplicaSource for Replicator {
     /// Returns the Raft log index of the last purge, which is used to reject replicas that predate it. A member without routes does not
     /// track purges, so it returns `u64::MAX` and rejects all replicas.
     fn last_purge(&self) -> u64 {
-        self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge())
+        self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge_index())
     }
 }
 

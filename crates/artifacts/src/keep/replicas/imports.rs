@@ -8,11 +8,11 @@ use tokio::task::spawn_blocking;
 
 use super::replicator::Replicator;
 use crate::cluster::ClusterLink;
-use crate::placement::{Placement, VoterPresence, WantedStems};
+use crate::placement::{Placement, VoterReachability, WantedStems};
 
 /// The assignment of one import's files to members. It is a snapshot, so other commands cannot change it during the import.
 #[derive(Debug)]
-struct ImportPlaces {
+struct ClusterImportPlacement {
     cluster: Arc<dyn ClusterLink>,
     kept: Arc<Placement>,
     unkept: Placement,
@@ -26,7 +26,11 @@ impl Replicator {
         unkept: Vec<File>,
     ) -> Box<dyn ImportPlacement> {
         let unkept = self.place_unkept(unkept).await.unwrap_or_default();
-        Box::new(ImportPlaces { cluster: self.cluster.clone(), kept: self.placement(), unkept })
+        Box::new(ClusterImportPlacement {
+            cluster: self.cluster.clone(),
+            kept: self.placement(),
+            unkept,
+        })
     }
 
     async fn place_unkept(&self, files: Vec<File>) -> Option<Placement> {
@@ -35,7 +39,7 @@ impl Replicator {
         }
         self.exchange_offers().await;
         let mut voters = self.voters();
-        voters.retain(|voter| voter.presence == VoterPresence::Answering);
+        voters.retain(|voter| voter.presence == VoterReachability::Reachable);
         for voter in &mut voters {
             voter.capacity.bytes = self.unkept_capacity(voter.id);
         }
@@ -56,12 +60,12 @@ impl Replicator {
     }
 }
 
-impl ImportPlacement for ImportPlaces {
+impl ImportPlacement for ClusterImportPlacement {
     fn holders(&self, stem: &str, bytes: Range<u64>) -> Option<Vec<Holder>> {
         let placements = [&self.unkept, &*self.kept];
         let ids =
             placements.iter().find_map(|placement| placement.holders_of_range(stem, &bytes))?;
-        let holder = |id| if id == self.cluster.id() { Holder::Here } else { Holder::Member(id) };
+        let holder = |id| if id == self.cluster.id() { Holder::Local } else { Holder::Member(id) };
         Some(ids.into_iter().filter(|id| self.cluster.answers(*id)).map(holder).collect())
     }
 }

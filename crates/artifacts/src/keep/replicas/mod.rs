@@ -21,7 +21,7 @@ mod pass;
 mod replicator;
 mod rounds;
 
-pub(super) use census::{ReplicaSources, StemCensus, is_whole};
+pub(super) use census::{ReplicaListing, ReplicaSources, is_complete};
 pub(crate) use confirm::StemShortages;
 pub(super) use confirm::lease_name;
 pub(super) use replicator::Replicator;

@@ -11,10 +11,10 @@ use straightway_proxy::keep::ReplicaError;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::census::{ReplicaSources, StemCensus, is_whole};
+use super::census::{ReplicaListing, ReplicaSources, is_complete};
 use super::confirm::lease_name;
 use super::replicator::{POLL_TIMEOUT, Replicator, STEM_LOCKS};
-use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, try_call};
 use crate::keep::members::split_into_batches;
 use crate::keep::messages::ReplicaShortage;
 use crate::keep::views::{items_kept_as, keep_name};
@@ -23,7 +23,7 @@ use crate::placement::{Placement, extent_at};
 
 /// How long a listing of the other members' replicas stays valid for deciding to release a local copy. After that, the listed replicas may
 /// no longer exist.
-const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
+const REPLICA_LISTING_TTL: Duration = Duration::from_secs(10);
 /// Concurrency limit for the files that a replication pass works on.
 const MAX_CONCURRENT_FILES: usize = 16;
 /// Sets how far a member may exceed its limit for kept bytes. It stops fetching replicas while
@@ -50,11 +50,14 @@ impl Replicator {
         &self,
         names: Option<&[String]>,
         listing_time: &mut Duration,
-    ) -> PassReport {
-        let failed_report =
-            PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
+    ) -> ReplicationPassReport {
+        let failed_report = ReplicationPassReport {
+            is_unsettled: true,
+            has_failed: true,
+            ..ReplicationPassReport::default()
+        };
         let is_current = self.cluster.may_serve() || self.cluster.ready(POLL_TIMEOUT).await;
-        if !is_current || self.store().doubt().is_some() || self.ledger.is_behind() {
+        if !is_current || self.store().missed_purge_count().is_some() || self.ledger.is_behind() {
             return failed_report;
         }
         let Ok(placement) = self.replace_placement(listing_time).await else {
@@ -63,12 +66,12 @@ impl Replicator {
         self.apply_claims().await;
         let stems = self.stems_for(&placement, names);
         let mut other_members = self.other_members();
-        let mut report = PassReport::default();
+        let mut report = ReplicationPassReport::default();
         let initial_peer_count = other_members.len();
         for stems in split_into_batches(&stems) {
             let census_started_at = Instant::now();
             let peer_count = other_members.len();
-            let censuses = self.take_census(&mut other_members, stems).await;
+            let censuses = self.list_replicas(&mut other_members, stems).await;
             *listing_time += if other_members.len() == peer_count {
                 census_started_at.elapsed()
             } else {
@@ -91,7 +94,7 @@ impl Replicator {
                 report.add(outcome.unwrap_or(failed_report));
             }
             // Update the reported shortages after a slow batch, so that they stay current during a long pass.
-            if census_started_at.elapsed() > CENSUS_LIFETIME {
+            if census_started_at.elapsed() > REPLICA_LISTING_TTL {
                 self.update_shortages().await;
             }
         }
@@ -101,7 +104,7 @@ impl Replicator {
         }
         if report.has_changed || names.is_some() && !stems.is_empty() {
             report.add(if self.store().flush().await.is_ok() {
-                PassReport::default()
+                ReplicationPassReport::default()
             } else {
                 failed_report
             });
@@ -134,7 +137,7 @@ impl Replicator {
             .into_iter()
             .find(|id| ledger_copy.protects_any() && self.cluster.is_lasting(*id))
             && let Some(MemberAnswer::Shortages(voter_shortages)) =
-                ask(&*self.cluster, voter, MemberCall::Shortages).await
+                try_call(&*self.cluster, voter, MemberCall::Shortages).await
         {
             shortages = voter_shortages;
         }
@@ -178,7 +181,7 @@ impl Replicator {
     async fn apply_claims(&self) {
         let ledger = self.ledger.clone();
         drop(
-            run_detached(async move { Ok(ledger.copy.write_turn().await.protect_all().await?) })
+            run_detached(async move { Ok(ledger.copy.write_lock().await.protect_all().await?) })
                 .await,
         );
     }
@@ -187,17 +190,21 @@ impl Replicator {
 impl PassBatch<'_> {
     /// Fetches this member's missing replicas under one stem (key prefix), and releases its surplus ones. Returns `None` if the local cache
     /// cannot list its replicas now.
-    async fn reconcile(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
+    async fn reconcile(
+        &self,
+        stem: &str,
+        mut census: ReplicaListing,
+    ) -> Option<ReplicationPassReport> {
         let replicator = self.replicator;
         let local_id = self.replicator.cluster.id();
-        let mut report = PassReport::default();
+        let mut report = ReplicationPassReport::default();
         let lock_index =
             BuildHasherDefault::<DefaultHasher>::default().hash_one(stem) % STEM_LOCKS as u64;
         let mut last_change =
             replicator.stem_locks.get(usize::try_from(lock_index).ok()?)?.lock().await;
         let assigned_extents = census.0.get(&local_id)?.duties.clone();
         if *last_change >= Some(self.census_started_at) {
-            census.0.insert(local_id, replicator.holding(stem).await?);
+            census.0.insert(local_id, replicator.replica_report(stem).await?);
         }
         for sources in census.current_versions() {
             match self.fetch(&census, &sources).await {
@@ -219,13 +226,13 @@ impl PassBatch<'_> {
         }
         if report.has_changed {
             *last_change = Some(Instant::now());
-            census.0.insert(local_id, replicator.holding(stem).await?);
+            census.0.insert(local_id, replicator.replica_report(stem).await?);
         }
         let _placement_guard = replicator.placement_lock.read().await;
         let placement = replicator.placement();
         // Release copies only if the replica listing is recent and this member's assignment is unchanged. An older listing may show a copy
         // that another member has since released, relying on this member's copy.
-        let is_current = self.census_ended_at.elapsed() < CENSUS_LIFETIME
+        let is_current = self.census_ended_at.elapsed() < REPLICA_LISTING_TTL
             && placement.assigned_extents(stem, local_id) == assigned_extents;
         let is_store_pending = census.0.values().all(|holding| holding.replicas.is_empty())
             && !ledger.read().is_held(&stem.into());
@@ -252,7 +259,7 @@ impl PassBatch<'_> {
     /// Fetches the missing slices of one response that are assigned to this member. Returns whether anything was fetched.
     async fn fetch(
         &self,
-        census: &StemCensus,
+        census: &ReplicaListing,
         sources: &ReplicaSources<'_>,
     ) -> Result<bool, ReplicaError> {
         let local_id = self.replicator.cluster.id();
@@ -268,7 +275,7 @@ impl PassBatch<'_> {
             candidates.iter().any(|(_, replica)| replica.has(part))
         };
         let needs_fetch = |part: &u64| {
-            extent_at(&holding.duties, newest_replica.place_of(*part)) == Some(true)
+            extent_at(&holding.duties, newest_replica.placement_offset(*part)) == Some(true)
                 && !has_part(&local_sources, *part)
                 && has_part(&remote_sources, *part)
         };
@@ -277,8 +284,9 @@ impl PassBatch<'_> {
         // slices are on an unreachable member.
         if parts.is_empty()
             || local_sources.is_empty()
-                && local_replica
-                    .is_some_and(|replica| !is_whole(sources) || replica.time > newest_replica.time)
+                && local_replica.is_some_and(|replica| {
+                    !is_complete(sources) || replica.time > newest_replica.time
+                })
         {
             return Ok(false);
         }
@@ -299,7 +307,7 @@ impl PassBatch<'_> {
     async fn release_surplus(
         &self,
         stem: &str,
-        census: &StemCensus,
+        census: &ReplicaListing,
         placement: &Placement,
     ) -> Option<u64> {
         let local_id = self.replicator.cluster.id();
@@ -319,8 +327,9 @@ impl PassBatch<'_> {
             };
             let newest_replica = sources[0].1;
             let can_release = |part: u64, durable_members: &[u64]| {
-                let holders =
-                    placement.holders(stem, newest_replica.place_of(part)).map(|voter| voter.id);
+                let holders = placement
+                    .holders(stem, newest_replica.placement_offset(part))
+                    .map(|voter| voter.id);
                 let (confirmed_holders, unconfirmed_holders): (Vec<_>, Vec<_>) =
                     holders.partition(|id| {
                         durable_members.contains(id)
@@ -356,7 +365,8 @@ impl PassBatch<'_> {
                 let dropped_bytes: u64 = surplus_parts
                     .iter()
                     .map(|part| {
-                        replica.place_of(part + 1).min(replica.len) - replica.place_of(*part)
+                        replica.placement_offset(part + 1).min(replica.len)
+                            - replica.placement_offset(*part)
                     })
                     .sum();
                 bytes -= self
@@ -379,7 +389,7 @@ impl PassBatch<'_> {
 
     /// Counts the replicas under the key prefix `stem`, and records any shortage. Returns whether a reachable voter still has to fetch its
     /// replica.
-    fn count_replicas(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
+    fn count_replicas(&self, stem: &str, census: &ReplicaListing, placement: &Placement) -> bool {
         let target_replicas = placement.copies;
         let shortage = census
             .least_replicated(FileParts::default(), |id| placement.has_voter(id))
@@ -387,7 +397,7 @@ impl PassBatch<'_> {
             .map(|(replicas, _)| ReplicaShortage {
                 replicas,
                 wanted: target_replicas,
-                lacks_room: placement.lacks_room(stem),
+                lacks_room: placement.lacks_space(stem),
             });
         let stems = &mut self.replicator.state.lock().stem_shortages;
         // Do not overwrite a more recent count from a concurrent pass.

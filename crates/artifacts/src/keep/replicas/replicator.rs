@@ -7,18 +7,18 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use straightway_cache::Disks;
 use straightway_ledger::File;
-use straightway_proxy::{ResponseStore, size_to_hold};
+use straightway_proxy::{ResponseStore, recommended_cache_size};
 use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{
-    ClusterLink, KeepCapacity, MemberAnswer, MemberCall, MemberOffer, PassReport,
+    CapacityOffer, ClusterLink, KeepCapacity, MemberAnswer, MemberCall, ReplicationPassReport,
 };
 use crate::error::KeepError;
-use crate::keep::members::KeepMembers;
+use crate::keep::members::MemberCaches;
 use crate::keep::messages::ReplicaShortage;
 use crate::ledger::SiteLedger;
-use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
+use crate::placement::{MemberClaims, Placement, Voter, VoterReachability, WantedStems};
 use crate::units::human_bytes;
 
 /// Timeout for asking a member for its capacity. A member that starts with a non-empty cache also waits at most this long for the cluster's
@@ -42,7 +42,7 @@ pub(super) const STEM_LOCKS: usize = 256;
 
 #[derive(Debug)]
 pub(in crate::keep) struct Replicator {
-    pub(super) members: Arc<KeepMembers>,
+    pub(super) members: Arc<MemberCaches>,
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
@@ -58,7 +58,7 @@ pub(in crate::keep) struct Replicator {
 #[derive(Debug, Default)]
 pub(super) struct ReplicatorState {
     /// The capacity that each voter last advertised, by member ID.
-    offers: HashMap<u64, MemberOffer>,
+    offers: HashMap<u64, CapacityOffer>,
     unreachable_since: HashMap<u64, Instant>,
     pub(super) leaving_member: Option<(u64, Instant)>,
     /// The replica shortage, if any, of each stem (key prefix), with the time at which the replicas were counted.
@@ -66,13 +66,13 @@ pub(super) struct ReplicatorState {
     pub(super) keep_shortages: Arc<BTreeMap<String, ReplicaShortage>>,
     pub(super) last_poll: Option<Instant>,
     /// Receivers for the results of the replication passes that commands have requested, by pass ID.
-    pub(super) passes: HashMap<u64, watch::Receiver<Option<PassReport>>>,
+    pub(super) passes: HashMap<u64, watch::Receiver<Option<ReplicationPassReport>>>,
 }
 
 impl Replicator {
     /// Creates the replicator, or returns `None` on a standalone node. First exchanges secrets with the other members, so that all members
     /// hash credentials into the same cache keys.
-    pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
+    pub(in crate::keep) async fn start(members: &Arc<MemberCaches>) -> Option<Arc<Self>> {
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
         let replicator = Self {
             cluster: members.ledger.cluster()?.clone(),
@@ -119,7 +119,7 @@ impl Replicator {
     }
 
     /// Checks that the cluster has room to keep `files`. Fails if adding them would increase the number of bytes that fit on no voter.
-    pub(in crate::keep) async fn check_room(&self, files: &[File]) -> Result<(), KeepError> {
+    pub(in crate::keep) async fn check_capacity(&self, files: &[File]) -> Result<(), KeepError> {
         self.exchange_offers().await;
         let new_placement = self.compute_placement(files.to_vec()).await?;
         if new_placement.unplaced_bytes == 0
@@ -137,11 +137,11 @@ impl Replicator {
         let bytes_per_member = capacities().max().unwrap_or(0).saturating_add(
             new_placement.unplaced_bytes.div_ceil(capacities().len().max(1) as u64),
         );
-        Err(KeepError::NoRoom(format!(
+        Err(KeepError::NoSpace(format!(
             "the cluster would keep {}, but its voters may keep only {} with padding, which is three quarters of their caches; release other keeps, add voters, or restart each without --format and with --size {}",
             human_bytes(needed_bytes),
             human_bytes(capacities().sum()),
-            size_to_hold(bytes_per_member)
+            recommended_cache_size(bytes_per_member)
         )))
     }
 
@@ -177,8 +177,8 @@ impl Replicator {
         }
     }
 
-    pub(in crate::keep) fn offer(&self) -> MemberOffer {
-        MemberOffer {
+    pub(in crate::keep) fn offer(&self) -> CapacityOffer {
+        CapacityOffer {
             capacity: self.members.proxy.get().map(|_| self.capacity()),
             unkept_capacity: Some(self.store().unkept_capacity()),
             copies: self.cluster.replication().copies,
@@ -209,11 +209,11 @@ impl Replicator {
             let unreachable_for = (!self.cluster.answers(id))
                 .then(|| state.unreachable_since.entry(id).or_insert_with(Instant::now).elapsed());
             let presence = match unreachable_for {
-                None => VoterPresence::Answering,
+                None => VoterReachability::Reachable,
                 Some(elapsed) if elapsed >= repair_after && !repair_after.is_zero() => {
-                    VoterPresence::Lost
+                    VoterReachability::Lost
                 }
-                Some(_) => VoterPresence::Silent,
+                Some(_) => VoterReachability::Unreachable,
             };
             Voter {
                 id,

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::replicator::{POLL_TIMEOUT, Replicator};
-use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, try_call};
 use crate::error::KeepError;
 
 /// Maximum number of rounds, in each of which every member runs one replication pass. Four are typical: free space, copy, release surplus
@@ -22,16 +22,16 @@ const IDLE_ROUND_DELAY: Duration = Duration::from_millis(200);
 /// A member ID that no real member has. Sending it as the `leaving` member cancels a member removal in progress.
 const NO_MEMBER: u64 = 0;
 /// How long a new member keeps trying to fetch its replicas without making progress.
-const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
+const REPLICA_FETCH_IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum number of requested replication passes that run concurrently.
 const MAX_CONCURRENT_PASSES: usize = 64;
 
 impl Replicator {
     /// Runs replication passes until all reachable voters have their replicas, or until this member has made no progress for
-    /// [`SHARE_TIMEOUT`].
-    pub(in crate::keep) async fn fetch_share(&self) {
+    /// [`REPLICA_FETCH_IDLE_TIMEOUT`].
+    pub(in crate::keep) async fn fetch_assigned_replicas(&self) {
         let mut last_progress_at = Instant::now();
-        while last_progress_at.elapsed() < SHARE_TIMEOUT {
+        while last_progress_at.elapsed() < REPLICA_FETCH_IDLE_TIMEOUT {
             // Trust the pass only if this member is up to date and can reach another member. A pass would wrongly find nothing missing if
             // it did not know the kept files or their replicas.
             let can_reach_peers =
@@ -55,7 +55,7 @@ impl Replicator {
 
     /// Asks all reachable members to reserve cache space for the files of running commands, and waits for them. Members release surplus
     /// replicas in the process.
-    pub(in crate::keep) async fn make_room(self: &Arc<Self>) {
+    pub(in crate::keep) async fn reserve_space(self: &Arc<Self>) {
         self.run_rounds(Some(&[]), None).await;
     }
 
@@ -81,7 +81,7 @@ impl Replicator {
             return Ok(());
         }
         self.run_rounds(None, Some(NO_MEMBER)).await;
-        Err(KeepError::NoRoom(format!(
+        Err(KeepError::NoSpace(format!(
             "member {member} may have the only copy of kept files, which the others could not take; upgrade all members, add a voter, or release keeps. To remove it and lose those files, stop it first"
         )))
     }
@@ -107,7 +107,7 @@ impl Replicator {
         self: &Arc<Self>,
         names: Option<&[String]>,
         leaving_member: Option<u64>,
-    ) -> BTreeMap<u64, PassReport> {
+    ) -> BTreeMap<u64, ReplicationPassReport> {
         let mut reports = BTreeMap::new();
         let mut idle_rounds = 0;
         for _ in 0..MAX_ROUNDS {
@@ -128,7 +128,7 @@ impl Replicator {
                     } else {
                         let call =
                             MemberCall::Pass { number: pass_id, names, leaving: leaving_member };
-                        let MemberAnswer::Pass(report) = ask(&*self.cluster, id, call).await?
+                        let MemberAnswer::Pass(report) = try_call(&*self.cluster, id, call).await?
                         else {
                             return None;
                         };
@@ -161,7 +161,7 @@ impl Replicator {
         pass_id: u64,
         names: Option<Vec<String>>,
         leaving_member: Option<u64>,
-    ) -> Result<Option<PassReport>, KeepError> {
+    ) -> Result<Option<ReplicationPassReport>, KeepError> {
         self.require_no_other_leaving(leaving_member)?;
         let mut report_receiver = {
             let mut state = self.state.lock();

@@ -61,7 +61,7 @@ type DueStem = (Option<u32>, Text);
 /// The result of reading and verifying one chunk of an object.
 enum StepOutcome {
     /// This many bytes were read and are intact.
-    Sound(u64),
+    Intact(u64),
     /// The stored copy was corrupt, and the cache has dropped it.
     Damaged,
     /// The copy was removed or moved.
@@ -69,7 +69,7 @@ enum StepOutcome {
 }
 
 /// The state of one scrub round, which verifies the objects that are due.
-struct Round {
+struct ScrubRound {
     pace: ScrubPace,
     lookups: u64,
     counted: Instant,
@@ -115,7 +115,7 @@ impl Scrubber {
         )
         .await;
         let mut due_stems = scan_result?.into_iter();
-        let mut round = Round::new(&self.storage);
+        let mut round = ScrubRound::new(&self.storage);
         while started_at.elapsed() < listing_time + MAX_ROUND_TIME
             && let Some((_, stem)) = due_stems.next()
         {
@@ -170,7 +170,7 @@ impl Scrubber {
                     }
                     let outcome = outcome?;
                     report.damaged += u64::from(matches!(outcome, StepOutcome::Damaged));
-                    let StepOutcome::Sound(bytes) = outcome else { break };
+                    let StepOutcome::Intact(bytes) = outcome else { break };
                     report.bytes += bytes;
                 }
                 if object.position().is_none() {
@@ -238,7 +238,7 @@ impl Scrubber {
         Ok(due_stems)
     }
 
-    async fn verify_due(&self, stem: &str, round: &mut Round) -> Result<(), CacheError> {
+    async fn verify_due(&self, stem: &str, round: &mut ScrubRound) -> Result<(), CacheError> {
         let mut keys = StemKeys::new(stem, None);
         while let Some(key) = keys.next(&self.storage).await? {
             let Some(object) = self.kept_object(&key) else { continue };
@@ -257,12 +257,12 @@ impl Scrubber {
     async fn verify_throttled(
         &self,
         mut object: ReadBack,
-        round: &mut Round,
+        round: &mut ScrubRound,
     ) -> Result<(), CacheError> {
         while object.position().is_some() {
             let started_at = Instant::now();
             let outcome = self.step(&mut object).await;
-            let bytes = if let Ok(StepOutcome::Sound(bytes)) = outcome { bytes } else { 0 };
+            let bytes = if let Ok(StepOutcome::Intact(bytes)) = outcome { bytes } else { 0 };
             let delay = round.pace.delay_after_read(
                 started_at.elapsed(),
                 bytes,
@@ -272,7 +272,7 @@ impl Scrubber {
                 sleep(delay).await;
             }
             match outcome {
-                Ok(StepOutcome::Sound(_)) => {}
+                Ok(StepOutcome::Intact(_)) => {}
                 Ok(StepOutcome::Damaged | StepOutcome::Gone) => break,
                 // Continue the round after an I/O error, because the next objects may be on a healthy disk.
                 Err(CacheError::Io { .. }) => {
@@ -294,7 +294,7 @@ impl Scrubber {
                 } else if object.position().is_none() {
                     self.unkept_checks.insert(object.copy_id(), now_secs());
                 }
-                Ok(StepOutcome::Sound(bytes))
+                Ok(StepOutcome::Intact(bytes))
             }
             Err(CacheError::Corrupt { .. }) => Ok(StepOutcome::Damaged),
             Err(CacheError::PreconditionFailed { .. }) => Ok(StepOutcome::Gone),
@@ -326,9 +326,9 @@ impl Scrubber {
     }
 }
 
-impl Round {
+impl ScrubRound {
     fn new(storage: &KeepStorage) -> Self {
-        let disk_count = u32::try_from(storage.disks.each().count()).unwrap_or(u32::MAX);
+        let disk_count = u32::try_from(storage.disks.active_caches().count()).unwrap_or(u32::MAX);
         let pace = ScrubPace { kept_bytes: storage.disks.kept_bytes(), disk_count };
         let now = Instant::now();
         Self {

@@ -6,9 +6,11 @@ use straightway_proxy::keep::Replica;
 use straightway_proxy::redacted;
 
 use super::digests::{self, PartReader, ReadProgress};
-use crate::cluster::{ANSWER_TIMEOUT, CallError, LastCheck, MemberAnswer, MemberCall, StemHolding};
+use crate::cluster::{
+    CallError, LastCheck, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall, StemReplicaReport,
+};
 use crate::keep::members::split_into_batches;
-use crate::keep::replicas::{ReplicaSources, StemCensus, is_whole};
+use crate::keep::replicas::{ReplicaListing, ReplicaSources, is_complete};
 use crate::keep::service::Keeps;
 
 /// Maximum number of slice indices in one request to a member. Keeps the request below the 64 KiB size limit.
@@ -76,9 +78,9 @@ impl Keeps {
         progress: &ReadProgress<'_>,
     ) -> StemCheck {
         let mut check = self.read_back(stem, &|bytes| progress(bytes / 2)).await;
-        let census = self.take_census(stem).await;
+        let census = self.list_replicas(stem).await;
         let versions = census.versions();
-        check.has_gaps = versions.is_empty() || !versions.iter().all(is_whole);
+        check.has_gaps = versions.is_empty() || !versions.iter().all(is_complete);
         check.lacks_replicas = self
             .replicator
             .as_ref()
@@ -118,8 +120,12 @@ impl Keeps {
                 let call_member = |member| async move {
                     (
                         member,
-                        self.call(member, MemberCall::LastChecks(stems.to_vec()), ANSWER_TIMEOUT)
-                            .await,
+                        self.call(
+                            member,
+                            MemberCall::LastChecks(stems.to_vec()),
+                            MEMBER_CALL_TIMEOUT,
+                        )
+                        .await,
                     )
                 };
                 let mut oldest = vec![LastCheck::Absent; stems.len()];
@@ -153,7 +159,8 @@ impl Keeps {
         let mut damaged_count = 0;
         loop {
             let call = MemberCall::ReadBack { stem: stem.to_owned(), from: cursor };
-            let MemberAnswer::ReadBack(report) = self.call(member, call, ANSWER_TIMEOUT).await?
+            let MemberAnswer::ReadBack(report) =
+                self.call(member, call, MEMBER_CALL_TIMEOUT).await?
             else {
                 return Err("it has answered another call".into());
             };
@@ -168,11 +175,11 @@ impl Keeps {
     }
 
     /// Lists the replicas that this node and the reachable members have under the key prefix `stem`.
-    pub(in crate::keep) async fn take_census(&self, stem: &str) -> StemCensus {
+    pub(in crate::keep) async fn list_replicas(&self, stem: &str) -> ReplicaListing {
         let stems = [stem.to_owned()];
         if let Some(replicas) = &self.replicator {
             return replicas
-                .take_census(&mut replicas.other_members(), &stems)
+                .list_replicas(&mut replicas.other_members(), &stems)
                 .await
                 .pop()
                 .unwrap_or_default();
@@ -181,7 +188,7 @@ impl Keeps {
         let holding = |replicas| {
             (
                 self.local_id(),
-                StemHolding {
+                StemReplicaReport {
                     duties: Vec::new(),
                     is_kept: responses.is_kept(stem),
                     replicas,
@@ -189,7 +196,9 @@ impl Keeps {
                 },
             )
         };
-        StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())
+        ReplicaListing(
+            responses.replicas(&stems).await.into_iter().flatten().map(holding).collect(),
+        )
     }
 
     /// Asks each member in `corrupt_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
@@ -218,7 +227,7 @@ impl Keeps {
     ) {
         for parts in parts.chunks(MAX_PARTS_PER_CALL) {
             let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
-            drop(self.call(member, call, ANSWER_TIMEOUT).await);
+            drop(self.call(member, call, MEMBER_CALL_TIMEOUT).await);
         }
     }
 }

@@ -10,9 +10,9 @@ use futures_util::future::join_all;
 use straightway_mirrors::Hasher;
 use straightway_proxy::keep::{Replica, ReplicaSource as _};
 
-use crate::cluster::{ANSWER_TIMEOUT, Fingerprint, MemberAnswer, MemberCall};
+use crate::cluster::{Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
 use crate::keep::fingerprint::PartHasher;
-use crate::keep::replicas::{ReplicaSources, is_whole};
+use crate::keep::replicas::{ReplicaSources, is_complete};
 use crate::keep::service::Keeps;
 
 /// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
@@ -40,7 +40,7 @@ pub(super) struct DigestFindings {
 
 /// The result of reading and hashing a whole body once.
 #[derive(PartialEq)]
-struct BodyReading {
+struct HashedBody {
     /// For each slice, the ID of the member that sent it, and the slice's fingerprint.
     parts: Vec<(u64, Fingerprint)>,
     matches_digest: bool,
@@ -53,7 +53,9 @@ pub(super) async fn compare(
     sources: &ReplicaSources<'_>,
 ) -> DigestFindings {
     let mut findings = DigestFindings::default();
-    let Some(hasher) = sources[0].1.hasher().filter(|_| is_whole(sources)) else { return findings };
+    let Some(hasher) = sources[0].1.hasher().filter(|_| is_complete(sources)) else {
+        return findings;
+    };
     let mut ordered_sources = sources.clone();
     let mut mismatched_reads = Vec::new();
     for _ in sources {
@@ -90,7 +92,7 @@ pub(super) async fn compare(
     findings
 }
 
-impl BodyReading {
+impl HashedBody {
     fn fingerprints(&self) -> impl Iterator<Item = &Fingerprint> {
         self.parts.iter().map(|(_, fingerprint)| fingerprint)
     }
@@ -103,7 +105,7 @@ impl PartReader<'_> {
         &self,
         sources: &ReplicaSources<'_>,
         hasher: Hasher,
-    ) -> Result<BodyReading, u64> {
+    ) -> Result<HashedBody, u64> {
         let (first_member, first_replica) = sources[0];
         let mut hasher = PartHasher { body_hasher: Some(hasher) };
         let mut parts = Vec::new();
@@ -127,13 +129,13 @@ impl PartReader<'_> {
                 .filter(|actual| actual.len == replica.part_len(part));
             parts.push((member, fingerprint.ok_or(member)?));
         }
-        Ok(BodyReading { parts, matches_digest: hasher.body_hasher.ok_or(first_member)?.matches() })
+        Ok(HashedBody { parts, matches_digest: hasher.body_hasher.ok_or(first_member)?.matches() })
     }
 
     async fn compare_parts(
         &self,
         sources: &ReplicaSources<'_>,
-        verified_read: &BodyReading,
+        verified_read: &HashedBody,
     ) -> DigestFindings {
         let checks = sources
             .iter()
@@ -156,7 +158,7 @@ impl PartReader<'_> {
         &self,
         member: u64,
         replica: &Replica,
-        verified_read: &BodyReading,
+        verified_read: &HashedBody,
     ) -> Option<Vec<u64>> {
         let mut corrupt_parts = Vec::new();
         for (part, (sender, expected)) in replica.parts().zip(&verified_read.parts) {
@@ -164,7 +166,7 @@ impl PartReader<'_> {
                 continue;
             }
             let timeout =
-                ANSWER_TIMEOUT + Duration::from_secs(expected.len / MIN_HASH_BYTES_PER_SEC);
+                MEMBER_CALL_TIMEOUT + Duration::from_secs(expected.len / MIN_HASH_BYTES_PER_SEC);
             match self
                 .keeps
                 .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)

@@ -5,7 +5,7 @@ use straightway_ledger::File;
 
 use crate::keep::members::split_into_batches;
 use crate::keep::service::Keeps;
-use crate::keep::stored::stored_parts;
+use crate::keep::stored::stored_stems;
 use crate::keep::watch::refetch;
 
 impl Keeps {
@@ -13,9 +13,9 @@ impl Keeps {
     /// each keep's name to its files. Cancel-safe.
     pub(crate) async fn repair(&self, files_by_keep: &BTreeMap<String, Vec<File>>) {
         self.detect_unreachable().await;
-        let stems = files_by_keep.values().flatten().flat_map(stored_parts).collect();
+        let stems = files_by_keep.values().flatten().flat_map(stored_stems).collect();
         refetch(self, stems, |_| true).await;
-        self.wait_for_stores().await;
+        self.wait_for_writes().await;
         let Some(replicator) = &self.replicator else { return };
         let names: Vec<_> = files_by_keep.keys().cloned().collect();
         for names in split_into_batches(&names) {

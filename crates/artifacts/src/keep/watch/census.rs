@@ -6,15 +6,15 @@ use straightway_ledger::{Action, Command, File, ItemId, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 
-use crate::cluster::Standing;
+use crate::cluster::LedgerSyncState;
 use crate::keep::members::MAX_CONCURRENT_READS;
 use crate::keep::service::Keeps;
-use crate::keep::stored::{StoredStem, locate_file, stored_parts};
+use crate::keep::stored::{StoredStem, locate_file, stored_stems};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
 /// A callback that takes a list of versions and returns the complete ones, which clients can pull even while the origin is unavailable.
-pub(crate) type CompleteAmong<'a> =
+pub(crate) type CompleteVersionFilter<'a> =
     dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
 /// The missing files of one kept ledger item (a version or a set of paths).
@@ -38,7 +38,7 @@ type NewTags = BTreeMap<Text, BTreeSet<Text>>;
 impl ItemDamage {
     pub(super) fn lost_stems(&self) -> impl Iterator<Item = StoredStem<'_>> {
         self.lost_files.iter().flat_map(|(file, is_blob)| {
-            stored_parts(file).filter(|stored_stem| stored_stem.is_blob == *is_blob)
+            stored_stems(file).filter(|stored_stem| stored_stem.is_blob == *is_blob)
         })
     }
 }
@@ -47,10 +47,10 @@ impl ItemDamage {
 /// date.
 pub(super) async fn scan_for_damage(
     keeps: &Keeps,
-    filter_complete: &CompleteAmong<'_>,
+    filter_complete: &CompleteVersionFilter<'_>,
     items: &ItemSelection,
 ) -> Option<BTreeMap<ItemId, ItemDamage>> {
-    let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
+    let is_in_doubt = keeps.storage().responses.missed_purge_count().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return None;
     }
@@ -96,11 +96,12 @@ async fn damage_of(
     for files in item.files.chunks(MAX_CONCURRENT_READS) {
         let parts: Vec<_> = files
             .iter()
-            .flat_map(stored_parts)
+            .flat_map(stored_stems)
             .filter(|stored_stem| keeps.owns(stored_stem.stem))
             .collect();
         let contents =
-            join_all(parts.iter().map(|stored_stem| responses.content_of(stored_stem.stem))).await;
+            join_all(parts.iter().map(|stored_stem| responses.summarize_stem(stored_stem.stem)))
+                .await;
         for (stored_stem, content) in parts.into_iter().zip(contents) {
             let content = content.ok()?;
             let file = stored_stem.file;
@@ -138,7 +139,7 @@ async fn damage_of(
 
 /// Records the purge tags of kept files in the ledger, so that a purge by tag finds a file even while its disk or member is offline.
 async fn record_tags(keeps: &Keeps, tags: NewTags) {
-    if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
+    if tags.is_empty() || keeps.ledger.sync_state() != LedgerSyncState::Current {
         return;
     }
     let action = Action::Commit(None, Command::Retag(tags));

@@ -26,7 +26,7 @@ use futures_util::stream::FuturesUnordered;
 use straightway_cluster::timer::next_check;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::census::CompleteAmong;
+use self::census::CompleteVersionFilter;
 use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
@@ -35,10 +35,13 @@ use super::service::Keeps;
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
-pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteAmong<'_>) {
+pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteVersionFilter<'_>) {
     let ledger_copy = &keeps.ledger.copy;
-    let mut plan =
-        WatchPlan::new(Instant::now(), read_inputs(keeps), keeps.storage().disks.has_been_alone());
+    let mut plan = WatchPlan::new(
+        Instant::now(),
+        read_inputs(keeps),
+        keeps.storage().disks.was_always_single_disk(),
+    );
     let mut jobs = FuturesUnordered::new();
     let mut refetch_handle = None::<AbortHandle>;
     loop {
@@ -77,12 +80,16 @@ pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteAmong<'_>) {
     }
 }
 
-async fn run_job(keeps: &Keeps, filter_complete: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
+async fn run_job(
+    keeps: &Keeps,
+    filter_complete: &CompleteVersionFilter<'_>,
+    job: WatchJob,
+) -> JobOutcome {
     let started_at = Instant::now();
     match job {
-        WatchJob::Census(items) => {
+        WatchJob::LossScan(items) => {
             let damaged = census::scan_for_damage(keeps, filter_complete, &items).await;
-            JobOutcome::Census { items, damaged, took: started_at.elapsed() }
+            JobOutcome::LossScan { items, damaged, took: started_at.elapsed() }
         }
         WatchJob::Refetch(id, damage, attempts) => {
             JobOutcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
@@ -91,14 +98,14 @@ async fn run_job(keeps: &Keeps, filter_complete: &CompleteAmong<'_>, job: WatchJ
             let mut listing = Duration::ZERO;
             let report = match &keeps.replicator {
                 Some(replicator) => replicator.run_pass(None, &mut listing).await,
-                None => crate::cluster::PassReport::default(),
+                None => crate::cluster::ReplicationPassReport::default(),
             };
             JobOutcome::Replicate { report, listing }
         }
-        WatchJob::AskMembers => {
+        WatchJob::PollMembers => {
             let losses = keeps.members.losses_of_others().await;
             *keeps.members.losses.remote.lock() = losses;
-            JobOutcome::AskMembers
+            JobOutcome::PollMembers
         }
         WatchJob::Scrub => {
             let listing = keeps.scrubber.run_round(keeps.held_stems()).await;
@@ -129,13 +136,13 @@ fn read_inputs(keeps: &Keeps) -> WatchInputs {
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     });
     let conditions = SiteConditions {
-        disk_mask: disks.arrangement(),
+        disk_mask: disks.active_mask(),
         fault_count: stats.checksum_failures + stats.io_errors,
         routes_address: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
         reachable_members,
         voters: replicator.map(|replicator| replicator.voters()).unwrap_or_default(),
     };
-    let ledger_version = (ledger_copy.read().number(), ledger_copy.revision.count());
+    let ledger_version = (ledger_copy.read().last_change_number(), ledger_copy.revision.count());
     WatchInputs {
         conditions,
         ledger_version,

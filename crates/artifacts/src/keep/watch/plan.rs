@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::census::ItemDamage;
 use super::refetch::RefetchAttempts;
-use crate::cluster::PassReport;
+use crate::cluster::ReplicationPassReport;
 use crate::keep::scrub::MAX_ROUND_TIME;
 use crate::ledger::ItemSelection;
 use crate::placement::Voter;
@@ -70,10 +70,10 @@ pub(super) struct SiteConditions {
 /// A background job for monitoring or repairing kept files. At most one job of each variant runs at a time.
 #[derive(Debug, PartialEq)]
 pub(super) enum WatchJob {
-    Census(ItemSelection),
+    LossScan(ItemSelection),
     Refetch(ItemId, Arc<ItemDamage>, RefetchAttempts),
     Replicate,
-    AskMembers,
+    PollMembers,
     Scrub,
     DropReplacedSlices,
 }
@@ -82,7 +82,7 @@ pub(super) enum WatchJob {
 #[derive(Debug)]
 pub(super) enum JobOutcome {
     /// A scan for lost files has finished. `damaged` is `None` if the cache or the cluster could not be queried.
-    Census {
+    LossScan {
         items: ItemSelection,
         damaged: Option<BTreeMap<ItemId, ItemDamage>>,
         took: Duration,
@@ -92,10 +92,10 @@ pub(super) enum JobOutcome {
     Cancelled,
     /// A replication pass has finished. `listing` is the time that it spent on planning and listing, excluding copying.
     Replicate {
-        report: PassReport,
+        report: ReplicationPassReport,
         listing: Duration,
     },
-    AskMembers,
+    PollMembers,
     /// A scrub round has finished. `listing` is the time that it spent listing objects, or `None` if a disk error ended the round.
     Scrub {
         listing: Option<Duration>,
@@ -113,9 +113,9 @@ pub(super) struct WatchPlan {
     /// Whether the cache has stored objects since the last scan for lost files. If so, a lost file may have been stored again, so the next
     /// scan rechecks the ledger items that were incomplete.
     has_new_stores: bool,
-    damaged_items: BTreeMap<ItemId, Trouble>,
+    damaged_items: BTreeMap<ItemId, RepairState>,
     /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's
-    /// [`Trouble`].
+    /// [`RepairState`].
     retry_queue: BTreeSet<(Instant, ItemId)>,
     /// The item whose lost files are being refetched, and a flag that is `true` if that refetch must be cancelled.
     running_refetch: Option<(ItemId, bool)>,
@@ -147,7 +147,7 @@ struct Schedule {
 
 /// The repair state of a kept item that has lost files.
 #[derive(Debug)]
-struct Trouble {
+struct RepairState {
     damage: Arc<ItemDamage>,
     attempts: RefetchAttempts,
     next_attempt: Instant,
@@ -274,7 +274,7 @@ impl WatchPlan {
             && is_triggered
             && self.scan_schedule.begin_if_due(now, true)
         {
-            jobs.push(WatchJob::Census(std::mem::take(&mut self.items_to_scan)));
+            jobs.push(WatchJob::LossScan(std::mem::take(&mut self.items_to_scan)));
         }
         jobs.extend(self.begin_refetch(now));
         // A change triggers no replication pass while an operator's command requests its own passes (`is_polled`), because that would
@@ -286,7 +286,7 @@ impl WatchPlan {
             jobs.push(WatchJob::Replicate);
         }
         if is_member && protects_any && self.poll_schedule.begin_if_due(now, false) {
-            jobs.push(WatchJob::AskMembers);
+            jobs.push(WatchJob::PollMembers);
         }
         if self.scrub_schedule.begin_if_due(now, false) {
             jobs.push(WatchJob::Scrub);
@@ -306,8 +306,8 @@ impl WatchPlan {
     /// Records the outcome of a job. Returns whether the health report must be updated.
     pub(super) fn finish(&mut self, now: Instant, outcome: JobOutcome) -> bool {
         match outcome {
-            JobOutcome::Census { items, damaged, took } => {
-                return self.finish_census(now, items, damaged, took);
+            JobOutcome::LossScan { items, damaged, took } => {
+                return self.finish_loss_scan(now, items, damaged, took);
             }
             JobOutcome::Refetch(id, attempts) => {
                 self.running_refetch = None;
@@ -323,8 +323,8 @@ impl WatchPlan {
             JobOutcome::Replicate { report, listing } => {
                 let max_interval = MIN_PERIODIC_INTERVAL.max(listing * WORK_TIME_DIVISOR);
                 self.pass_interval = match report {
-                    PassReport { has_changed: true, .. } => MIN_PASS_DELAY,
-                    PassReport { is_unsettled: true, .. } => {
+                    ReplicationPassReport { has_changed: true, .. } => MIN_PASS_DELAY,
+                    ReplicationPassReport { is_unsettled: true, .. } => {
                         max_interval.min(self.pass_interval * 2)
                     }
                     _ => max_interval.max(self.scale_interval(now, MIN_PERIODIC_INTERVAL)),
@@ -336,7 +336,7 @@ impl WatchPlan {
                     latest: now + self.pass_interval,
                 };
             }
-            JobOutcome::AskMembers => {
+            JobOutcome::PollMembers => {
                 let latest = now + self.scale_interval(now, MEMBER_POLL_INTERVAL);
                 self.poll_schedule = Schedule { earliest: Some(now), latest };
             }
@@ -378,7 +378,7 @@ impl WatchPlan {
         None
     }
 
-    fn finish_census(
+    fn finish_loss_scan(
         &mut self,
         now: Instant,
         scanned_items: ItemSelection,
@@ -405,7 +405,7 @@ impl WatchPlan {
             let (attempts, next_attempt) = retry_state.unwrap_or((RefetchAttempts::default(), now));
             self.retry_queue.insert((next_attempt, id.clone()));
             self.damaged_items
-                .insert(id, Trouble { damage: Arc::new(damage), attempts, next_attempt });
+                .insert(id, RepairState { damage: Arc::new(damage), attempts, next_attempt });
         }
         true
     }
@@ -441,7 +441,7 @@ mod tests {
     /// A single node whose first census has found that these items lack a file.
     fn after_census(now: Instant, damaged: &[&str]) -> WatchPlan {
         let mut plan = WatchPlan::new(now, keeping(), true);
-        assert_eq!(plan.start_due_jobs(now), [WatchJob::Census(ItemSelection::All)]);
+        assert_eq!(plan.start_due_jobs(now), [WatchJob::LossScan(ItemSelection::All)]);
         let damage = |name: &&str| {
             (
                 id(name),
@@ -451,7 +451,7 @@ mod tests {
         let damaged = Some(damaged.iter().map(damage).collect());
         assert!(plan.finish(
             now,
-            JobOutcome::Census { items: ItemSelection::All, damaged, took: Duration::ZERO }
+            JobOutcome::LossScan { items: ItemSelection::All, damaged, took: Duration::ZERO }
         ));
         plan
     }
@@ -472,13 +472,13 @@ mod tests {
                 seen.ledger_version.0 += u64::from(is_changing);
                 plan.observe(now, seen.clone(), ItemSelection::default());
                 let jobs = plan.start_due_jobs(now);
-                if jobs.contains(&WatchJob::AskMembers) {
+                if jobs.contains(&WatchJob::PollMembers) {
                     questions += 1;
-                    plan.finish(now, JobOutcome::AskMembers);
+                    plan.finish(now, JobOutcome::PollMembers);
                 }
                 if jobs.contains(&WatchJob::Replicate) {
                     passes += 1;
-                    let report = PassReport::default();
+                    let report = ReplicationPassReport::default();
                     plan.finish(now, JobOutcome::Replicate { report, listing: Duration::ZERO });
                 }
             }
@@ -511,7 +511,7 @@ mod tests {
             plan.observe(now + after, seen, edited);
             assert_eq!(
                 plan.start_due_jobs(now + after),
-                Vec::from_iter(covered.map(WatchJob::Census))
+                Vec::from_iter(covered.map(WatchJob::LossScan))
             );
         }
     }
@@ -526,7 +526,7 @@ mod tests {
         plan.observe(now + POLL_INTERVAL, keeping(), only("c"));
         assert_eq!(
             (plan.start_due_jobs(now + POLL_INTERVAL), plan.should_cancel_refetch()),
-            (vec![WatchJob::Census(only("c"))], false)
+            (vec![WatchJob::LossScan(only("c"))], false)
         );
         plan.observe(now + POLL_INTERVAL, keeping(), only("a"));
         assert!(plan.should_cancel_refetch());

@@ -25,7 +25,7 @@ pub(super) struct RefetchAttempts {
 /// The result of one attempt to refetch lost files.
 pub(in crate::keep) enum RefetchOutcome {
     /// No file needed refetching. A branch or tag that has moved at the origin does not count as a loss.
-    Needless,
+    NotNeeded,
     Fetched,
     /// At least one file could not be refetched. Contains the error message of one failure.
     Failed(String),
@@ -53,7 +53,7 @@ pub(super) async fn attempt(
             tracing::info!(name, "lost files of a keep were fetched again");
             return attempts;
         }
-        RefetchOutcome::Needless => return attempts,
+        RefetchOutcome::NotNeeded => return attempts,
     };
     if damage.is_complete {
         return attempts;
@@ -74,7 +74,7 @@ pub(in crate::keep) async fn refetch(
     mut stems: Vec<StoredStem<'_>>,
     is_responsible: impl Fn(&str) -> bool,
 ) -> RefetchOutcome {
-    let mut outcome = RefetchOutcome::Needless;
+    let mut outcome = RefetchOutcome::NotNeeded;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
     // Check that the files are still protected and still lost. Since the scan, a purge may have removed them, or a member with a copy may
     // have returned.
@@ -85,7 +85,7 @@ pub(in crate::keep) async fn refetch(
         .iter()
         .filter_map(|stored_stem| Some((locate_file(&routes, stored_stem.file)?, stored_stem)))
         .collect();
-    paths.sort_by_key(|(path, _)| path.is_pointer());
+    paths.sort_by_key(|(path, _)| path.is_by_branch_or_tag());
     if paths.len() < lost_stems.len() {
         outcome = RefetchOutcome::Failed("no route leads to their origin any more".to_owned());
     }
@@ -100,7 +100,7 @@ pub(in crate::keep) async fn refetch(
         {
             continue;
         }
-        let is_pointer = !stored_stem.is_blob && path.is_pointer();
+        let is_pointer = !stored_stem.is_blob && path.is_by_branch_or_tag();
         let blob = stored_stem.is_blob.then_some(&**stored_stem.stem);
         tracing::debug!(key = &*redacted(stored_stem.stem), "fetching a kept file again");
         let failure = path.refetch(proxy, stored_stem.part_to_refetch(), blob).await.err();
@@ -119,7 +119,7 @@ async fn is_missing_locally(keeps: &Keeps, stored_stem: &StoredStem<'_>) -> bool
     let responses = &keeps.storage().responses;
     responses.is_kept_anywhere(stored_stem.stem)
         && responses
-            .content_of(stored_stem.stem)
+            .summarize_stem(stored_stem.stem)
             .await
             .is_ok_and(|content| !stored_stem.is_stored_in(&content))
 }

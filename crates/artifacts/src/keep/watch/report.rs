@@ -19,7 +19,7 @@ pub(super) fn loss_of(
     let mut lacks_pointer = false;
     for (file, is_blob) in &damage.lost_files {
         if let Some(pointer) =
-            locate_file(routes, file).filter(|path| !is_blob && path.is_pointer())
+            locate_file(routes, file).filter(|path| !is_blob && path.is_by_branch_or_tag())
         {
             // The missing response for a branch or tag counts as a loss only if the refetch failed or the node is offline. In other cases
             // the branch or tag may simply have moved to another version.

@@ -7,9 +7,9 @@ use futures_util::future::try_join_all;
 use straightway_cache::{Keep, Purge};
 use straightway_proxy::clock::now_ms;
 
-use super::notes::LegacyNotes;
-use super::record::{KeepRecord, PurgedStems};
-use crate::cluster::{ClusterLink, NewLogRecord, RecordEntry};
+use super::notes::LegacyCacheKeeps;
+use super::record::{LegacyKeepRecord, PurgedStems};
+use crate::cluster::{ClusterLink, LegacyRecordContent, LegacyRecordEntry};
 use crate::error::KeepError;
 
 /// Maximum number of attempts at a purge when other members modify the same records concurrently.
@@ -22,7 +22,7 @@ const MAX_CONCURRENT_REMOVALS: usize = 32;
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
     /// A cache of parsed keep records, keyed by the digest of their serialized form.
-    by_digest: HashMap<[u8; 32], Arc<KeepRecord>>,
+    by_digest: HashMap<[u8; 32], Arc<LegacyKeepRecord>>,
     /// The digests of the records from which the provisional ledger was built, ordered by record name.
     applied_digests: Vec<[u8; 32]>,
     /// The ID of the cluster from which the local cache got its old-format keeps (eviction exemptions), if known.
@@ -32,7 +32,7 @@ pub(in crate::ledger) struct LegacyRecords {
 impl LegacyRecords {
     /// Initializes the keep records (eviction exemptions) from their copies in the local cache. This avoids fetching the records from the
     /// cluster, which may have lost their contents.
-    pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
+    pub(in crate::ledger) fn new(notes: LegacyCacheKeeps) -> Self {
         if !notes.is_from_cluster() {
             return Self::default();
         }
@@ -76,7 +76,7 @@ impl LegacyRecords {
     }
 
     /// Returns the records that the last call to [`Self::reload`] loaded.
-    pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
+    pub(in crate::ledger) fn records(&self) -> Vec<Arc<LegacyKeepRecord>> {
         self.applied_digests
             .iter()
             .filter_map(|digest| self.by_digest.get(digest).cloned())
@@ -117,7 +117,7 @@ impl LegacyRecords {
     async fn read_all(
         &mut self,
         cluster: &dyn ClusterLink,
-    ) -> Result<Vec<(RecordEntry, Arc<KeepRecord>)>, KeepError> {
+    ) -> Result<Vec<(LegacyRecordEntry, Arc<LegacyKeepRecord>)>, KeepError> {
         let now_ms = now_ms();
         let mut records = Vec::new();
         for entry in cluster.records().into_iter().filter(|entry| entry.is_live(now_ms)) {
@@ -147,14 +147,14 @@ pub(in crate::ledger) async fn remove_all(cluster: &dyn ClusterLink) -> Result<(
     Ok(())
 }
 
-fn decode(body: &[u8]) -> Result<KeepRecord, KeepError> {
+fn decode(body: &[u8]) -> Result<LegacyKeepRecord, KeepError> {
     serde_json::from_slice(body).map_err(|error| {
         KeepError::Invalid(format!("the record of a keep cannot be read: {error}"))
     })
 }
 
-fn encode(record: &KeepRecord) -> NewLogRecord {
-    NewLogRecord {
+fn encode(record: &LegacyKeepRecord) -> LegacyRecordContent {
+    LegacyRecordContent {
         body: serde_json::to_vec(record).unwrap_or_default(),
         expires_ms: Some(record.until_ms).filter(|until_ms| *until_ms != Keep::FOREVER),
     }

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use straightway_cache::Keep;
 use straightway_ledger::{
-    Action, Addition, Address, Change, Command, File, FileParts, FileRole, ItemId, Ledger,
-    MirrorId, NewHold, NewTag, Owner, Position, Record, RepositoryId, RouteEnds, Stamp, Text,
+    Action, Addition, Change, ChangeStamp, Command, File, FileParts, FileRole, HoldOwner, ItemId,
+    Ledger, MirrorAddress, MirrorId, NewHold, NewTag, Record, RepositoryId, RouteEndpoints, Text,
+    VersionVector,
 };
 use straightway_mirrors::record::RecordedFile;
 use straightway_mirrors::{Algorithm, ArtifactName, Preset};
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::StoredPart;
+use straightway_proxy::keep::Completeness;
 
-use super::record::{KeepRecord, KeptPath, ShelfRecord};
+use super::record::{LegacyKeepRecord, LegacyKeptPath, ShelfRecord};
 use crate::ledger::files::{role_of, tag_owner};
 use crate::ledger::ids::new_id;
 
@@ -24,7 +25,7 @@ pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
 /// record, it is stored as a plain list of paths until the node finds out which mirror those paths belong to.
 pub(in crate::ledger) fn migrate<'a>(
     ledger: &mut Ledger,
-    records: impl Iterator<Item = &'a KeepRecord>,
+    records: impl Iterator<Item = &'a LegacyKeepRecord>,
 ) {
     let (shelves, keeps): (Vec<_>, Vec<_>) =
         records.filter(|record| !record.is_lease()).partition(|record| record.is_shelf());
@@ -74,19 +75,19 @@ pub(in crate::ledger) fn migrate<'a>(
             }
         }
     }
-    drop(ledger.apply(Change { stamp: Stamp::default(), action: Action::Branch(new_id()) }));
+    drop(ledger.apply(Change { stamp: ChangeStamp::default(), action: Action::Branch(new_id()) }));
     for (time_ms, additions) in [(now_ms, additions)].into_iter().chain(tags_by_time) {
         let addresses: BTreeSet<_> = additions.iter().filter_map(infer_address).collect();
         let command = Command::Add {
             additions,
-            as_of: Position::default(),
+            as_of: VersionVector::default(),
             addresses: addresses.into_iter().collect(),
             preconditions: Vec::new(),
         };
         // Ignore the result. The change can only fail by exceeding the ledger's key limit, which is four times the limit of earlier
         // releases.
         drop(ledger.apply(Change {
-            stamp: Stamp { time_ms, ..Stamp::default() },
+            stamp: ChangeStamp { time_ms, ..ChangeStamp::default() },
             action: Action::Commit(None, command),
         }));
     }
@@ -94,22 +95,22 @@ pub(in crate::ledger) fn migrate<'a>(
 
 /// Infers the route path and origin that a mirror had before the upgrade, by comparing a kept file's URL with its cache key. The current
 /// routes cannot be used, because they may have changed with the upgrade.
-fn infer_address(addition: &Addition) -> Option<(MirrorId, Address)> {
+fn infer_address(addition: &Addition) -> Option<(MirrorId, MirrorAddress)> {
     let mirror = &addition.item.repository()?.mirror;
     let path = addition.files.iter().find_map(|file| {
         file.host_and_path().1.strip_suffix(file.key.strip_prefix(&*mirror.root)?)
     })?;
-    let ends = RouteEnds { path: path.into(), origin: mirror.root.clone() };
-    Some((mirror.clone(), Address { ends, key_path: None, former_paths: Vec::new() }))
+    let ends = RouteEndpoints { path: path.into(), origin: mirror.root.clone() };
+    Some((mirror.clone(), MirrorAddress { ends, key_path: None, former_paths: Vec::new() }))
 }
 
 /// Converts a keep (an entry that protects files from eviction) from the legacy format into additions to the ledger. Returns one addition
 /// for each name that users typed to request the keep. If the keep was imported or has no such name, returns a single addition.
-fn additions_from_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
+fn additions_from_keep(keep: &LegacyKeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed_name| Text::from(typed_name.as_str()));
     let owners: Vec<(_, BTreeSet<_>)> = if keep.is_imported || keep.typed_names.is_empty() {
-        vec![(Owner::Unknown, typed_names.collect())]
+        vec![(HoldOwner::Unknown, typed_names.collect())]
     } else {
         typed_names.map(|typed_name| (tag_owner(&typed_name), [typed_name].into())).collect()
     };
@@ -123,7 +124,7 @@ fn additions_from_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Add
     owners.into_iter().map(addition).collect()
 }
 
-fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
+fn kept_file(keep: &LegacyKeepRecord, stem: &str, path: &LegacyKeptPath) -> File {
     File {
         key: stem.into(),
         blob: path.blob.as_deref().map(Text::from),
@@ -131,8 +132,8 @@ fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
         url: format!("{}{}", keep.host, path.path).into(),
         role: role_of(&keep.name, stem, &path.path, path.is_document),
         stored: FileParts {
-            name: path.stored > StoredPart::Nothing,
-            body: path.stored == StoredPart::Body,
+            name: path.stored > Completeness::Nothing,
+            body: path.stored == Completeness::Body,
             blob: path.has_blob,
         },
         is_indivisible: path.is_indivisible,
@@ -146,7 +147,7 @@ fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
 /// Builds the ledger entry for a file that is recorded but not kept. Legacy records lack cache keys, so the key is guessed from the
 /// mirror's URL. If the file is hosted on another server, the guessed key matches no cached response.
 fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
-    let preset = straightway_mirrors::named(record.artifact.kind.name());
+    let preset = straightway_mirrors::find_preset(record.artifact.kind.name());
     let path = record.artifact.path_of(file);
     let path = preset.and_then(|preset| preset.identity(&path)).unwrap_or(path);
     let is_blob =
@@ -162,7 +163,7 @@ fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
 
 /// Converts the tags of a legacy artifact record into ledger tags. Yields `(tag, time in milliseconds at which the tag was recorded)`.
 fn tags_of<'a>(
-    shelf: &'a KeepRecord,
+    shelf: &'a LegacyKeepRecord,
     record: &'a ShelfRecord,
 ) -> impl Iterator<Item = (NewTag, u64)> + 'a {
     record.tags.iter().map(|(name, target)| {

@@ -10,4 +10,4 @@ mod record;
 
 pub(super) use cluster::{LegacyRecords, remove_all};
 pub(super) use migrate::{UNTAGGED_GENERATION, migrate};
-pub(super) use notes::LegacyNotes;
+pub(super) use notes::LegacyCacheKeeps;

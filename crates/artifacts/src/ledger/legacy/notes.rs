@@ -1,18 +1,18 @@
-//! [`LegacyNotes`]: the keeps that an earlier release has left in a cache.
+//! [`LegacyCacheKeeps`]: the keeps that an earlier release has left in a cache.
 use std::sync::Arc;
 
 use serde::Deserialize;
 use straightway_cache::{Keep, KeepStem};
-use straightway_proxy::keep::{KEPT_ELSEWHERE, KeySecret};
+use straightway_proxy::keep::{KEPT_ELSEWHERE_MARKER, KeySecret};
 
-use super::record::KeepRecord;
+use super::record::LegacyKeepRecord;
 use crate::placement::StemClaim;
 
 #[derive(Debug, Default)]
-pub(in crate::ledger) struct LegacyNotes {
+pub(in crate::ledger) struct LegacyCacheKeeps {
     /// The keep (eviction exemption) records, as `(record, digest)` pairs. If a record was copied from a cluster, `digest` is the digest of
     /// the cluster's original record.
-    pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
+    pub(super) records: Vec<(Arc<LegacyKeepRecord>, Option<[u8; 32]>)>,
     /// The ID of the cluster that the records were copied from, if known.
     pub(super) cluster_id: Option<String>,
     names: Vec<String>,
@@ -23,7 +23,7 @@ pub(in crate::ledger) struct LegacyNotes {
 /// The JSON payload that an earlier release stored in the `note` field of a cache keep.
 #[derive(Deserialize)]
 struct KeepNote {
-    record: KeepRecord,
+    record: LegacyKeepRecord,
     source: Option<RecordCopy>,
     cluster: Option<String>,
     #[serde(default)]
@@ -35,7 +35,7 @@ struct RecordCopy {
     digest: [u8; 32],
 }
 
-impl LegacyNotes {
+impl LegacyCacheKeeps {
     /// Adds `keep` if it contains a record in the legacy (pre-ledger) format. Otherwise does nothing.
     pub(in crate::ledger) fn add(&mut self, keep: &Keep) {
         let Ok(KeepNote { record, source, cluster, secrets }) = serde_json::from_slice(&keep.note)
@@ -63,7 +63,7 @@ impl LegacyNotes {
         self.records.iter().all(|(_, digest)| digest.is_some())
     }
 
-    pub(in crate::ledger) fn records(&self) -> impl Iterator<Item = &KeepRecord> {
+    pub(in crate::ledger) fn records(&self) -> impl Iterator<Item = &LegacyKeepRecord> {
         self.records.iter().map(|(record, _)| &**record)
     }
 
@@ -77,9 +77,11 @@ impl LegacyNotes {
     }
 
     pub(in crate::ledger) fn claims(&self) -> impl Iterator<Item = (&str, StemClaim)> {
-        self.stems.iter().map(|KeepStem { stem, bytes }| match stem.strip_prefix(KEPT_ELSEWHERE) {
-            Some(stem) => (stem, StemClaim::Elsewhere),
-            None => (&**stem, StemClaim::Here(*bytes)),
+        self.stems.iter().map(|KeepStem { stem, bytes }| {
+            match stem.strip_prefix(KEPT_ELSEWHERE_MARKER) {
+                Some(stem) => (stem, StemClaim::Elsewhere),
+                None => (&**stem, StemClaim::Here(*bytes)),
+            }
         })
     }
 }

@@ -1,11 +1,11 @@
-//! [`KeepRecord`]: the format in which pre-ledger releases stored and replicated a keep.
+//! [`LegacyKeepRecord`]: the format in which pre-ledger releases stored and replicated a keep.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::{Keep, Purge};
 use straightway_mirrors::record::{ArtifactRecord, RecordReason, TagTarget};
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::StoredPart;
+use straightway_proxy::keep::Completeness;
 use straightway_proxy::redacted;
 
 /// The name prefix of a *shelf*: a keep that has no paths and stores the artifact records of one repository. Operators cannot create such
@@ -16,7 +16,7 @@ const SHELF_PREFIX: &str = "\u{1}records:";
 const LEASE_PREFIX: &str = "warming-";
 /// A keep in the legacy format. It holds the paths of one version, or a single path, or the artifact records of one repository (a *shelf*).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::ledger) struct KeepRecord {
+pub(in crate::ledger) struct LegacyKeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
     /// When the keep expires, in milliseconds since the Unix epoch, or [`Keep::FOREVER`].
@@ -24,7 +24,7 @@ pub(in crate::ledger) struct KeepRecord {
     /// The `Host` header with which clients request the kept paths.
     pub(super) host: String,
     /// The kept paths, keyed by cache key prefix.
-    pub(super) paths: BTreeMap<String, KeptPath>,
+    pub(super) paths: BTreeMap<String, LegacyKeptPath>,
     /// Whether the version was imported, and so depends on the stored artifact records of its repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_imported: bool,
@@ -61,7 +61,7 @@ pub(super) struct ShelfPointer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent fields of a stored format")]
-pub(super) struct KeptPath {
+pub(super) struct LegacyKeptPath {
     pub(super) path: String,
     /// The cache key of the body, if the body is stored by digest.
     pub(super) blob: Option<String>,
@@ -70,7 +70,7 @@ pub(super) struct KeptPath {
     pub(super) is_document: bool,
     /// Which part of the response is known to have been cached. Repair refetches only that part, because the `warm` command may still be
     /// downloading the rest.
-    pub(super) stored: StoredPart,
+    pub(super) stored: Completeness,
     /// Whether the blob has been seen in the cache.
     pub(super) has_blob: bool,
     /// Whether the body is large but cannot be split across members, so that each replica must be complete.
@@ -99,7 +99,7 @@ pub(super) struct PurgedStems {
     tags: BTreeSet<String>,
 }
 
-impl KeepRecord {
+impl LegacyKeepRecord {
     pub(super) fn is_shelf(&self) -> bool {
         self.name.starts_with(SHELF_PREFIX)
     }
@@ -153,7 +153,7 @@ impl KeepRecord {
             return updated_record.without_expired();
         }
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
-        let rank = |(stem, kept_path): (&String, &KeptPath)| {
+        let rank = |(stem, kept_path): (&String, &LegacyKeptPath)| {
             let has_version = version.is_some_and(|version| stem.contains(version));
             (redacted(&kept_path.path) == self.name, !kept_path.is_document, has_version)
         };
@@ -175,7 +175,7 @@ impl ShelfRecord {
     }
 }
 
-impl KeptPath {
+impl LegacyKeptPath {
     fn ignores_tags(&self) -> bool {
         self.generation.is_none() && !self.has_met_tag_purge
     }
@@ -202,7 +202,7 @@ impl PurgedStems {
         self.stems.extend(Keep::stems_of(key).map(str::to_owned));
     }
 
-    fn covers_path(&self, stem: &str, kept_path: &KeptPath) -> bool {
+    fn covers_path(&self, stem: &str, kept_path: &LegacyKeptPath) -> bool {
         self.covers(stem)
             || !self.tags.is_disjoint(&kept_path.tags)
             || kept_path.blob.as_ref().is_some_and(|blob| self.covers(blob))
@@ -218,16 +218,16 @@ impl PurgedStems {
 mod tests {
     use super::*;
 
-    fn image() -> KeepRecord {
+    fn image() -> LegacyKeepRecord {
         let path = |stem: &str, blob: Option<&str>| {
             let is_document = blob.is_none();
             let blob = blob.map(|blob| format!("o/#{blob}"));
             (
                 format!("o/app/{stem}"),
-                KeptPath { blob, is_document, bytes: 1, ..KeptPath::default() },
+                LegacyKeptPath { blob, is_document, bytes: 1, ..LegacyKeptPath::default() },
             )
         };
-        KeepRecord {
+        LegacyKeepRecord {
             is_imported: false,
             name: "docker:team/app@sha256:11".to_owned(),
             typed_names: ["docker:team/app".to_owned()].into(),

@@ -166,7 +166,7 @@ fn options_choose_wheels_or_sources_as_in_pip() {
         ("--no-binary :all:,:none:,c", [true, true]),
     ] {
         let lock = read(&format!("{options}\na-b==1"), "/").unwrap();
-        assert_eq!(lock.packages[0].choose(&files).unwrap(), expected, "{options}");
+        assert_eq!(lock.packages[0].select_files(&files).unwrap(), expected, "{options}");
     }
     assert_refused("--only a", "--only-binary or --only-final");
 }

@@ -19,7 +19,7 @@ fn the_source_for_a_second_c_library_is_optional() {
         (hashed.as_str(), "linux/amd64/musl", vec![WHEEL, SOURCE], Some(vec![false, true])),
     ] {
         let offered: Vec<_> = offered.into_iter().map(|name| (name, None)).collect();
-        let chosen = read(text, platform).unwrap().packages[0].choose(&offered);
+        let chosen = read(text, platform).unwrap().packages[0].select_files(&offered);
         assert_eq!(chosen.ok(), expected, "{platform} {offered:?}");
     }
 }

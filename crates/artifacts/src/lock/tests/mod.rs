@@ -13,7 +13,7 @@ use straightway_mirrors::Digest;
 
 use self::formats::{BERRY, PNPM_5, PNPM_9, POETRY_1, POETRY_2, YARN};
 use super::marker::may_match;
-use super::{Lock, LockFormat, Machine};
+use super::{LockFormat, ParsedLockFile, TargetMachine};
 
 const REQUIREMENTS: &str = r#"# generated
 --index-url https://me:s3cret@index.example/simple
@@ -63,13 +63,13 @@ const NPM_3: &str = r#"{ "lockfileVersion": 3, "packages": {
   "web/node_modules/nested": { "version": "2.0.0" } } }"#;
 
 /// Parses `OS/ARCH[/LIBC][ PYTHON]`.
-fn machine(text: &str) -> Machine {
+fn machine(text: &str) -> TargetMachine {
     let (platform, python) = text.split_once(' ').unwrap_or((text, ""));
     let parts: Vec<_> = platform.split('/').collect();
-    Machine::new(parts[0], parts[1], parts.get(2).copied(), python.parse().ok()).unwrap()
+    TargetMachine::new(parts[0], parts[1], parts.get(2).copied(), python.parse().ok()).unwrap()
 }
 
-fn read(text: &str, platform: &str) -> Result<Lock, String> {
+fn read(text: &str, platform: &str) -> Result<ParsedLockFile, String> {
     let load = |_: &Path| Ok("base===1\n-r lock".to_owned());
     LockFormat::of(text).ok_or("a list")?.read(
         Path::new("app/lock"),
@@ -194,8 +194,8 @@ fn versions_and_hashes_choose_as_in_pip() {
         ["1.0+cpu", "1.0.0"]
     );
     let files = [("a-1.0-py3-none-any.whl", Some(&later)), ("a-1.0.tar.gz", Some(&listed))];
-    assert_eq!(package.choose(&files), Ok(vec![false, true]));
-    assert!(package.choose(&files[..1]).unwrap_err().contains("another hash"));
+    assert_eq!(package.select_files(&files), Ok(vec![false, true]));
+    assert!(package.select_files(&files[..1]).unwrap_err().contains("another hash"));
 }
 
 /// A marker with its value on Linux with Python 3.12.

@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::FutureExt as _;
 
-use super::{WarmItem, Warming};
-use crate::warm::error::{WarmError, shown};
-use crate::warm::requests::{ClientRequest, ResponseReceipt};
+use super::{WarmItem, WarmRun};
+use crate::warm::error::{WarmError, display_path};
+use crate::warm::requests::{ClientRequest, ResponseSummary};
 use crate::warm::target::WarmTarget;
 
-impl Warming<'_> {
+impl WarmRun<'_> {
     /// Checks which of the fetched responses are actually in the cache.
     pub(super) async fn confirm_stored(&mut self) -> Result<(), WarmError> {
         let received_items = self.select_items(|item| !item.response.receipts.is_empty());
@@ -17,7 +17,7 @@ impl Warming<'_> {
         let results = self.for_each_item(received_items, check).await?;
         // The files of abandoned targets were not checked above, so default to the status that each response reported.
         for item in &mut self.items {
-            item.is_stored = item.response.receipts.iter().all(ResponseReceipt::is_reported_stored);
+            item.is_stored = item.response.receipts.iter().all(ResponseSummary::is_reported_stored);
         }
         for (index, is_stored) in results {
             self.items[index].is_stored = is_stored;
@@ -25,7 +25,7 @@ impl Warming<'_> {
         Ok(())
     }
 
-    async fn is_stored(&self, receipts: &[ResponseReceipt]) -> Result<bool, WarmError> {
+    async fn is_stored(&self, receipts: &[ResponseSummary]) -> Result<bool, WarmError> {
         for receipt in receipts {
             let is_stored = match self.requests.check_cached(&receipt.request).await? {
                 Some(report) => report.stored.is_some_and(|stored| receipt.matches(&stored)),
@@ -66,7 +66,7 @@ impl Warming<'_> {
 
     async fn is_stored_for_anonymous(
         &self,
-        receipts: &[ResponseReceipt],
+        receipts: &[ResponseSummary],
     ) -> Result<bool, WarmError> {
         for receipt in receipts {
             let request = ClientRequest { login: None, ..receipt.request.clone() };
@@ -85,7 +85,7 @@ impl Warming<'_> {
     /// Reports one error for each target that has a response missing from the cache.
     pub(super) fn report_missing(&self, is_for_keep: bool) {
         let missing_items = self.select_items(WarmItem::is_missing);
-        if let Err(error) = self.check_room() {
+        if let Err(error) = self.check_capacity() {
             let targets = missing_items.iter().flat_map(|index| &self.items[*index].targets);
             return self.fail(&targets.copied().collect::<Vec<_>>(), &error, false);
         }
@@ -104,7 +104,7 @@ impl Warming<'_> {
                 is_for_keep,
             );
             for index in &item.targets {
-                let path = shown(&item.response.request.path);
+                let path = display_path(&item.response.request.path);
                 let target = &self.targets[*index].target;
                 let more_missing = missing_counts[*index] - 1;
                 let more_missing =

@@ -11,11 +11,11 @@ use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
 
 use super::needed::dependency_owner;
-use super::{WarmItem, Warming};
+use super::{WarmItem, WarmRun};
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
-use crate::warm::error::{WarmError, shown};
-use crate::warm::keeper::{KeepTime, Keeper};
+use crate::warm::error::{WarmError, display_path};
+use crate::warm::keeper::{KeepDuration, Keeper};
 use crate::warm::target::WarmTarget;
 
 /// How long the end of a run waits for the release of its lease.
@@ -30,21 +30,21 @@ pub(super) struct KeepLease<'a> {
     id: Mutex<Option<u64>>,
 }
 
-impl Warming<'_> {
-    /// Runs `warm --keep`: fetches all targets, and protects either all or none of them from eviction. [`KeepTime::Release`] ends their
+impl WarmRun<'_> {
+    /// Runs `warm --keep`: fetches all targets, and protects either all or none of them from eviction. [`KeepDuration::Release`] ends their
     /// protection instead. The future `stop` cancels the run, but only during the download phase.
     #[inline(never)]
-    pub fn run_keeping<'a>(
+    pub fn run_with_keep<'a>(
         &'a mut self,
         keeper: &'a dyn Keeper,
-        keep_time: KeepTime,
+        keep_time: KeepDuration,
         stop: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, Result<(), WarmError>> {
         Box::pin(async move {
             let keep_ms = match keep_time {
-                KeepTime::Release => return self.release(keeper).await,
-                KeepTime::Millis(ms) => Some(ms),
-                KeepTime::Forever => None,
+                KeepDuration::Release => return self.release(keeper).await,
+                KeepDuration::Millis(ms) => Some(ms),
+                KeepDuration::Forever => None,
             };
             self.prepare(true).await?;
             if self.select_items(|_| true).is_empty() {
@@ -150,7 +150,7 @@ impl Warming<'_> {
             {
                 self.observer.warn(&format!(
                     "{} is not served while its origin fails, because that wants to see each request; set immutable = true in its route if that is safe",
-                    shown(&item.response.request.path)
+                    display_path(&item.response.request.path)
                 ));
             }
         }

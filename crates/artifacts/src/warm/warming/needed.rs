@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::FutureExt as _;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
-use super::{TargetState, WarmItem, Warming};
+use super::{TargetState, WarmItem, WarmRun};
 use crate::needs::{
-    MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency, ModelNeeds, unreadable_warning,
+    DependencyCollector, MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency,
+    unreadable_warning,
 };
 use crate::warm::error::WarmError;
 use crate::warm::requests::CacheOutcome;
@@ -16,13 +17,13 @@ use crate::warm::target::WarmTarget;
 
 /// The result of reading the configurations of one model.
 #[derive(Default)]
-struct Reading {
+struct DependencyScan {
     dependencies: Vec<ModelDependency>,
     /// Indices of the configuration files that the node had to fetch from upstream.
     fetched_items: Vec<usize>,
 }
 
-impl Warming<'_> {
+impl WarmRun<'_> {
     /// Adds the repositories that the targets depend on, transitively, and lists their files.
     pub(super) async fn list_dependencies(
         &mut self,
@@ -118,12 +119,12 @@ impl Warming<'_> {
 
     /// Reads a model's configuration files to find its dependencies. Without `--with-needed`, reads only cached files and never fails the
     /// target.
-    async fn read_model(&self, target: usize) -> Result<Reading, WarmError> {
+    async fn read_model(&self, target: usize) -> Result<DependencyScan, WarmError> {
         let WarmTarget::Model(model) = &self.targets[target].target else {
-            return Ok(Reading::default());
+            return Ok(DependencyScan::default());
         };
         let is_required = self.options.with_needed;
-        let mut dependencies = ModelNeeds::new(model);
+        let mut dependencies = DependencyCollector::new(model);
         let mut fetched_items = Vec::new();
         for (index, item) in self.items.iter().enumerate() {
             let Some(file) = &item.response.config_file_name else { continue };
@@ -139,7 +140,7 @@ impl Warming<'_> {
                 Ok(None) | Err(_) => self.observer.warn(&unreadable_warning(model, file)),
             }
         }
-        Ok(Reading { dependencies: dependencies.finish(), fetched_items })
+        Ok(DependencyScan { dependencies: dependencies.finish(), fetched_items })
     }
 
     /// Fetches a configuration file, and returns its content and whether it was a cache hit. Returns `None` if the file is too large.

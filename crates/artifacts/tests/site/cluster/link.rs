@@ -10,12 +10,12 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use straightway_artifacts::LocalMember;
 use straightway_artifacts::cluster::{
-    CallError, ClusterLink, KeeperChoice, LogError, MemberAnswer, MemberCall, NewLogRecord,
-    RecordEntry, ReplicaObjectStream, ReplicationSettings,
+    CallError, ClusterLink, KeeperChoice, LegacyRecordContent, LegacyRecordEntry, LogError,
+    MemberAnswer, MemberCall, ReplicaObjectStream, ReplicationSettings,
 };
 use straightway_cache::Purge;
 use straightway_cluster::ClusterError;
-use straightway_proxy::{MissedPurges, PeerMember};
+use straightway_proxy::{MissedPurgeCause, PeerMember};
 use straightway_testing::Random;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -121,8 +121,11 @@ impl SimulatedLink {
                 .read(|state| (state.members[&id].applied, state.last_index(), state.compacted));
             let next = if applied == 0 || applied < compacted {
                 // The first snapshot hides nothing that was meant for this cache.
-                let why =
-                    if applied == 0 { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
+                let why = if applied == 0 {
+                    MissedPurgeCause::OtherCache
+                } else {
+                    MissedPurgeCause::Snapshot
+                };
                 member.skip_entries(last as u64, why).await;
                 last
             } else if applied < last {
@@ -209,7 +212,7 @@ impl SimulatedLink {
         let (runtime, receiver) = process.ok_or(UNREACHABLE)?;
         let network = self.network.clone();
         let answering = runtime.spawn(async move {
-            receiver.answer(call).await.map(|answer| sent_by_task(answer, &network))
+            receiver.handle_call(call).await.map(|answer| sent_by_task(answer, &network))
         });
         let answer = answering.await.map_err(|_| UNREACHABLE)?;
         if matches!(answer, Ok(MemberAnswer::Holdings(_))) {
@@ -315,13 +318,13 @@ impl ClusterLink for SimulatedLink {
         Box::pin(async move { self.publish(Event::Ledger(entry.into())).await.map(|()| 0) })
     }
 
-    fn records(&self) -> Vec<RecordEntry> {
+    fn records(&self) -> Vec<LegacyRecordEntry> {
         Vec::new()
     }
 
     fn read_record<'a>(
         &'a self,
-        _entry: &'a RecordEntry,
+        _entry: &'a LegacyRecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>> {
         unreachable!("no member is of an earlier release")
     }
@@ -330,7 +333,7 @@ impl ClusterLink for SimulatedLink {
         &'a self,
         _name: &'a str,
         _expected: u64,
-        _new: Option<NewLogRecord>,
+        _new: Option<LegacyRecordContent>,
     ) -> BoxFuture<'a, Result<bool, LogError>> {
         unreachable!("no member is of an earlier release")
     }
@@ -346,7 +349,9 @@ impl ClusterLink for SimulatedLink {
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         let others = self.members().into_iter().filter(|member| *member != self.id);
         let answers: Vec<_> = others
-            .map(|member| self.process_of(member).is_none_or(|(_, other)| other.may_keep(key)))
+            .map(|member| {
+                self.process_of(member).is_none_or(|(_, other)| other.may_have_cached(key))
+            })
             .collect();
         Box::pin(std::future::ready(answers.contains(&true)))
     }

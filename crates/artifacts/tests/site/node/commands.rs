@@ -13,16 +13,18 @@ use serde_json::{Value, json};
 use straightway_artifacts::commands::{
     ExportRequest, ImportRequest, PruneReport, PruneRequest, VerifyProgress, VerifyReport,
 };
-use straightway_artifacts::keep::messages::{KeepRequest, KeepSummary, LeaseAnswer, LeaseRequest};
+use straightway_artifacts::keep::messages::{
+    KeepRequest, KeepSummary, LeaseRequest, LeaseResponse,
+};
 use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
-    KeepAnswer, KeepTime, Keeper, MIRROR_PATH, NodeReply, Platform, Transport, WHERE_IS, WarmError,
-    WarmObserver, WarmOptions, WarmTarget, Warming,
+    KeepDuration, KeepListFuture, Keeper, MIRROR_PATH_HEADER, MIRROR_QUERY_PREFIX, NodeReply,
+    Platform, Transport, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
 };
 use straightway_artifacts::{KeepError, Requester};
 use straightway_cache::Purge;
 use straightway_mirrors::bundle::{EarlierFile, ImportMode};
-use straightway_proxy::explain::QUESTION;
+use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::mpsc;
 
@@ -90,7 +92,7 @@ impl Node {
             }
             Command::ExportKept => return self.export_kept().await,
             Command::Warm(target, time) => self.warm(target, Some(keep_time(time))).await,
-            Command::Release(target) => self.warm(target, Some(KeepTime::Release)).await,
+            Command::Release(target) => self.warm(target, Some(KeepDuration::Release)).await,
             Command::Remove(version) => self.remove(&version.name()).await.map(nothing_kept),
             Command::RemoveAll(repository) => {
                 self.remove(&repository.name()).await.map(nothing_kept)
@@ -117,7 +119,7 @@ impl Node {
         };
         match result {
             Ok(kept) => Outcome::Done(kept.iter().filter_map(replicas).collect()),
-            Err(error) if matches!(error.downcast_ref(), Some(KeepError::NoRoom(_))) => {
+            Err(error) if matches!(error.downcast_ref(), Some(KeepError::NoSpace(_))) => {
                 Outcome::NoRoom
             }
             Err(error) => Outcome::Failed(error.to_string()),
@@ -125,7 +127,7 @@ impl Node {
     }
 
     pub(crate) async fn verify(&self, name: String) -> CommandResult<VerifyReport> {
-        let verification = self.artifacts.verification(vec![name]).await?;
+        let verification = self.artifacts.prepare_verification(vec![name]).await?;
         Ok(verification.run(&VerifyProgress::default()).await?)
     }
 
@@ -167,15 +169,17 @@ impl Node {
     pub(crate) async fn warm(
         &self,
         target: Target,
-        time: Option<KeepTime>,
+        time: Option<KeepDuration>,
     ) -> CommandResult<Vec<KeepSummary>> {
         let is_gated = target.versions()[0].repository == Repository::Gated;
         let hub_login = is_gated.then_some(HeaderValue::from_static(OPERATOR_LOGIN));
         let options = WarmOptions { hub_login, jobs: 4, ..WarmOptions::default() };
         let failures = Failures::default();
-        let mut warming = Warming::new(self, self.targets(target)?, &options, &failures);
+        let mut warming = WarmRun::new(self, self.targets(target)?, &options, &failures);
         match time {
-            Some(time) => warming.run_keeping(self, time, Box::pin(std::future::pending())).await?,
+            Some(time) => {
+                warming.run_with_keep(self, time, Box::pin(std::future::pending())).await?;
+            }
             None => warming.run().await?,
         }
         let summary = warming.summary();
@@ -222,7 +226,7 @@ impl Node {
     async fn remove(&self, name: &str) -> CommandResult<()> {
         let removal = self
             .artifacts
-            .remove(&self.artifacts.required_name(name, false)?, false, &REQUESTER)
+            .remove(&self.artifacts.parse_required_name(name, false)?, false, &REQUESTER)
             .await?;
         match removal.missing_members.first() {
             Some(member) => Err(format!("member {} does not answer", member.id).into()),
@@ -252,7 +256,7 @@ impl Node {
 
     /// As if it had applied the purge of a key that it does not have.
     pub(crate) fn hear_of_other_purge(&self) {
-        let index = self.proxy.last_purge() + 1;
+        let index = self.proxy.last_purge_index() + 1;
         self.proxy.note_purge(index, &Purge::Key("http://other/file".to_owned()));
     }
 
@@ -261,7 +265,7 @@ impl Node {
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
         let uri = parts.uri.clone();
         let request = self.proxy_request(parts).expect("a route");
-        Purge::Prefix(request.route().spelled_key(NODE_HOST, &uri))
+        Purge::Prefix(request.route().unnormalized_key(NODE_HOST, &uri))
     }
 
     pub(crate) async fn export(
@@ -305,8 +309,8 @@ fn chunks(bundle: &Bytes) -> impl Stream<Item = Bytes> + use<> {
     stream::iter(chunks.collect::<Vec<_>>())
 }
 
-fn keep_time(time: HoldTime) -> KeepTime {
-    time.millis().map_or(KeepTime::Forever, KeepTime::Millis)
+fn keep_time(time: HoldTime) -> KeepDuration {
+    time.millis().map_or(KeepDuration::Forever, KeepDuration::Millis)
 }
 
 #[derive(Default)]
@@ -333,34 +337,39 @@ impl Transport for Node {
     ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
         let (mut parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
         parts.headers = headers;
-        let question = parts.headers.remove(QUESTION.0);
+        let question = parts.headers.remove(EXPLAIN_HEADER.0);
         if question.is_none() {
             parts.method = method;
         }
         Box::pin(async move {
-            let kind =
-                question.as_ref().and_then(|text| text.to_str().ok()?.strip_prefix(WHERE_IS));
-            let response =
-                match (kind.and_then(straightway_mirrors::named), self.proxy_request(parts)) {
-                    (Some(kind), _) => {
-                        let mut response = status(StatusCode::NO_CONTENT);
-                        response
-                            .headers_mut()
-                            .insert(MIRROR_PATH, HeaderValue::from_static(kind.about().path));
-                        response
-                    }
-                    (None, Some(request)) if question.is_some() => {
-                        let mut report = Box::pin(self.proxy.check(&request)).await;
-                        report.members =
-                            self.link.as_ref().map_or(0, |link| link.members().len() as u64);
-                        Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
-                    }
-                    (None, Some(request)) => self.get(&request).await,
-                    (None, None) => status(StatusCode::NOT_FOUND),
-                };
+            let kind = question
+                .as_ref()
+                .and_then(|text| text.to_str().ok()?.strip_prefix(MIRROR_QUERY_PREFIX));
+            let response = match (
+                kind.and_then(straightway_mirrors::find_preset),
+                self.proxy_request(parts),
+            ) {
+                (Some(kind), _) => {
+                    let mut response = status(StatusCode::NO_CONTENT);
+                    response
+                        .headers_mut()
+                        .insert(MIRROR_PATH_HEADER, HeaderValue::from_static(kind.about().path));
+                    response
+                }
+                (None, Some(request)) if question.is_some() => {
+                    let mut report = Box::pin(self.proxy.check_stored(&request)).await;
+                    report.members =
+                        self.link.as_ref().map_or(0, |link| link.members().len() as u64);
+                    Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
+                }
+                (None, Some(request)) => self.get(&request).await,
+                (None, None) => status(StatusCode::NOT_FOUND),
+            };
             let path = path.to_owned();
-            let broken =
-                move |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
+            let broken = move |error| WarmError::IncompleteResponse {
+                path: path.clone(),
+                source: Box::new(error),
+            };
             Ok(response.map(|body| body.map_err(broken).boxed()))
         })
     }
@@ -379,15 +388,15 @@ impl Transport for Node {
 }
 
 impl Keeper for Node {
-    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+    fn make(&self, request: KeepRequest) -> KeepListFuture<'_> {
         Box::pin(async move { Ok(self.artifacts.keep(request, None, &REQUESTER).await?) })
     }
 
-    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
         Box::pin(async move { Ok(self.artifacts.keeps.release(name, lock, &REQUESTER).await?) })
     }
 
-    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
         Box::pin(async move { Ok(self.artifacts.keeps.lease(request, &REQUESTER).await?) })
     }
 
@@ -395,7 +404,7 @@ impl Keeper for Node {
         Box::pin(self.artifacts.keeps.end_lease(lease, &REQUESTER))
     }
 
-    fn all(&self) -> KeepAnswer<'_> {
+    fn all(&self) -> KeepListFuture<'_> {
         Box::pin(async move { Ok(self.artifacts.keeps.list()) })
     }
 }

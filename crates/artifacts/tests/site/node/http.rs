@@ -15,7 +15,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use straightway_buffer::Reason;
 use straightway_proxy::{
-    ClientInfo, FROM_MEMBER, HotBody, HotHit, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    ClientInfo, HotBody, HotHit, MEMBER_AUTH_HEADER, ProxyBody, ProxyError, ProxyRequest,
+    ProxyResponse,
 };
 use tokio::net::TcpListener;
 
@@ -29,7 +30,7 @@ pub(super) type Body = BoxStream<'static, Result<Bytes, ProxyError>>;
 impl Node {
     /// `None`: no route takes the request.
     pub(super) fn proxy_request(&self, mut parts: Parts) -> Option<Arc<ProxyRequest>> {
-        let is_member = parts.headers.remove(FROM_MEMBER).is_some();
+        let is_member = parts.headers.remove(MEMBER_AUTH_HEADER).is_some();
         let host = parts.headers.entry(HOST).or_insert(HeaderValue::from_static(NODE_HOST));
         let host = host.to_str().ok()?.to_owned();
         let route = self.proxy.routes.load().choose(&host, parts.uri.path()).ok()??.clone();
@@ -56,7 +57,7 @@ impl Node {
             return Some(self.get(&request).await);
         };
         let body = match body {
-            HotBody::Made(bytes) => stream::iter([Ok(bytes)]).boxed(),
+            HotBody::Generated(bytes) => stream::iter([Ok(bytes)]).boxed(),
             HotBody::Stored(object, range) => {
                 let stored = self.proxy.stored_body(
                     request,
@@ -65,7 +66,7 @@ impl Node {
                     range.clone(),
                 );
                 match stored {
-                    Some(stored) => stream::iter(stored.rest(0)).flatten().boxed(),
+                    Some(stored) => stream::iter(stored.resume_after(0)).flatten().boxed(),
                     None => {
                         stream::once(async move { object.read(range, Reason::SmallRead).await })
                             .map_err(|_| ProxyError::NotStored)
@@ -103,8 +104,10 @@ impl Node {
         cluster: &MemberSettings,
     ) -> io::Result<Response<Body>> {
         let (parts, body) = request.into_parts();
-        let sender =
-            parts.headers.get(FROM_MEMBER).and_then(|proof| proof.to_str().ok()?.parse().ok());
+        let sender = parts
+            .headers
+            .get(MEMBER_AUTH_HEADER)
+            .and_then(|proof| proof.to_str().ok()?.parse().ok());
         if !sender.is_some_and(|sender| cluster.log.connects(sender, cluster.id)) {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
@@ -112,7 +115,7 @@ impl Node {
         let Some(request) = self.proxy_request(parts) else {
             return Ok(status(StatusCode::NOT_FOUND));
         };
-        let applied = self.proxy.applied();
+        let applied = self.proxy.applied_index_header();
         let mut response = if is_read {
             self.get(&request).await
         } else {

@@ -11,7 +11,7 @@ use straightway_artifacts::{
 use straightway_cache::{DiskPolicy, Disks, IoMode, RawDiskCache};
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::route::RouteSettings;
-use straightway_proxy::{MissedPurges, OriginClient, Proxy, ResponseStore, Routes, tls_config};
+use straightway_proxy::{MissedPurgeCause, OriginClient, Proxy, ResponseStore, Routes, tls_config};
 
 use crate::cluster::link::{Network, SimulatedLink};
 use crate::cluster::log::Log;
@@ -69,18 +69,18 @@ impl Node {
             .as_ref()
             .map(|_| MemberFolder { path: settings.data_dir.clone(), is_cache_given_up: false });
         let ledger = SiteLedger::open(storage.clone(), folder.as_ref()).await?;
-        member.use_ledger(&ledger);
+        member.set_ledger(&ledger);
         let link = match &settings.cluster {
             Some(cluster) => Some(join(&settings, cluster.clone(), &storage, &member).await?),
             None => None,
         };
         let artifacts = Artifacts::open(ledger, link.clone()).await?;
-        member.use_artifacts(&artifacts);
+        member.set_artifacts(&artifacts);
         let clients = vec![OriginClient::new(TLS.clone())];
         let proxy =
             Proxy::new(Routes::default(), storage.responses, clients, artifacts.membership());
         let node = Self { artifacts, proxy: Arc::new(proxy), disks: storage.disks, link };
-        node.artifacts.use_proxy(&node.proxy);
+        node.artifacts.set_proxy(&node.proxy);
         node.set_mirrors(&settings.mirrors);
         tokio::spawn(node.artifacts.clone().maintain());
         Ok(Arc::new(node))
@@ -107,7 +107,7 @@ impl Node {
     /// As `straightway reload`.
     pub(crate) fn set_mirrors(&self, mirrors: &MirrorSettings) {
         let routes = ["huggingface", "docker", "npm"].map(|kind| {
-            let preset = straightway_mirrors::named(kind).expect("a preset");
+            let preset = straightway_mirrors::find_preset(kind).expect("a preset");
             let path = if kind == "npm" { NPM_PATH } else { "" };
             let origin = format!("{}{path}", mirrors.service_url);
             let origins = vec![origin.parse().expect("an origin")];
@@ -137,10 +137,10 @@ async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError
     let file = |name| settings.data_dir.join(name);
     let (disks, _) = Disks::open_with(vec![builder], file("disks"), weighted_rank, policy).await?;
     disks.set_memory(Some(0));
-    let responses = ResponseStore::new(disks.clone()).with_limit(None);
+    let responses = ResponseStore::new(disks.clone()).with_max_object_bytes(None);
     let responses = responses.with_soft_purges(file("soft-purges")).await;
     let responses = responses.with_secrets(file("key-secrets")).await;
-    let responses = responses.with_marker(file("overdue-purges")).await;
+    let responses = responses.with_purge_marker(file("overdue-purges")).await;
     Ok(KeepStorage {
         watch: disks.watch().clone(),
         disks,
@@ -158,10 +158,10 @@ async fn join(
     member: &Arc<LocalMember>,
 ) -> Result<Arc<dyn ClusterLink>, StartError> {
     let KeepStorage { disks, responses, .. } = storage;
-    member.use_responses(responses);
+    member.set_response_store(responses);
     let marker = settings.data_dir.join("routes");
     if std::fs::read(&marker).is_ok_and(|last_cache| last_cache != disks.secret()) {
-        responses.missed_purges(MissedPurges::OtherCache).await?;
+        responses.handle_missed_purges(MissedPurgeCause::OtherCache).await?;
     }
     std::fs::write(marker, disks.secret())?;
     let MemberSettings { id, log, network } = cluster;

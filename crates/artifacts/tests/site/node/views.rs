@@ -95,7 +95,7 @@ impl Node {
     }
 
     pub(crate) fn oldest_check(&self) -> Duration {
-        self.artifacts.keeps.oldest_check()
+        self.artifacts.keeps.oldest_check_age()
     }
 
     /// The damaged objects that it has found since its start.
@@ -115,13 +115,13 @@ impl Node {
 
     /// The most bytes that its cache takes.
     pub(crate) fn largest_possible(&self) -> u64 {
-        self.disks.largest_possible()
+        self.disks.max_storable_bytes()
     }
 
     /// For each kept key with slices, the numbers of the bodies to which they belong.
     pub(crate) fn kept_sliced_bodies(&self) -> BTreeMap<String, BTreeSet<u64>> {
         let mut bodies = BTreeMap::<String, BTreeSet<u64>>::new();
-        self.disks.each_key(&[String::new()], |key| {
+        self.disks.for_each_key(&[String::new()], |key| {
             let key = ResponseKey::parse(key);
             bodies.entry(key.head.to_owned()).or_default().extend(key.sliced_body);
         });
@@ -142,7 +142,7 @@ impl Node {
     /// The keys of all stored slices, which lists leave out.
     pub(crate) fn slice_keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
-        self.disks.each_key(&["http".to_owned()], |key| keys.push(key.to_owned()));
+        self.disks.for_each_key(&["http".to_owned()], |key| keys.push(key.to_owned()));
         keys.retain(|key| ResponseKey::parse(key).is_slice());
         keys
     }
@@ -152,7 +152,7 @@ impl Node {
         let responses = straightway_proxy::ResponseStore::new(self.disks.clone());
         let mut digests = Vec::new();
         for key in self.response_keys().await.iter().filter(|key| key.contains(path)) {
-            digests.extend(responses.content_of(key).await.expect("a sound cache").digest);
+            digests.extend(responses.summarize_stem(key).await.expect("a sound cache").digest);
         }
         digests
     }

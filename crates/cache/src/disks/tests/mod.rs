@@ -82,7 +82,7 @@ async fn count(disks: &Disks, wanted: u64) -> u64 {
 }
 
 fn objects(disks: &Disks) -> Vec<u64> {
-    disks.each().map(|disk| disk.stats().objects).collect()
+    disks.active_caches().map(|disk| disk.stats().objects).collect()
 }
 
 #[tokio::test]
@@ -90,7 +90,7 @@ async fn a_further_disk_and_another_order_cost_nothing_and_a_lost_disk_its_share
     let (dir, disks) = filled("a").await;
     let secret = disks.secret();
     assert_eq!(secret, disks.first().secret());
-    assert!(disks.has_been_alone() && !dir.path().join("witness").exists());
+    assert!(disks.was_always_single_disk() && !dir.path().join("witness").exists());
     disks.add(builder(dir.path(), 'b')).await.expect("added");
     for key in keys() {
         put(&disks, &key, 2).await;
@@ -153,14 +153,14 @@ async fn with_faulty_disk() -> (TempDir, Disks, Arc<FaultyDevice>) {
 async fn a_disk_that_flushes_but_does_not_read_is_given_up() {
     let (_dir, disks, device) = with_faulty_disk().await;
     device.fail_reads(0..u64::MAX);
-    for slot in disks.active() {
+    for slot in disks.active_slots() {
         slot.catalog().counters.io_errors.add(1);
     }
     // A check at which the sound disk stalls starts the count again.
     for _ in 0..3 * MAX_FAILED_CHECKS {
         disks.check().await;
     }
-    assert_eq!(disks.each().count(), 1);
+    assert_eq!(disks.active_caches().count(), 1);
     assert!(disks.reports(Duration::MAX)[1].fault.is_some());
 }
 
@@ -171,10 +171,10 @@ async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
     device.fail_writes(0..u64::MAX);
     assert!(disks.purge(Purge::Prefix("other/".into())).await.is_err());
     for _ in 0..MAX_FAILED_CHECKS {
-        assert_eq!(disks.each().count(), 2);
+        assert_eq!(disks.active_caches().count(), 2);
         disks.check().await;
     }
-    assert_eq!((disks.each().count(), count(&disks, 1).await), (1, share));
+    assert_eq!((disks.active_caches().count(), count(&disks, 1).await), (1, share));
     assert!(disks.reports(Duration::MAX)[1].fault.is_some());
     disks.purge(Purge::All).await.expect("purged");
     for key in &keys()[..30] {
@@ -256,7 +256,7 @@ async fn a_keep_may_be_larger_than_each_disk_and_one_that_is_refused_changes_not
     disks.keep(keep_of("large", 18 << 20)).await.expect("kept");
     assert!(disks.is_kept("large#1") && disks.kept_bytes() > 17 << 20);
     disks.release("large").await.expect("released");
-    let last = disks.each().last().expect("a disk");
+    let last = disks.active_caches().last().expect("a disk");
     last.keep(keep_of("own", last.keep_limit() / 4 * 3)).await.expect("kept");
     let refused = disks.keep(keep_of("large", disks.keep_limit() - disks.kept_bytes() + 1)).await;
     assert!(matches!(refused, Err(CacheError::KeepTooLarge { .. })), "{refused:?}");
@@ -277,8 +277,8 @@ async fn a_change_that_fails_releases_no_keep_that_could_not_be_read() {
     disks.keep(keep_of("kept", 0)).await.expect("kept");
     unreadable.fail_reads(0..u64::MAX);
     unwritable.fail_writes(0..u64::MAX);
-    assert!(disks.amend(Keep { note: "changed".into(), ..keep_of("kept", 0) }).await.is_err());
-    assert!(disks.each().all(|disk| disk.kept_until("kept").is_some()));
+    assert!(disks.amend_keep(Keep { note: "changed".into(), ..keep_of("kept", 0) }).await.is_err());
+    assert!(disks.active_caches().all(|disk| disk.kept_until("kept").is_some()));
 }
 
 #[tokio::test]
@@ -287,7 +287,7 @@ async fn any_disk_may_take_all_frames_and_together_they_take_no_more() {
     let disks = open(dir.path(), "ab").await;
     disks.set_memory(Some(8 << 20));
     disks.add(builder(dir.path(), 'c')).await.expect("added");
-    for disk in disks.each() {
+    for disk in disks.active_caches() {
         for key in 0..8 {
             disk.store(&key.to_string(), vec![key; 1 << 20].into()).await.expect("stored");
         }
@@ -366,14 +366,14 @@ async fn kept_bytes_are_charged_to_their_disk_and_further_ones_go_where_there_is
     };
     warm("old").await;
     disks.add(builder(dir.path(), 'b')).await.expect("added");
-    disks.amend(keep_of("old", slices * SLICE)).await.expect("kept");
-    let claims: Vec<_> = disks.active().map(|slot| slot.claim_for("old")).collect();
+    disks.amend_keep(keep_of("old", slices * SLICE)).await.expect("kept");
+    let claims: Vec<_> = disks.active_slots().map(|slot| slot.claim_for("old")).collect();
     assert_eq!(claims, [slices * SLICE, 0]);
     warm("new").await;
     assert_eq!(objects(&disks), [slices, slices]);
     assert!(disks.keep(keep_of("more", slices * SLICE)).await.is_err());
     let disks = reopen(disks, dir.path(), "a").await;
-    disks.amend(keep_of("new", slices * SLICE)).await.expect("a purge can still edit it");
+    disks.amend_keep(keep_of("new", slices * SLICE)).await.expect("a purge can still edit it");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use crate::durable::state::DurableState;
 use crate::format::location::Location;
 use crate::observe::Removal;
 use crate::scope::Purge;
-use crate::state::claim::{BodyClaim, NewPart};
+use crate::state::claim::{NewPart, PartsGuard};
 use crate::table::IndexFull;
 
 impl DurableState {
@@ -17,16 +17,17 @@ impl DurableState {
         match change {
             IndexChange::Insert { description, upload, claim, renews, .. } => {
                 // Insert the body parts first, so that a reader that finds the object also finds all its parts.
-                let mut rejected_hashes = self.insert_parts(claim.iter().flat_map(BodyClaim::last));
+                let mut rejected_hashes =
+                    self.insert_parts(claim.iter().flat_map(PartsGuard::last_batch));
                 let mut is_rejected = false;
                 let location = description.location();
                 // An overwritten key inherits its use count. A new key starts at 1 if it was recently evicted (has a ghost entry). For a
                 // multi-part body, the ghost entry was consumed earlier.
                 let use_count = previous.map_or_else(
                     || u64::from(self.catalog.ghosts.take(description.hash)),
-                    Location::freq,
+                    Location::use_count,
                 );
-                match self.insert_entry(description.hash, location.with_freq(use_count)) {
+                match self.insert_entry(description.hash, location.with_use_count(use_count)) {
                     // Undo the metadata update: the object was evicted after the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
                         self.catalog
@@ -34,7 +35,7 @@ impl DurableState {
                         is_rejected = true;
                     }
                     Ok(old_location) => {
-                        claim.into_iter().for_each(BodyClaim::disarm);
+                        claim.into_iter().for_each(PartsGuard::disarm);
                         // Free the replaced object's body parts, unless this is a metadata update that still uses them.
                         old_location.filter(|_| !renews).into_iter().for_each(|old_location| {
                             self.catalog.queue_orphaned_parts(old_location);
@@ -63,7 +64,7 @@ impl DurableState {
                 drop(upload);
                 rejected_hashes
             }
-            IndexChange::Parts(parts) => self.insert_parts(&parts),
+            IndexChange::InsertParts(parts) => self.insert_parts(&parts),
             IndexChange::Move { hash, to, .. } => match self.insert_entry(hash, to) {
                 Ok(Some(_)) => Vec::new(),
                 // The entry was dropped after the move was accepted. Remove it again, because a purge's cleanup may rely on it being gone.
@@ -78,13 +79,13 @@ impl DurableState {
                 self.report_removal(cause, previous.is_some());
                 Vec::new()
             }
-            IndexChange::DropParts(hashes) => {
+            IndexChange::RemoveParts(hashes) => {
                 for hash in hashes {
                     self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
                 }
                 Vec::new()
             }
-            IndexChange::Free { .. } => Vec::new(),
+            IndexChange::FreeSegment { .. } => Vec::new(),
             IndexChange::Purge { rule, tally } => {
                 let purge = (!tally.is_retry).then(|| Purge::from_scope(&rule.scope));
                 self.catalog.rules.apply(rule, tally);
@@ -109,7 +110,7 @@ impl DurableState {
     fn report_removal(&self, cause: RemovalCause, was_indexed: bool) {
         match cause {
             RemovalCause::Swept => {}
-            RemovalCause::Discarded | RemovalCause::Overdue => {
+            RemovalCause::Discarded | RemovalCause::SilentFlushed => {
                 self.catalog.counters.removes.add(u64::from(was_indexed));
             }
             RemovalCause::Removed { key, live } => {

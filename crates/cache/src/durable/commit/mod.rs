@@ -24,7 +24,7 @@ use crate::format::journal::{BLOCK_BYTES, BlockBuilder, JournalRecord};
 use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
 use crate::segment::space::SegmentOpening;
-use crate::state::claim::{BodyClaim, NewPart};
+use crate::state::claim::{NewPart, PartsGuard};
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::PurgeTally;
 
@@ -58,9 +58,9 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
     // changes, or miss the purges.
     let rules = &durable.catalog.rules;
     while durable.committer.journal.head() < writer.written_end || rules.has_overdue() {
-        let overdue = rules.count_overdue();
+        let overdue = rules.overdue_count();
         commit_batch(durable, &mut writer, Vec::new(), rules.next_overdue());
-        if rules.count_overdue() >= overdue {
+        if rules.overdue_count() >= overdue {
             break;
         }
     }
@@ -75,9 +75,9 @@ fn commit_batch(
     // Collect the newly opened segments after receiving the batch, so that every segment that the batch refers to is journaled first.
     let opened_segments =
         std::mem::take(&mut durable.catalog.segments.space.lock().pending_openings);
-    let mut plan = Decided {
+    let mut plan = BatchPlan {
         records: opened_segments.iter().map(segment_open_record).collect(),
-        ..Decided::default()
+        ..BatchPlan::default()
     };
     // Limit the pending removals. They accumulate while journal writes fail, and must still fit into the journal.
     if writer.pending_removals.len() < MAX_UNFLUSHED {
@@ -122,7 +122,7 @@ fn commit_batch(
     }
 }
 
-fn fail_batch(durable: &DurableState, plan: Decided, error: &io::Error) {
+fn fail_batch(durable: &DurableState, plan: BatchPlan, error: &io::Error) {
     tracing::error!(%error, "the journal could not be written; the changes are refused");
     let accepted = plan.accepted.into_iter().map(|(queued, _)| queued.reply);
     for reply in accepted.chain(plan.rejected.into_iter().map(|(reply, _)| reply)) {
@@ -139,7 +139,7 @@ fn send_reply(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
 /// A batch of changes, sorted into accepted and rejected. Each precondition is checked as if the earlier changes in the batch were already
 /// applied.
 #[derive(Default)]
-struct Decided {
+struct BatchPlan {
     accepted: Vec<(QueuedChange, Option<Location>)>,
     /// The replies for rejected changes. They are sent only after the batch is applied, so that a rejected caller can see the conflicting
     /// change in the index.
@@ -151,7 +151,7 @@ struct Decided {
     needs_flush: bool,
 }
 
-impl Decided {
+impl BatchPlan {
     fn add(
         &mut self,
         durable: &DurableState,
@@ -162,11 +162,11 @@ impl Decided {
             overlay.get(&hash).copied().unwrap_or_else(|| durable.catalog.index.find(hash))
         };
         let (record, previous, is_accepted) = match &mut queued.change {
-            IndexChange::Parts(parts) => {
+            IndexChange::InsertParts(parts) => {
                 self.add_parts(parts);
                 return self.accepted.push((queued, None));
             }
-            IndexChange::DropParts(hashes) => {
+            IndexChange::RemoveParts(hashes) => {
                 hashes.retain(|hash| current_location(&self.overlay, *hash).is_some());
                 for hash in hashes {
                     self.overlay.insert(*hash, None);
@@ -188,7 +188,7 @@ impl Decided {
                 }
                 if is_accepted {
                     // Journal the body parts before the object, so that a crash cannot leave an object without its parts.
-                    self.add_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
+                    self.add_parts(claim.as_ref().map_or(&[][..], PartsGuard::last_batch));
                     self.overlay.insert(hash, Some(location));
                     // A metadata update needs no flush. The body is unchanged, so a crash can only bring back the old metadata.
                     if *renews {
@@ -196,7 +196,7 @@ impl Decided {
                     } else {
                         self.needs_flush |= previous.is_some()
                             || unflushed.contains(&hash)
-                            || durable.catalog.dropped_entries.may_have(hash);
+                            || durable.catalog.dropped_entries.may_contain(hash);
                     }
                 }
                 (
@@ -240,7 +240,7 @@ impl Decided {
                 // Journal the removal even if the key is not in the index, because a crash could otherwise bring back an evicted object.
                 (JournalRecord::Remove { hash: *hash }, previous, is_accepted)
             }
-            IndexChange::Free { seq, first } => {
+            IndexChange::FreeSegment { seq, first } => {
                 self.needs_flush = true;
                 (JournalRecord::SegmentFree { seq: *seq, first_region: *first }, None, true)
             }
@@ -275,7 +275,7 @@ impl Decided {
             PurgeTarget::Key { hash, only_at } => {
                 let expected = only_at
                     .map_or(ExpectedExtent::Any, |location| ExpectedExtent::Is(Some(location)));
-                IndexChange::Remove { hash, current: expected, why: RemovalCause::Overdue }
+                IndexChange::Remove { hash, current: expected, why: RemovalCause::SilentFlushed }
             }
             PurgeTarget::Scope(scope) => {
                 let tally = Arc::new(PurgeTally { is_retry: true, ..PurgeTally::default() });
@@ -352,7 +352,7 @@ impl JournalWriter {
     ///
     /// Also overwrites all blocks left by a failed batch, with empty blocks if necessary. Recovery would otherwise replay them after the
     /// new records.
-    fn write(&mut self, durable: &DurableState, plan: &Decided) -> io::Result<u64> {
+    fn write(&mut self, durable: &DurableState, plan: &BatchPlan) -> io::Result<u64> {
         let journal = &durable.committer.journal;
         let ring_blocks = u64::from(durable.disk.layout.journal_blocks);
         let mut head = journal.head();
@@ -439,7 +439,7 @@ mod tests {
         let tenth = engine.committer.journal.head() + 9;
         let refused = engine.disk.layout.journal_offsets[1] + tenth * BLOCK_BYTES as u64;
         device.fail_writes(refused..engine.disk.layout.checkpoint_offsets[0]);
-        let refused = engine.committer.commit(IndexChange::Parts(entries), None).await;
+        let refused = engine.committer.commit(IndexChange::InsertParts(entries), None).await;
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
         device.fail_writes(0..0);
         assert!(cache.remove("key").await.expect("removed"));

@@ -98,7 +98,7 @@ pub(crate) fn recover(
             IndexTable::new(index_memory.max(needed_memory)),
         )? {
             Ok((index, space_map, purges)) => {
-                let mut state = State { index, space_map, purges, layout };
+                let mut state = ReplayState { index, space_map, purges, layout };
                 let mut resume_point =
                     replay(device, layout, epoch, header, &mut state, &mut damage)?;
                 resume_point.oldest_needed_block =
@@ -160,7 +160,7 @@ fn estimate_index_memory(entries: u64) -> u64 {
     MIN_DEFAULT_INDEX_MEMORY.max(entries.saturating_mul(MEMORY_PER_ENTRY))
 }
 
-struct State<'a> {
+struct ReplayState<'a> {
     index: IndexTable,
     space_map: SpaceMap,
     purges: RecoveredPurges,
@@ -282,7 +282,7 @@ fn replay(
     layout: &FileLayout,
     epoch: u64,
     checkpoint: &CheckpointHeader,
-    state: &mut State<'_>,
+    state: &mut ReplayState<'_>,
     damage: &mut Vec<String>,
 ) -> io::Result<ResumePoint> {
     let ring_blocks = u64::from(layout.journal_blocks);
@@ -290,7 +290,7 @@ fn replay(
     let mut is_unreadable = false;
     while seq < checkpoint.journal_start + ring_blocks {
         let block = match read_intact_block(device, layout, epoch, seq, damage)? {
-            JournalSlot::Sound(block) => block,
+            JournalSlot::Intact(block) => block,
             JournalSlot::Unwritten => break,
             JournalSlot::Unreadable => {
                 is_unreadable = true;
@@ -321,7 +321,7 @@ fn replay(
 
 /// The result of reading a journal block from both copies.
 enum JournalSlot {
-    Sound(Box<Block>),
+    Intact(Box<Block>),
     /// The block was never written, or its write was interrupted.
     Unwritten,
     /// Read errors make it impossible to tell whether the block was written.
@@ -355,7 +355,7 @@ fn read_intact_block(
                 if bad_copies > 0 {
                     damage.push(format!("journal block {seq}: first copy damaged, second used"));
                 }
-                return Ok(JournalSlot::Sound(Box::new(block)));
+                return Ok(JournalSlot::Intact(Box::new(block)));
             }
             other => {
                 bad_copies += 1;
@@ -413,7 +413,7 @@ fn scan_ahead(
     Ok((max_seen, max_synced))
 }
 
-impl State<'_> {
+impl ReplayState<'_> {
     fn apply(&mut self, record: JournalRecord) {
         match record {
             JournalRecord::Insert { hash, location, extent_units } => {
@@ -461,14 +461,15 @@ impl State<'_> {
             return;
         }
         let existing = self.space_map.segment(first_region).filter(|segment| segment.seq == seq);
-        let defaults = (self.space_map.next_age(), self.space_map.region_offset(first_region));
+        let defaults =
+            (self.space_map.next_eviction_order(), self.space_map.region_offset(first_region));
         let (age, cursor) =
             existing.map_or(defaults, |existing| (existing.eviction_order, existing.cursor));
         // Use the larger size, because the checkpoint may be newer than this record and the segment may have grown in between.
         let regions = existing.map_or(regions, |existing| existing.region_count.max(regions));
         // Ignore this record if the checkpoint already has a newer segment in the same regions.
         let overlapping =
-            self.space_map.leaders_in(first_region..first_region.saturating_add(regions));
+            self.space_map.first_regions_in(first_region..first_region.saturating_add(regions));
         if overlapping
             .iter()
             .filter_map(|start_region| self.space_map.segment(*start_region))
@@ -485,7 +486,7 @@ impl State<'_> {
 
     /// Advances a segment's write cursor past the object at `location`, because space after the cursor counts as free.
     fn advance_cursor(&mut self, location: Location, units: u64) {
-        let offset = location.unit() * UNIT_BYTES;
+        let offset = location.offset_units() * UNIT_BYTES;
         let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));
         if let Some(segment) = self.space_map.segment_of_mut(location) {
             let end_region = u64::from(segment.first_region + segment.region_count);
@@ -498,13 +499,13 @@ impl State<'_> {
 /// Finishes recovery after the journal replay. Shrinks the index to `index_memory` bytes if `should_shrink` is true, drops entries that
 /// point into freed space, and recounts each segment's live bytes.
 fn finish_recovery(
-    state: State<'_>,
+    state: ReplayState<'_>,
     (index_memory, should_shrink): (u64, bool),
     mut resume_point: ResumePoint,
     checkpoint: &CheckpointHeader,
     damage: Vec<String>,
 ) -> RecoveredState {
-    let State { mut index, mut space_map, purges, .. } = state;
+    let ReplayState { mut index, mut space_map, purges, .. } = state;
     let was_clean_shutdown =
         resume_point.head == resume_point.replay_start && !checkpoint.may_have_orphans;
     let recovered_entries = index.len();
@@ -518,7 +519,7 @@ fn finish_recovery(
     let mut orphan_search =
         (has_dropped_entries || !was_clean_shutdown).then(OrphanSearch::default);
     let mut entries = Vec::new();
-    for shard in 0..index.shards() {
+    for shard in 0..index.shard_count() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
             if !space_map.add_live(hash, location) {

@@ -16,7 +16,7 @@ pub(super) fn shrink(index: &IndexTable, space_map: &mut SpaceMap, memory: u64) 
     };
     let mut entries_by_age: BTreeMap<u64, u64> = BTreeMap::new();
     let mut entries = Vec::new();
-    for shard in 0..index.shards() {
+    for shard in 0..index.shard_count() {
         index.copy_shard(shard, &mut entries);
         for age in entries.drain(..).filter_map(|(_, location)| age_of(location)) {
             *entries_by_age.entry(age).or_default() += 1;
@@ -33,7 +33,7 @@ pub(super) fn shrink(index: &IndexTable, space_map: &mut SpaceMap, memory: u64) 
 
     let new_index = IndexTable::new(memory);
     new_index.reserve(max_entries.min(index.len()));
-    for shard in 0..index.shards() {
+    for shard in 0..index.shard_count() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
             // Always retain internal data such as the sorted key list. It needs few entries, and is slow to rebuild.

@@ -36,7 +36,7 @@ impl<'a> Model<'a> {
     fn store(&mut self, keys: &KeyIndex, key: &str, tag: &'static str) {
         let hash = self.disk.objects.hash(key);
         self.disk.objects.hashes.lock().insert(hash);
-        self.objects.insert(key.to_owned(), (keys.stored(), tag));
+        self.objects.insert(key.to_owned(), (keys.stored_count(), tag));
         keys.add(key, [tag].into_iter(), hash);
     }
 
@@ -48,7 +48,7 @@ impl<'a> Model<'a> {
     /// Adds only the missing names.
     fn collect(&self, keys: &KeyIndex, worker: &mut KeyIndexWorker<'_>) {
         while keys.state.lock().missing_since.is_some() {
-            let collection = keys.wait_until_missing().expect("not stopped");
+            let collection = keys.next_rebuild_pass().expect("not stopped");
             for (key, (number, tag)) in &self.objects {
                 if MissingSince::Stored(*number) >= collection.since() {
                     // Or the collection would wait for a thread.
@@ -129,7 +129,7 @@ proptest! {
         let mut stored = 0;
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
-            let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
+            let keys = KeyIndex::with_max_memtable_names(FULL_SET, stored);
             let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
             model.collect(&keys, &mut worker);
             model.check(&keys, "", None);
@@ -153,7 +153,7 @@ proptest! {
                     }
                 }
             }
-            stored = keys.stored();
+            stored = keys.stored_count();
             if crashed {
                 stored += CRASH;
             } else {
@@ -181,14 +181,14 @@ fn a_crash_at_any_moment_is_harmless() {
     for changes in 0.. {
         let disk = Disk::default();
         let mut model = Model::new(&disk);
-        let keys = KeyIndex::with_max_fresh_names(FULL_SET, 0);
+        let keys = KeyIndex::with_max_memtable_names(FULL_SET, 0);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         *disk.blobs.changes_left.lock() = changes;
         let survived = fill(&mut model, &keys, &mut worker).is_ok();
         *disk.blobs.changes_left.lock() = usize::MAX;
-        let stored = keys.stored() + CRASH;
-        let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
+        let stored = keys.stored_count() + CRASH;
+        let keys = KeyIndex::with_max_memtable_names(FULL_SET, stored);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         work(&mut worker);
@@ -207,7 +207,7 @@ fn a_crash_at_any_moment_is_harmless() {
 fn failing_writes_never_hide_a_name() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
-    let keys = KeyIndex::with_max_fresh_names(FULL_SET, 0);
+    let keys = KeyIndex::with_max_memtable_names(FULL_SET, 0);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     work(&mut worker);
@@ -271,7 +271,7 @@ fn failed_attempts_take_no_room() {
 fn a_crash_during_a_merge_leaves_no_blob_behind() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
-    let keys = KeyIndex::with_max_fresh_names(3000, 0);
+    let keys = KeyIndex::with_max_memtable_names(3000, 0);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     let mut names =
@@ -302,7 +302,7 @@ fn damage_never_hides_a_name() {
     let mut model = Model::new(&disk);
     let mut stored = 0;
     for at in (0..4096).step_by(97) {
-        let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
+        let keys = KeyIndex::with_max_memtable_names(FULL_SET, stored);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         fill(&mut model, &keys, &mut worker).expect("no error");
@@ -321,7 +321,7 @@ fn damage_never_hides_a_name() {
             model.check(&keys, "", None);
         }
         worker.finish().expect("written");
-        stored = keys.stored();
+        stored = keys.stored_count();
     }
 }
 
@@ -329,7 +329,7 @@ fn damage_never_hides_a_name() {
 #[test]
 fn threads_lose_nothing() {
     let disk = Disk::default();
-    let keys = KeyIndex::with_max_fresh_names(100, 0);
+    let keys = KeyIndex::with_max_memtable_names(100, 0);
     let hash = |key: &str| {
         let hash = disk.objects.hash(key);
         disk.objects.hashes.lock().insert(hash);
@@ -347,7 +347,7 @@ fn threads_lose_nothing() {
             }
         });
         let mut committed = Some(committer);
-        while let Some(collection) = keys.wait_until_missing() {
+        while let Some(collection) = keys.next_rebuild_pass() {
             // Names that were dropped because the thread was late are collected too.
             let all = old.iter().chain(&new);
             let all = all.filter(|key| collection.add(key, std::iter::empty(), hash(key)));
@@ -363,7 +363,7 @@ fn threads_lose_nothing() {
         drop(thread.join());
     });
     assert_eq!(added, old.len() + new.len());
-    let again = KeyIndex::with_max_fresh_names(100, keys.stored());
+    let again = KeyIndex::with_max_memtable_names(100, keys.stored_count());
     let _worker = KeyIndexWorker::start(&again, &disk.blobs, &disk.objects);
     for (prefix, wanted) in [("new", &new), ("old", &old)] {
         let found = again.scan_prefix(&disk.blobs, prefix, None).expect("complete");
@@ -377,7 +377,7 @@ fn a_scan_can_begin_anywhere_in_a_long_run() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
-    keys.wait_until_missing().expect("a new cache").finish();
+    keys.next_rebuild_pass().expect("a new cache").finish();
     let mut model = Model::new(&disk);
     // Long and unlike each other, or with a long beginning in common: both make tables long.
     for n in 0..2000u32 {
@@ -419,11 +419,11 @@ fn names_are_missing_after_each_of_several_crashes() {
 fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
     let disk = Disk::default();
     let model = Model::new(&disk);
-    let earlier = KeyIndex::with_max_fresh_names(FULL_SET, 1 << 32);
+    let earlier = KeyIndex::with_max_memtable_names(FULL_SET, 1 << 32);
     let mut worker = KeyIndexWorker::start(&earlier, &disk.blobs, &disk.objects);
     model.collect(&earlier, &mut worker);
     worker.finish().expect("written");
-    let keys = KeyIndex::new(Some(earlier.stored()));
+    let keys = KeyIndex::new(Some(earlier.stored_count()));
     let _worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     assert!(keys.scan_prefix(&disk.blobs, "", None).is_none());
 }
@@ -433,7 +433,7 @@ fn searches_for_neighbouring_keys_read_each_run_about_once() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
-    keys.wait_until_missing().expect("a new cache").finish();
+    keys.next_rebuild_pass().expect("a new cache").finish();
     let mut model = Model::new(&disk);
     for number in 0..6000 {
         model.store(&keys, &format!("{}/{number}/file", number % 2), "red");
@@ -458,17 +458,17 @@ fn searches_for_neighbouring_keys_read_each_run_about_once() {
 #[test]
 fn an_added_key_counts_as_a_change_of_the_keys() {
     let keys = KeyIndex::new(None);
-    let before = keys.changes();
+    let before = keys.change_count();
     keys.add("a", std::iter::empty(), 1);
-    assert!(keys.changes() > before);
+    assert!(keys.change_count() > before);
 }
 
 #[test]
 fn a_loss_of_names_counts_as_a_change_of_the_keys() {
     let keys = KeyIndex::new(None);
-    let before = keys.changes();
+    let before = keys.change_count();
     keys.lose_for_good();
-    assert!(keys.changes() > before);
+    assert!(keys.change_count() > before);
 }
 
 #[test]
@@ -476,10 +476,10 @@ fn the_end_of_a_collection_counts_as_a_change_of_the_keys() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
     let _worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
-    let collection = keys.wait_until_missing().expect("a new cache");
-    let before = keys.changes();
+    let collection = keys.next_rebuild_pass().expect("a new cache");
+    let before = keys.change_count();
     assert!(collection.finish());
-    assert!(keys.changes() > before);
+    assert!(keys.change_count() > before);
 }
 
 #[tokio::test]
@@ -488,6 +488,6 @@ async fn the_revision_of_disks_differs_after_a_change_of_the_keys() {
     let builder = crate::RawDiskCache::builder(folder.path().join("cache")).size(16 << 20);
     let disks = crate::Disks::from(builder.open().await.expect("opened"));
     let before = disks.revision();
-    disks.first().engine().listing.key_index.count_change();
+    disks.first().engine().listing.key_index.record_change();
     assert_ne!(disks.revision(), before);
 }

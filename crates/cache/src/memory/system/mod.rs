@@ -16,7 +16,7 @@ const LIMITS_TTL: Duration = Duration::from_millis(250);
 
 /// The total and the available memory of the machine or of one cgroup, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct MemoryRoom {
+pub(super) struct MemoryCapacity {
     pub(super) limit: u64,
     /// The bytes that are free or reclaimable from the page cache.
     pub(super) available: u64,
@@ -26,7 +26,7 @@ pub(super) struct MemoryRoom {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MemoryReading {
     /// The total and available memory of the machine, followed by an entry for each cgroup with a limit. Empty if the OS reports neither.
-    pub(super) capacities: Vec<MemoryRoom>,
+    pub(super) capacities: Vec<MemoryCapacity>,
     /// Whether the process's cgroup or an ancestor is not visible in the file system, so that an unknown memory limit may apply.
     pub(super) has_hidden_cgroup: bool,
     /// Whether a visible cgroup has reached its memory limit, counting the page cache. That limit is then the effective one, so there is no
@@ -39,12 +39,12 @@ pub(super) struct MemoryReading {
 pub(super) struct SystemMemory {
     proc_dir: PathBuf,
     mounts: Vec<Mount>,
-    cached_limits: Mutex<Option<(Instant, Limits)>>,
+    cached_limits: Mutex<Option<(Instant, CgroupLimits)>>,
 }
 
 /// The cgroups that limit the process.
 #[derive(Debug, Default)]
-struct Limits {
+struct CgroupLimits {
     /// The version, the folder and the limit in bytes of each cgroup.
     cgroups: Vec<(CgroupVersion, PathBuf, u64)>,
     has_hidden_cgroup: bool,
@@ -52,8 +52,8 @@ struct Limits {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CgroupVersion {
-    One,
-    Two,
+    V1,
+    V2,
 }
 
 /// A mounted cgroup hierarchy that may have the memory controller.
@@ -103,22 +103,22 @@ impl SystemMemory {
         for &(version, ref dir, limit) in &limits.cgroups {
             let (usage, page_cache_bytes) = version.usage(dir)?;
             let available = limit.saturating_sub(usage.saturating_sub(page_cache_bytes));
-            capacities.push(MemoryRoom { limit, available });
+            capacities.push(MemoryCapacity { limit, available });
             is_at_limit |= limit.saturating_sub(usage) <= FULL_MARGIN_BYTES;
         }
         Ok(MemoryReading { capacities, has_hidden_cgroup: limits.has_hidden_cgroup, is_at_limit })
     }
 
-    fn find_limits(&self, machine: Option<MemoryRoom>) -> io::Result<Limits> {
+    fn find_limits(&self, machine: Option<MemoryCapacity>) -> io::Result<CgroupLimits> {
         let cgroups = read_text(&self.proc_dir, "self/cgroup")?;
         let Some((version, cgroup)) = find_memory_cgroup(&cgroups) else {
-            return Ok(Limits::default());
+            return Ok(CgroupLimits::default());
         };
         let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
         let Some((cgroup_dir, mount)) =
-            mounts.find_map(|mount| Some((mount.folder_of(cgroup)?, mount)))
+            mounts.find_map(|mount| Some((mount.dir_of(cgroup)?, mount)))
         else {
-            return Ok(Limits { cgroups: Vec::new(), has_hidden_cgroup: true });
+            return Ok(CgroupLimits { cgroups: Vec::new(), has_hidden_cgroup: true });
         };
         let machine_memory = machine.map_or(u64::MAX, |machine| machine.limit);
         let mut cgroups = Vec::new();
@@ -130,8 +130,8 @@ impl SystemMemory {
         // In cgroup v2, only the real root lacks `cgroup.type`, so finding that file means that ancestors are hidden. Version 1 reports the
         // limits of hidden ancestors anyway.
         let has_hidden_cgroup =
-            version == CgroupVersion::Two && mount.dir.join("cgroup.type").exists();
-        Ok(Limits { cgroups, has_hidden_cgroup })
+            version == CgroupVersion::V2 && mount.dir.join("cgroup.type").exists();
+        Ok(CgroupLimits { cgroups, has_hidden_cgroup })
     }
 }
 
@@ -141,8 +141,8 @@ impl Mount {
         let (mount_fields, fs_fields) = line.split_once(" - ")?;
         let mut fs_fields = fs_fields.split(' ');
         let version = match (fs_fields.next()?, fs_fields.nth(1)?) {
-            ("cgroup2", _) => CgroupVersion::Two,
-            ("cgroup", options) if has_memory_controller(options) => CgroupVersion::One,
+            ("cgroup2", _) => CgroupVersion::V2,
+            ("cgroup", options) if has_memory_controller(options) => CgroupVersion::V1,
             _ => return None,
         };
         let mut paths = mount_fields.split(' ').skip(3).map(unescape);
@@ -152,7 +152,7 @@ impl Mount {
     }
 
     /// Returns the directory of `cgroup`, or `None` if the cgroup is outside this mount or hidden by another mount.
-    fn folder_of(&self, cgroup: &Path) -> Option<PathBuf> {
+    fn dir_of(&self, cgroup: &Path) -> Option<PathBuf> {
         let dir = self.dir.join(cgroup.strip_prefix(&self.cgroup).ok()?);
         dir.join("cgroup.procs").exists().then_some(dir)
     }
@@ -162,12 +162,12 @@ impl CgroupVersion {
     fn limit(self, dir: &Path, is_own_cgroup: bool) -> io::Result<Option<u64>> {
         let limits = match self {
             // `hierarchical_memory_limit` also covers ancestor cgroups that are not visible inside a container.
-            Self::One if is_own_cgroup => [
+            Self::V1 if is_own_cgroup => [
                 read_number(dir, "memory.limit_in_bytes")?,
                 parse_field(&read_text(dir, "memory.stat")?, "hierarchical_memory_limit"),
             ],
-            Self::One => [read_number(dir, "memory.limit_in_bytes")?, None],
-            Self::Two => [read_number(dir, "memory.max")?, read_number(dir, "memory.high")?],
+            Self::V1 => [read_number(dir, "memory.limit_in_bytes")?, None],
+            Self::V2 => [read_number(dir, "memory.max")?, read_number(dir, "memory.high")?],
         };
         Ok(limits.into_iter().flatten().min())
     }
@@ -177,8 +177,8 @@ impl CgroupVersion {
         // Count only the active and inactive file pages. The `cache` and `file` totals include tmpfs and locked pages, which cannot be
         // dropped.
         let (usage_file, page_cache_stats) = match self {
-            Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
-            Self::Two => ("memory.current", ["inactive_file", "active_file"]),
+            Self::V1 => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
+            Self::V2 => ("memory.current", ["inactive_file", "active_file"]),
         };
         let stat = read_text(dir, "memory.stat")?;
         let page_cache_stats =
@@ -190,10 +190,10 @@ impl CgroupVersion {
     }
 }
 
-fn parse_meminfo(meminfo: &str) -> Option<MemoryRoom> {
+fn parse_meminfo(meminfo: &str) -> Option<MemoryCapacity> {
     let bytes = |name| parse_field(meminfo, name)?.checked_mul(1024);
     let limit = bytes("MemTotal:")?;
-    Some(MemoryRoom { limit, available: bytes("MemAvailable:").unwrap_or(limit) })
+    Some(MemoryCapacity { limit, available: bytes("MemAvailable:").unwrap_or(limit) })
 }
 
 /// Finds the process's memory cgroup in the text of `/proc/self/cgroup`. Prefers v1, because a controller attached to v1 is unavailable in
@@ -203,8 +203,8 @@ fn find_memory_cgroup(cgroups: &str) -> Option<(CgroupVersion, &Path)> {
     let version_1 = lines().find(|(controllers, _)| has_memory_controller(controllers));
     let version_2 = || lines().find(|(controllers, _)| controllers.is_empty());
     version_1
-        .map(|(_, cgroup)| (CgroupVersion::One, Path::new(cgroup)))
-        .or_else(|| version_2().map(|(_, cgroup)| (CgroupVersion::Two, Path::new(cgroup))))
+        .map(|(_, cgroup)| (CgroupVersion::V1, Path::new(cgroup)))
+        .or_else(|| version_2().map(|(_, cgroup)| (CgroupVersion::V2, Path::new(cgroup))))
 }
 
 fn has_memory_controller(list: &str) -> bool {

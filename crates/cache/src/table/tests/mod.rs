@@ -21,7 +21,7 @@ fn place(unit: u64) -> Location {
 
 fn all(table: &IndexTable) -> Vec<(u64, Location)> {
     let mut entries = Vec::new();
-    for shard in 0..table.shards() {
+    for shard in 0..table.shard_count() {
         let start = entries.len();
         table.copy_shard(shard, &mut entries);
         entries[start..].sort_unstable_by_key(|(hash, _)| *hash);
@@ -123,7 +123,7 @@ fn a_full_table_refuses_new_entries_and_stays_unchanged() {
 #[test]
 fn marks_of_use_are_counted_up_to_three() {
     let table = IndexTable::new(0);
-    let freq = || table.find(1).map(Location::freq);
+    let freq = || table.find(1).map(Location::use_count);
     assert_eq!(table.insert(1, place(1)), Ok(None));
     (0..5).for_each(|_| table.touch(1, place(1)));
     assert_eq!(freq(), Some(3));
@@ -152,7 +152,7 @@ fn readers_never_miss_a_stable_key() {
                 while !done.load(Ordering::Relaxed) {
                     for key in 0..STABLE {
                         let found = table.find(mix(key)).expect("never missing");
-                        assert_eq!((found.unit() - 1) % STABLE, key, "a place of its own");
+                        assert_eq!((found.offset_units() - 1) % STABLE, key, "a place of its own");
                         table.touch(mix(key), found);
                     }
                 }

@@ -212,7 +212,7 @@ fn after_a_failed_write_nothing_is_written_and_all_is_read() {
     log.push(Op::Put(put("k", 1)));
     let (catalogue, _) = log.replayed();
     let lost = ClusterError::Catalogue { act: "written", reason: "the disk is gone".into() };
-    catalogue.shared.disk.lock().fail(&lost);
+    catalogue.shared.disk.lock().record_write_error(&lost);
     let input = Input { index: 3, term: 1, what: What::Empty };
     for error in [run(&catalogue, &[input]).map(drop), catalogue.sync().map(drop)] {
         let error = error.expect_err("poisoned").to_string();

@@ -170,7 +170,7 @@ fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
         ][usize::from(kind % 5)];
         let flags = [0, 0x01, 0x02, 0x08, 0x0c, 0x10][usize::from(term.to_le_bytes()[0] % 6)];
         frame.push_metadata(kind, FLAG_LAST | flags, *term, *index, payload);
-        chain = frame.chain();
+        chain = frame.last_checksum();
         bytes.extend_from_slice(&frame.headers);
     }
     bytes.resize(bytes.len().max(4096), 0);

@@ -14,7 +14,7 @@ use super::wire::{
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
 use crate::net::close::{CLOSE_TIMEOUT, CloseCode};
-use crate::net::endpoint::{self, JOIN_ALPN, NotDialled, node_key};
+use crate::net::endpoint::{self, DialError, JOIN_ALPN, node_key};
 use crate::net::join_service::{JOIN_COMMIT_TIMEOUT, JoinAnswer, JoinRefusal, Joiner};
 use crate::net::limits::NetLimits;
 use crate::net::ticket::{JoinRole, Ticket};
@@ -51,7 +51,7 @@ pub async fn join(
     let mut last_error =
         ClusterError::Unreachable { peer: 0, reason: "the ticket names no members".into() };
     loop {
-        let NotJoined { retry_timeout, error } =
+        let JoinFailure { retry_timeout, error } =
             match request_join_from_any(&endpoint, secret, ticket, joiner, &limits, last_error)
                 .await
             {
@@ -74,20 +74,20 @@ pub async fn join(
 }
 
 /// A failed attempt to join the cluster, and how long to keep retrying.
-struct NotJoined {
+struct JoinFailure {
     /// How long to keep retrying after this error, measured from the first attempt. Zero means that the error is permanent.
     retry_timeout: Duration,
     error: ClusterError,
 }
 
-impl From<ClusterError> for NotJoined {
+impl From<ClusterError> for JoinFailure {
     fn from(error: ClusterError) -> Self {
         Self { retry_timeout: Duration::ZERO, error }
     }
 }
 
-impl From<NotDialled> for NotJoined {
-    fn from(NotDialled { is_silent, is_busy, reason, .. }: NotDialled) -> Self {
+impl From<DialError> for JoinFailure {
+    fn from(DialError { is_silent, is_busy, reason, .. }: DialError) -> Self {
         // Retry if the member is overloaded, or is silent and so may still be starting. Any other refusal would only be repeated.
         let retry_timeout = match (is_busy, is_silent) {
             (true, _) => OVERLOADED_TIMEOUT,
@@ -107,7 +107,7 @@ async fn request_join_from_any(
     joiner: &Joiner,
     limits: &NetLimits,
     mut last_error: ClusterError,
-) -> Result<WireJoinAnswer, NotJoined> {
+) -> Result<WireJoinAnswer, JoinFailure> {
     let local_key = node_key(secret.public());
     let mut retry_timeout = Duration::ZERO;
     for member in &ticket.members {
@@ -133,12 +133,12 @@ async fn request_join_from_any(
                 // Give up only on a permanent refusal. After `Unknown` or `NotNow`, try the next member, which may know the ticket or be
                 // able to reach the leader.
                 if retry_timeout.is_zero() && refusal != JoinRefusal::Unknown {
-                    return Err(NotJoined { retry_timeout, error });
+                    return Err(JoinFailure { retry_timeout, error });
                 }
-                NotJoined { retry_timeout, error }
+                JoinFailure { retry_timeout, error }
             }
             Ok(Err(failure)) => failure,
-            Err(_) => NotJoined {
+            Err(_) => JoinFailure {
                 retry_timeout: UNAVAILABLE_TIMEOUT,
                 error: ClusterError::Timeout { what: "joining", waited: attempt_timeout },
             },
@@ -150,7 +150,7 @@ async fn request_join_from_any(
             last_error = failure.error;
         }
     }
-    Err(NotJoined { retry_timeout, error: last_error })
+    Err(JoinFailure { retry_timeout, error: last_error })
 }
 
 async fn close_endpoint(endpoint: &Endpoint) {
@@ -165,12 +165,12 @@ async fn request_join(
     joiner: &Joiner,
     local_key: NodeKey,
     limits: &NetLimits,
-) -> Result<JoinReply, NotJoined> {
+) -> Result<JoinReply, JoinFailure> {
     let dial_result = endpoint::dial(endpoint, member_key, addresses, JOIN_ALPN, limits).await;
     let connection = dial_result.map_err(|error| {
-        let NotDialled { is_silent, reason, .. } = &error;
+        let DialError { is_silent, reason, .. } = &error;
         let message = format!("{reason} from {addresses:?} (UDP); is it running there?");
-        if *is_silent { NotDialled { reason: message, ..error } } else { error }
+        if *is_silent { DialError { reason: message, ..error } } else { error }
     })?;
     let id = ticket.secret.id();
     let proof = proof(&connection, &ticket.secret.verifier(), id, ticket.role, local_key);
@@ -187,8 +187,8 @@ async fn request_join(
         http: joiner.http.clone(),
     };
     let connection_error = |error: &dyn fmt::Display| {
-        let close_error = connection.close_reason().map(|error| NotDialled::lost(&error));
-        close_error.unwrap_or_else(|| NotDialled::other(error.to_string()))
+        let close_error = connection.close_reason().map(|error| DialError::lost(&error));
+        close_error.unwrap_or_else(|| DialError::other(error.to_string()))
     };
     let (mut send, mut receive) =
         connection.open_bi().await.map_err(|error| connection_error(&error))?;

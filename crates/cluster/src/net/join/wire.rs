@@ -17,7 +17,7 @@ use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 use crate::net::endpoint::export_key;
 use crate::net::join_service::{JOIN_COMMIT_TIMEOUT, JoinAnswer, JoinRefusal};
-use crate::net::members::{MemberAddress, WrittenMember};
+use crate::net::members::{MemberAddress, MemberAddressJson};
 use crate::net::ticket::{JoinRole, TicketId};
 
 const LABEL: &[u8] = b"straightway join 1";
@@ -45,7 +45,7 @@ pub(super) struct WireJoinRequest {
 pub(super) struct WireJoinAnswer {
     cluster: String,
     raft_id: RaftId,
-    members: Vec<WrittenMember>,
+    members: Vec<MemberAddressJson>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -176,7 +176,7 @@ pub(super) fn answer_to_wire(response: &JoinAnswer) -> WireJoinAnswer {
     WireJoinAnswer {
         cluster: response.cluster.to_string(),
         raft_id: response.raft_id,
-        members: response.members.iter().map(WrittenMember::from).collect(),
+        members: response.members.iter().map(MemberAddressJson::from).collect(),
     }
 }
 

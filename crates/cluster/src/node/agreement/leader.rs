@@ -15,7 +15,7 @@ use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::health::Health;
 use crate::node::threads::inbox::{DriverInput, InboxSender, ReplySender};
-use crate::node::threads::pending::{PendingCommands, SettledCommand, to_soft_purge_id};
+use crate::node::threads::pending::{CompletedCommand, PendingCommands, to_soft_purge_id};
 use crate::node::threads::progress::RaftProgress;
 
 /// The timeout for committing and applying a proposal, and separately for confirming a purge.
@@ -33,13 +33,13 @@ pub(crate) struct LeaderClient {
     pub(crate) health: Arc<Health>,
     pub(crate) raft_inbox: InboxSender,
     pending_commands: Arc<PendingCommands>,
-    releases: Releases,
+    releases: ReleaseBatcher,
 }
 
 /// Batches requests for a release: the leader's confirmation that no member still serves removed objects. Concurrent removals and purges
 /// share one RPC.
 #[derive(Debug, Default)]
-struct Releases {
+struct ReleaseBatcher {
     /// The highest log index for which a removal or purge has requested the leader's confirmation.
     requested_index: AtomicU64,
     /// The log index up to which the leader has confirmed removals. The lock is held during the RPC, so that only one is in flight.
@@ -60,7 +60,7 @@ impl LeaderClient {
             health,
             raft_inbox,
             pending_commands,
-            releases: Releases::default(),
+            releases: ReleaseBatcher::default(),
         }
     }
 
@@ -77,7 +77,7 @@ impl LeaderClient {
     /// Proposes `op` to the leader and waits until it is applied on this node.
     ///
     /// If the future is dropped, the change happens once or not at all.
-    pub(crate) async fn propose(&self, op: Op) -> Result<SettledCommand, ClusterError> {
+    pub(crate) async fn propose(&self, op: Op) -> Result<CompletedCommand, ClusterError> {
         self.propose_with_attachment(op, &[]).await
     }
 
@@ -87,14 +87,17 @@ impl LeaderClient {
         &self,
         op: Op,
         attachment: &[u8],
-    ) -> Result<SettledCommand, ClusterError> {
+    ) -> Result<CompletedCommand, ClusterError> {
         self.propose_and_wait(op, attachment, |request| request).await
     }
 
     /// Proposes `op` as a soft purge, and waits until it is applied on this node. A soft purge marks cached responses as stale, but must
     /// not remove objects from the replicated catalogue. The command therefore gets a special request ID, which makes the catalogue's state
     /// machine reject it.
-    pub(crate) async fn propose_soft_purge(&self, op: Op) -> Result<SettledCommand, ClusterError> {
+    pub(crate) async fn propose_soft_purge(
+        &self,
+        op: Op,
+    ) -> Result<CompletedCommand, ClusterError> {
         self.propose_and_wait(op, &[], to_soft_purge_id).await
     }
 
@@ -103,10 +106,10 @@ impl LeaderClient {
         op: Op,
         attachment: &[u8],
         map_request_id: fn(RequestId) -> RequestId,
-    ) -> Result<SettledCommand, ClusterError> {
+    ) -> Result<CompletedCommand, ClusterError> {
         let (request, outcome) = self.pending_commands.register()?;
         let _unregister_guard =
-            GiveUp { pending_commands: &self.pending_commands, request_id: request };
+            UnregisterGuard { pending_commands: &self.pending_commands, request_id: request };
         let request = map_request_id(request);
         let command = encode(&Command { request, op }, attachment)?;
         let mut outcome = outcome;
@@ -293,12 +296,12 @@ impl std::fmt::Display for Leader {
 }
 
 /// A guard that unregisters a pending command on drop, when the proposer stops waiting for the outcome.
-struct GiveUp<'a> {
+struct UnregisterGuard<'a> {
     pending_commands: &'a PendingCommands,
     request_id: RequestId,
 }
 
-impl Drop for GiveUp<'_> {
+impl Drop for UnregisterGuard<'_> {
     fn drop(&mut self) {
         self.pending_commands.unregister(self.request_id);
     }

@@ -57,7 +57,7 @@ async fn renew_once(
     let request = lease.holder.lock().ask(boot_clock());
     let renewal = async {
         if leader == client.id() {
-            client.ask_driver(|reply| DriverInput::Ask(leader, request, reply)).await
+            client.ask_driver(|reply| DriverInput::RequestLease(leader, request, reply)).await
         } else {
             let reply = client
                 .peers

@@ -34,7 +34,7 @@ impl SnapshotStore for SnapshotProvider {
     ) -> BoxFuture<'_, Result<Option<(SnapshotMark, Box<dyn ChunkSource>)>, StoreError>> {
         let tasks = self.tasks.clone();
         Box::pin(async move {
-            let writer = tokio::task::spawn_blocking(move || freeze(&tasks))
+            let writer = tokio::task::spawn_blocking(move || capture_snapshot(&tasks))
                 .await
                 .map_err(|error| store_error("freezing the catalogue", error))?
                 .map_err(|error| store_error("freezing the catalogue", error))?;
@@ -44,7 +44,7 @@ impl SnapshotStore for SnapshotProvider {
                 return Ok(None);
             }
             let mark = SnapshotMark { index: mark.index, term: mark.term, len: None };
-            Ok(Some((mark, Box::new(Chunks(Some(writer))) as Box<dyn ChunkSource>)))
+            Ok(Some((mark, Box::new(SnapshotChunks(Some(writer))) as Box<dyn ChunkSource>)))
         })
     }
 }
@@ -56,17 +56,17 @@ fn store_error(
     StoreError::Failed { what, source: error.into() }
 }
 
-fn freeze(tasks: &Sender<ApplierTask>) -> Result<SnapshotWriter, ClusterError> {
+fn capture_snapshot(tasks: &Sender<ApplierTask>) -> Result<SnapshotWriter, ClusterError> {
     let stopped_error = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
     let (reply_tx, reply_rx) = crossbeam_channel::bounded(1);
-    tasks.send(ApplierTask::Freeze(reply_tx)).map_err(|_| stopped_error())?;
+    tasks.send(ApplierTask::CaptureSnapshot(reply_tx)).map_err(|_| stopped_error())?;
     reply_rx.recv().map_err(|_| stopped_error())?
 }
 
 /// Streams a snapshot as chunks, which the `SnapshotWriter` produces on blocking threads. Holds `None` once the stream has ended.
-struct Chunks(Option<SnapshotWriter>);
+struct SnapshotChunks(Option<SnapshotWriter>);
 
-impl ChunkSource for Chunks {
+impl ChunkSource for SnapshotChunks {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
         Box::pin(async move {
             let Some(mut writer) = self.0.take() else { return Ok(None) };

@@ -32,24 +32,24 @@ pub(super) enum JoinStage {
 
 /// The result of the discovery handshake with one host in the peer list.
 #[derive(Debug, Clone)]
-pub(super) enum NameStatus {
+pub(super) enum HostStatus {
     Node(Announcement),
     OtherSecret {
         is_member: bool,
     },
     /// The host could not be resolved, did not complete the handshake, or resolved to several nodes. The string is the error message.
-    Nothing(String),
+    Failed(String),
 }
 
 /// The results of one round of discovery handshakes, by host name.
 #[derive(Debug)]
-pub(super) struct GreetingRound(pub(super) Vec<(PeerName, NameStatus)>);
+pub(super) struct GreetingRound(pub(super) Vec<(PeerName, HostStatus)>);
 
 impl GreetingRound {
     /// Iterates over the nodes that proved that they know the cluster secret.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (&PeerName, &Announcement)> {
         self.0.iter().filter_map(|(name, status)| match status {
-            NameStatus::Node(node) => Some((name, node)),
+            HostStatus::Node(node) => Some((name, node)),
             _ => None,
         })
     }
@@ -63,15 +63,15 @@ impl GreetingRound {
     /// Returns the host names of the peers whose cluster secret differs from this node's.
     pub(super) fn names_with_other_secret(&self) -> Vec<String> {
         let mismatches =
-            self.0.iter().filter(|(_, status)| matches!(status, NameStatus::OtherSecret { .. }));
+            self.0.iter().filter(|(_, status)| matches!(status, HostStatus::OtherSecret { .. }));
         mismatches.map(|(name, _)| name.to_string()).collect()
     }
 
     /// Returns a warning message for each peer that has a different cluster secret or belongs to a different cluster.
     pub(super) fn mismatch_warnings(&self, local_cluster: ClusterId) -> Vec<String> {
         let warnings = self.0.iter().filter_map(|(name, status)| match status {
-NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
-NameStatus::Node(Announcement { stage: JoinStage::Member { cluster, .. }, .. }) if *cluster != local_cluster.0 => {
+HostStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
+HostStatus::Node(Announcement { stage: JoinStage::Member { cluster, .. }, .. }) if *cluster != local_cluster.0 => {
 Some(format!("{name} is a member of another cluster; correct --cluster-peers, or empty the data directory of the node that should join the others"))
 }
 _ => None,
@@ -82,9 +82,9 @@ _ => None,
     /// Formats a log message that lists each host whose discovery handshake failed, with the reason.
     pub(super) fn describe_failures(&self) -> String {
         let failures = self.0.iter().filter_map(|(name, status)| match status {
-            NameStatus::Node(_) => None,
-            NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret")),
-            NameStatus::Nothing(reason) => Some(format!("{name} {reason}")),
+            HostStatus::Node(_) => None,
+            HostStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret")),
+            HostStatus::Failed(reason) => Some(format!("{name} {reason}")),
         });
         failures.collect::<Vec<_>>().join("; ")
     }

@@ -3,7 +3,7 @@
 //! A majority of new nodes is not enough to create a cluster, because an unresponsive node may have the only copy of all data. So every
 //! name in the peer list must lead to a different new node, and all must vote for the same founder. The votes prevent two founders if the
 //! nodes' lists differ, or if a node is replaced meanwhile.
-use super::announcement::{GreetingRound, JoinStage, NameStatus, PublicKeyBytes};
+use super::announcement::{GreetingRound, HostStatus, JoinStage, PublicKeyBytes};
 use crate::ids::{ClusterId, NodeKey};
 use crate::net::TicketMember;
 use crate::net::ticket::{MAX_ADDRESSES, MAX_MEMBERS};
@@ -11,7 +11,7 @@ use crate::net::ticket::{MAX_ADDRESSES, MAX_MEMBERS};
 /// The next step of a new node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DiscoveryStep {
-    Found,
+    CreateCluster,
     /// Join this cluster by asking these members.
     Join(ClusterId, Vec<TicketMember>),
     /// Vote for the node with this public key as the cluster's founder, then contact the peers again.
@@ -64,7 +64,7 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
         (Some(_), _) if admitting_members.is_empty() => DiscoveryStep::Wait(NO_MAJORITY_MESSAGE),
         (Some(cluster), _) => DiscoveryStep::Join(ClusterId(cluster), admitting_members),
         (None, None) => DiscoveryStep::Wait(MISSING_PEERS_MESSAGE),
-        (None, Some(_)) if votes == round.0.len() => DiscoveryStep::Found,
+        (None, Some(_)) if votes == round.0.len() => DiscoveryStep::CreateCluster,
         (None, Some((_, founder))) => DiscoveryStep::Vote(*founder),
     }
 }
@@ -75,7 +75,7 @@ fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
     let rejected_by_member = round
         .0
         .iter()
-        .any(|(_, status)| matches!(status, NameStatus::OtherSecret { is_member: true }));
+        .any(|(_, status)| matches!(status, HostStatus::OtherSecret { is_member: true }));
     (rejected_by_member || round.names_with_other_secret().len() + 1 >= round.0.len())
         && round.nodes().all(|(_, node)| node.key == *local_key)
 }
@@ -87,11 +87,11 @@ mod tests {
     use super::super::announcement::Announcement;
     use super::*;
 
-    fn node(key: u8, stage: JoinStage) -> NameStatus {
-        NameStatus::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
+    fn node(key: u8, stage: JoinStage) -> HostStatus {
+        HostStatus::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
     }
 
-    fn step(local_key: u8, found: impl IntoIterator<Item = NameStatus>) -> DiscoveryStep {
+    fn step(local_key: u8, found: impl IntoIterator<Item = HostStatus>) -> DiscoveryStep {
         let names = ["a", "b", "c"].map(|name| name.parse().unwrap());
         next_step(&[local_key; 32], &GreetingRound(names.into_iter().zip(found).collect()))
     }
@@ -102,8 +102,8 @@ mod tests {
         let undecided = |key, priority| node(key, JoinStage::New { priority, vote: None });
         let member =
             |key, cluster, admits| node(key, JoinStage::Member { cluster: [cluster; 16], admits });
-        let silent = || NameStatus::Nothing(String::new());
-        let stranger = |is_member| NameStatus::OtherSecret { is_member };
+        let silent = || HostStatus::Failed(String::new());
+        let stranger = |is_member| HostStatus::OtherSecret { is_member };
         let join = || {
             DiscoveryStep::Join(
                 ClusterId([7; 16]),
@@ -111,7 +111,7 @@ mod tests {
             )
         };
         for (found, expected) in [
-            ([new(1), new(2), new(3)], DiscoveryStep::Found),
+            ([new(1), new(2), new(3)], DiscoveryStep::CreateCluster),
             ([new(1), new(2), undecided(3, 0)], DiscoveryStep::Vote([3; 32])),
             ([new(1), undecided(2, 5), new(3)], DiscoveryStep::Vote([2; 32])),
             ([new(1), new(2), silent()], DiscoveryStep::Wait(MISSING_PEERS_MESSAGE)),
@@ -155,7 +155,7 @@ mod tests {
                     }
                     if let Some((key, stage, _)) = nodes.get(nodes[at].2.len()) {
                         let found = if random.below(30) == 0 {
-                            NameStatus::Nothing(String::new())
+                            HostStatus::Failed(String::new())
                         } else {
                             node(*key, *stage)
                         };
@@ -163,7 +163,7 @@ mod tests {
                         continue;
                     }
                     nodes[at].1 = match step(nodes[at].0, std::mem::take(&mut nodes[at].2)) {
-                        DiscoveryStep::Found => {
+                        DiscoveryStep::CreateCluster => {
                             assert!(
                                 nodes.iter().all(|node| matches!(node.1, JoinStage::New { .. })),
                                 "seed {seed}"

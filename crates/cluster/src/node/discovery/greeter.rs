@@ -9,12 +9,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::announcement::{Announcement, GreetingRound, JoinStage, NameStatus, PublicKeyBytes};
+use super::announcement::{Announcement, GreetingRound, HostStatus, JoinStage, PublicKeyBytes};
 use super::names::{PeerList, PeerName};
 use crate::ids::NodeKey;
 use crate::net::NetLimits;
 use crate::net::greeting::{self, GreetingOutcome};
-use crate::net::half_open::HalfOpen;
+use crate::net::half_open::HandshakeLimiter;
 use crate::net::refusals::{Refusal, RefusalCounters};
 use crate::node::cluster::{Cluster, Node};
 use crate::node::later::DeferredWeak;
@@ -50,10 +50,10 @@ impl Greeter {
         GreetingRound(outcome)
     }
 
-    async fn resolve_and_greet(&self, name: &PeerName) -> NameStatus {
+    async fn resolve_and_greet(&self, name: &PeerName) -> HostStatus {
         let mut addresses = match name.resolve().await {
             Ok(addresses) => addresses,
-            Err(error) => return NameStatus::Nothing(format!("is not in DNS ({error})")),
+            Err(error) => return HostStatus::Failed(format!("is not in DNS ({error})")),
         };
         // Replace loopback addresses with this node's listen address, because Debian resolves a machine's own name to loopback.
         if !self.listen_ip.is_loopback() && !self.listen_ip.is_unspecified() {
@@ -62,23 +62,23 @@ impl Greeter {
                 .filter(|address| address.ip().is_loopback())
                 .for_each(|address| address.set_ip(self.listen_ip));
         }
-        let mut status = NameStatus::Nothing("has no address".to_owned());
+        let mut status = HostStatus::Failed("has no address".to_owned());
         for address in addresses {
             status = match (status, self.greet(address).await) {
-                (NameStatus::Node(first), Ok(GreetingOutcome::Proved(other)))
+                (HostStatus::Node(first), Ok(GreetingOutcome::Proved(other)))
                     if first.key != other.key =>
                 {
-                    return NameStatus::Nothing("leads to several nodes".to_owned());
+                    return HostStatus::Failed("leads to several nodes".to_owned());
                 }
-                (_, Ok(GreetingOutcome::Proved(node))) | (NameStatus::Node(node), _) => {
-                    NameStatus::Node(node)
+                (_, Ok(GreetingOutcome::Proved(node))) | (HostStatus::Node(node), _) => {
+                    HostStatus::Node(node)
                 }
                 (_, Ok(GreetingOutcome::OtherSecret { is_member }))
-                | (NameStatus::OtherSecret { is_member }, _) => {
-                    NameStatus::OtherSecret { is_member }
+                | (HostStatus::OtherSecret { is_member }, _) => {
+                    HostStatus::OtherSecret { is_member }
                 }
                 (_, Err(error)) => {
-                    NameStatus::Nothing(format!("does not answer by TCP at {address} ({error})"))
+                    HostStatus::Failed(format!("does not answer by TCP at {address} ({error})"))
                 }
             };
         }
@@ -104,7 +104,7 @@ impl Greeter {
     /// Accepts discovery handshakes until the future is dropped.
     pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let limits = NetLimits::default();
-        let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
+        let half_open = HandshakeLimiter::new(limits.half_open, limits.half_open_each);
         let refusals = Arc::new(RefusalCounters::default());
         loop {
             let Ok((stream, from)) = listener.accept().await else {
@@ -115,7 +115,7 @@ impl Greeter {
             let greeter = Arc::clone(&self);
             let refusals = Arc::clone(&refusals);
             tokio::spawn(async move {
-                match greeter.answer(stream).await {
+                match greeter.accept_greeting(stream).await {
                     Ok(GreetingOutcome::Proved(announcement)) => {
                         greeter.hint_addresses(&announcement);
                     }
@@ -132,12 +132,15 @@ impl Greeter {
         }
     }
 
-    async fn answer(&self, stream: TcpStream) -> io::Result<GreetingOutcome<Announcement>> {
+    async fn accept_greeting(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<GreetingOutcome<Announcement>> {
         let announcement = self.announcement();
         let is_member = matches!(announcement.stage, JoinStage::Member { .. });
         timeout(
             HANDSHAKE_TIMEOUT,
-            greeting::answer(stream, &self.peer_list.secret, &announcement, is_member),
+            greeting::accept_greeting(stream, &self.peer_list.secret, &announcement, is_member),
         )
         .await?
     }

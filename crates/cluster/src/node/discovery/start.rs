@@ -183,7 +183,7 @@ async fn listen_address(
     }
     let previous_address =
         identity.record().listen.filter(|previous_address| !previous_address.ip().is_unspecified());
-    let mut wait_logger = Waiting::default();
+    let mut wait_logger = WaitLogger::default();
     loop {
         if let Some(ip) = peer_list.local_ip(previous_address).await {
             return SocketAddr::new(ip, port);
@@ -201,14 +201,14 @@ fn replace_wildcard_ip(url: &str, ip: IpAddr) -> Option<String> {
 }
 
 async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, ClusterError> {
-    let mut wait_logger = Waiting::default();
+    let mut wait_logger = WaitLogger::default();
     loop {
         let round = greeter.greet_all(greeter.peer_list.names.clone()).await;
         let step = next_step(&greeter.key, &round);
         let vote = if let DiscoveryStep::Vote(founder) = step { Some(founder) } else { None };
         *greeter.stage.lock() = JoinStage::New { priority, vote };
         match step {
-            DiscoveryStep::Found => {
+            DiscoveryStep::CreateCluster => {
                 tracing::info!("all peers are new, so this node founds the cluster");
                 return Ok(Start::First);
             }
@@ -230,9 +230,9 @@ async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, Cl
 
 /// Logs why the node is waiting, whenever the reason changes and periodically as a reminder.
 #[derive(Default)]
-struct Waiting(Option<(String, Instant)>);
+struct WaitLogger(Option<(String, Instant)>);
 
-impl Waiting {
+impl WaitLogger {
     async fn pause(&mut self, reason: &str, failures: &str) {
         let message =
             if failures.is_empty() { reason.to_owned() } else { format!("{reason}. {failures}") };

@@ -34,7 +34,7 @@ use crate::node::lifecycle::tasks::{
 use crate::node::membership::admit::{Admission, JoinHandler};
 use crate::node::membership::change::{Membership, promote_learners};
 use crate::node::membership::missed::poll_member_lists;
-use crate::node::membership::removed::RemovalWatch;
+use crate::node::membership::removed::RemovalDetector;
 use crate::node::membership::silent::remove_silent_learners;
 use crate::node::objects::attributes::{AttributeExchange, SenderAttributes};
 use crate::node::objects::expire;
@@ -43,7 +43,7 @@ use crate::node::objects::holdings::{self, CopyReporter};
 use crate::node::objects::put::ObjectWriter;
 use crate::node::objects::repair::{self, RepairProgress, Repairer};
 use crate::node::objects::replicas::Replicas;
-use crate::node::objects::room::CatalogueRoom;
+use crate::node::objects::room::CatalogueLimiter;
 use crate::node::objects::unannounced::UnannouncedObjects;
 use crate::node::objects::unlogged::UnloggedData;
 use crate::node::observer::Observer;
@@ -112,7 +112,7 @@ impl Cluster {
             if !identity.record().members.is_empty() && !parts.catalogue.members().is_empty() {
                 identity.update(|record| record.members.clear())?;
             }
-            let plan = Plan {
+            let plan = NodeSetup {
                 config,
                 listen,
                 placeholder_socket,
@@ -143,7 +143,7 @@ fn check_ticket(config: &ClusterConfig, identity: &Identity) -> Result<(), Clust
 }
 
 /// The recovered content of the data folder.
-struct Parts {
+struct RecoveredStorage {
     catalogue: Catalogue,
     log: SegmentLog,
     storage: RaftStorage,
@@ -151,7 +151,7 @@ struct Parts {
 
 /// Opens and recovers the catalogue (the Raft state machine) and the Raft log in the data folder. Fails if they do not match each other or
 /// `identity`.
-fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterError> {
+fn open(config: &ClusterConfig, identity: &Identity) -> Result<RecoveredStorage, ClusterError> {
     let record = identity.record();
     let (Some(cluster), Some(storage)) = (record.cluster, record.storage) else {
         return Err(ClusterError::Invalid {
@@ -193,12 +193,12 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
             ),
         });
     }
-    Ok(Parts { catalogue, log, storage })
+    Ok(RecoveredStorage { catalogue, log, storage })
 }
 
 /// The configuration, sockets and callbacks from which a node is built. The state recovered from the disk is passed separately, as
-/// [`Parts`].
-struct Plan {
+/// [`RecoveredStorage`].
+struct NodeSetup {
     config: ClusterConfig,
     listen: SocketAddr,
     /// A placeholder socket that keeps the `listen` address bound until the QUIC endpoint is ready to bind it.
@@ -214,8 +214,8 @@ struct Plan {
     clippy::too_many_lines,
     reason = "one list of parts, in the order in which they need each other"
 )]
-async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
-    let Plan {
+async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, ClusterError> {
+    let NodeSetup {
         config,
         listen,
         placeholder_socket,
@@ -225,7 +225,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         store,
         observer,
     } = plan;
-    let Parts { catalogue, log, storage } = parts;
+    let RecoveredStorage { catalogue, log, storage } = parts;
     let record = identity.record().clone();
     let id = record.raft_id;
     let boot = identity.boot();
@@ -267,7 +267,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     net_config.limits.idle = silence::IDLE_TIMEOUT;
     drop(placeholder_socket);
     let network =
-        Network::start_with(net_config, inbound_sender, handlers, &members, AppendLanes::Needed)
+        Network::start_with(net_config, inbound_sender, handlers, &members, AppendLanes::OnDemand)
             .await?;
     let mesh = MemberMesh::start(mesh, id, identity.key(), &catalogue)?;
     let key = identity.key();
@@ -325,7 +325,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         standing_ticket: OnceLock::new(),
     });
     deferred_admission.set(&admission);
-    let removal = Arc::new(RemovalWatch::new(id, progress.clone(), health.clone()));
+    let removal = Arc::new(RemovalDetector::new(id, progress.clone(), health.clone()));
 
     let transfers = Transfers::new(network.clone());
     let (copy_reporter, copy_reports) = CopyReporter::new();
@@ -359,7 +359,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         wake_rx,
         log_jobs: LogJobSender(job_sender.clone()),
         applier_tasks: task_sender.clone(),
-        outbox: Box::new(Lanes(network.clone())),
+        outbox: Box::new(LaneRouter(network.clone())),
         persisted_number: persisted_number.clone(),
         applier_progress: applier_progress.clone(),
         fetch_snapshot: make_fetch_callback(&snapshots),
@@ -369,7 +369,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     };
     let log_writer = LogWriter {
         log: Box::new(log),
-        outbox: Box::new(Lanes(network.clone())),
+        outbox: Box::new(LaneRouter(network.clone())),
         persisted_number,
         raft_waker: waker.clone(),
         progress: progress.clone(),
@@ -401,7 +401,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
             replicas: replicas.clone(),
             copies: config.copies,
             background_permits: Arc::new(Semaphore::new(MAX_BACKGROUND_PUTS)),
-            catalogue_limiter: CatalogueRoom::new(),
+            catalogue_limiter: CatalogueLimiter::new(),
         },
         fetcher: Arc::new(ObjectFetcher::new(replicas.clone(), attributes.clone())),
         unannounced: Arc::new(UnannouncedObjects::new(leader.clone(), boot)),
@@ -475,9 +475,9 @@ fn make_fetch_callback(fetcher: &Arc<SnapshotFetcher>) -> FetchSnapshot {
 }
 
 /// Sends each Raft message over the append or control connection, depending on its type.
-struct Lanes(Network);
+struct LaneRouter(Network);
 
-impl Outbox for Lanes {
+impl Outbox for LaneRouter {
     fn send(&self, message: Message) {
         let lane = match message.get_msg_type() {
             MessageType::MsgAppend | MessageType::MsgAppendResponse | MessageType::MsgSnapshot => {

@@ -28,7 +28,7 @@ const INTERNAL_TICKET_LIFETIME: Duration = Duration::from_mins(1);
 const MAX_TICKET_MEMBERS: usize = 3;
 
 /// The details of a joining node that are written to the Raft log.
-struct Forwarded {
+struct JoinerDetails {
     ticket_verifier: [u8; 32],
     key: NodeKey,
     storage: StorageId,
@@ -139,7 +139,7 @@ impl JoinService for JoinHandler {
             let to_strings = |addresses: Vec<std::net::SocketAddr>| {
                 addresses.into_iter().map(|address| address.to_string()).collect()
             };
-            let joiner = Forwarded {
+            let joiner = JoinerDetails {
                 ticket_verifier,
                 key: request.key,
                 storage: node.storage,
@@ -187,8 +187,8 @@ impl Admission {
     }
 
     /// Puts the join into the log, then has the leader make the node a learner.
-    async fn join(&self, joiner: Forwarded) -> Result<RaftId, JoinRefusal> {
-        let Forwarded { ticket_verifier: ticket, key, storage, name, addresses, mesh, http } =
+    async fn join(&self, joiner: JoinerDetails) -> Result<RaftId, JoinRefusal> {
+        let JoinerDetails { ticket_verifier: ticket, key, storage, name, addresses, mesh, http } =
             joiner;
         let now_ms = now_ms();
         let address_update = MemberChanged {

@@ -158,7 +158,7 @@ impl Membership {
                 serialize_payload_zero_copy(&change, &mut payload)?;
                 let payload = payload.freeze();
                 let peers = &self.peers;
-                peers.call(leader, methods::MEMBERS, payload, timeout).await.map(drop)
+                peers.call(leader, methods::CHANGE_MEMBERS, payload, timeout).await.map(drop)
             };
             match submit_result {
                 Ok(()) => {
@@ -186,11 +186,11 @@ impl Membership {
             let new_leader = *new_leader;
             return self
                 .leader
-                .ask_driver(|reply_tx| DriverInput::Transfer(new_leader, reply_tx))
+                .ask_driver(|reply_tx| DriverInput::TransferLeadership(new_leader, reply_tx))
                 .await;
         }
         let proposal = Box::new(change.to_raft());
-        self.leader.ask_driver(|reply_tx| DriverInput::Members(proposal, reply_tx)).await
+        self.leader.ask_driver(|reply_tx| DriverInput::ChangeMembers(proposal, reply_tx)).await
     }
 
     /// Handles a membership change request from a member that believes this node is the leader.

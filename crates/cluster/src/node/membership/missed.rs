@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::lease::boot_clock;
-use crate::net::members::WrittenMember;
+use crate::net::members::MemberAddressJson;
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::directory::{Peers, member_addresses};
 use crate::node::peers::methods;
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Serialize, Deserialize)]
 struct MemberList {
     index: u64,
-    members: Vec<WrittenMember>,
+    members: Vec<MemberAddressJson>,
 }
 
 /// Polls the connected members for their member lists while this node has no read lease from a leader. The leader may have joined while
@@ -60,7 +60,7 @@ async fn request_member_list(peers: &Peers, peer: RaftId) -> Result<(), ClusterE
 pub(crate) fn encode_member_list(peers: &Peers) -> Result<Bytes, ClusterError> {
     // Read the index before the members, so that the list includes every change up to that index.
     let index = peers.catalogue.applied().index;
-    let members = member_addresses(&peers.catalogue).iter().map(WrittenMember::from).collect();
+    let members = member_addresses(&peers.catalogue).iter().map(MemberAddressJson::from).collect();
     serde_json::to_vec(&MemberList { index, members })
         .map(Bytes::from)
         .map_err(|error| invalid(error.to_string()))

@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECKS_BEFORE_REMOVAL: u32 = 5;
 
 /// Detects that this node was removed from the cluster, by tracking the members that reject it as a non-member.
-pub(crate) struct RemovalWatch {
+pub(crate) struct RemovalDetector {
     has_refusals: AtomicBool,
     refusing_members: Mutex<BTreeSet<RaftId>>,
     id: RaftId,
@@ -25,7 +25,7 @@ pub(crate) struct RemovalWatch {
     health: Arc<Health>,
 }
 
-impl RemovalWatch {
+impl RemovalDetector {
     pub(crate) fn new(id: RaftId, progress: Arc<RaftProgress>, health: Arc<Health>) -> Self {
         Self {
             has_refusals: AtomicBool::new(false),
@@ -67,7 +67,7 @@ impl RemovalWatch {
 
 /// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early if all rejections are cleared. Each
 /// rejection is reported only once, and the node may not know the voters at that time, so this task polls for a majority.
-async fn stop_if_removed(watch: Weak<RemovalWatch>) {
+async fn stop_if_removed(watch: Weak<RemovalDetector>) {
     let mut consecutive_checks = 0;
     while consecutive_checks < CHECKS_BEFORE_REMOVAL {
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -17,7 +17,7 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, timeout
     if timeout.is_zero() {
         return;
     }
-    let mut silence_timers = Silences::default();
+    let mut silence_timers = SilenceTimers::default();
     loop {
         sleep_until_next_period(CHECK_INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
@@ -57,9 +57,9 @@ fn silent_learners(membership: &Membership) -> Vec<RaftId> {
 /// How long each learner has been unresponsive. The time advances by a fixed step per check, so a suspension of the leader does not count
 /// against learners.
 #[derive(Debug, Default)]
-struct Silences(HashMap<RaftId, Duration>);
+struct SilenceTimers(HashMap<RaftId, Duration>);
 
-impl Silences {
+impl SilenceTimers {
     /// Records which learners are `silent` at this check. Returns a learner that has been silent for `timeout`, if any, and resets its
     /// timer.
     fn check_timeouts(&mut self, silent: &[RaftId], timeout: Duration) -> Option<RaftId> {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn one_answer_begins_the_time_again() {
-        let mut silences = Silences::default();
+        let mut silences = SilenceTimers::default();
         let looks: [&[RaftId]; 6] = [&[4, 5], &[4, 5], &[5], &[4], &[4], &[4]];
         let due = looks.map(|silent| silences.check_timeouts(silent, CHECK_INTERVAL * 3));
         assert_eq!(due, [None, None, Some(5), None, None, Some(4)]);

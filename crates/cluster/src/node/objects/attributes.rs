@@ -44,14 +44,14 @@ pub(crate) struct AttributeExchange {
     replicas: Arc<Replicas>,
     /// Limits the number of concurrent requests to other members.
     call_permits: Semaphore,
-    cache: Recent,
+    cache: AttributeCache,
 }
 
 /// A cache of recently fetched object attributes.
 #[derive(Debug, Default)]
-struct Recent(Mutex<VecDeque<(ObjectId, Bytes)>>);
+struct AttributeCache(Mutex<VecDeque<(ObjectId, Bytes)>>);
 
-impl Recent {
+impl AttributeCache {
     fn get(&self, object: ObjectId) -> Option<Bytes> {
         let entries = self.0.lock();
         entries.iter().find(|(id, _)| *id == object).map(|(_, attributes)| attributes.clone())
@@ -72,7 +72,7 @@ impl AttributeExchange {
             peers: replicas.peers.clone(),
             replicas,
             call_permits: Semaphore::new(MAX_CONCURRENT_CALLS),
-            cache: Recent::default(),
+            cache: AttributeCache::default(),
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn the_latest_answers_are_remembered() {
-        let attributes = Recent::default();
+        let attributes = AttributeCache::default();
         let object = |serial| ObjectId { node: 1, serial };
         for serial in 0..=MAX_CACHED_OBJECTS as u64 {
             attributes.remember(object(serial), &Bytes::from(vec![1; 3]));

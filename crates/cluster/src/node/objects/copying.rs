@@ -35,7 +35,7 @@ pub(crate) struct PutReplication {
     /// The remaining candidates for a copy, in order of preference.
     candidates: VecDeque<RaftId>,
     holders: Vec<RaftId>,
-    failures: Failures,
+    failures: CopyFailures,
     /// Members that were unreachable and have been granted their one retry.
     retried_members: BTreeSet<RaftId>,
     /// The target number of copies of an object.
@@ -65,7 +65,7 @@ impl PutReplication {
             running_copies: JoinSet::new(),
             active_targets: BTreeSet::new(),
             holders: vec![peers.id],
-            failures: Failures::default(),
+            failures: CopyFailures::default(),
             retried_members: BTreeSet::new(),
             target_copies: copies.max(required_copies),
             candidates,
@@ -98,7 +98,7 @@ impl PutReplication {
     ) -> Result<Vec<RaftId>, ClusterError> {
         // Use the caller's list of holders, because earlier holders may have evicted the object or left the cluster.
         self.holders = holders.to_vec();
-        self.failures = Failures::default();
+        self.failures = CopyFailures::default();
         let mut candidates = self.replicas.peers.copy_candidates();
         candidates.retain(|id| !self.holders.contains(id) && !self.active_targets.contains(id));
         self.candidates = candidates.into();
@@ -185,7 +185,7 @@ impl PutReplication {
                 Err(_) => {}
             }
         }
-        self.failures.count(copy_result)
+        self.failures.record(copy_result)
     }
 
     /// Starts sending a copy to the next candidate member, if any is left.
@@ -203,15 +203,15 @@ impl PutReplication {
 
 /// Why copies failed.
 #[derive(Default)]
-struct Failures {
+struct CopyFailures {
     store_full: Option<ClusterError>,
     /// A failure for another reason than a full store.
     other: Option<ClusterError>,
 }
 
-impl Failures {
+impl CopyFailures {
     /// Records the result of a copy. Returns `false` if the copy failed.
-    fn count(
+    fn record(
         &mut self,
         copy_result: Result<(RaftId, Result<(), ClusterError>), JoinError>,
     ) -> bool {

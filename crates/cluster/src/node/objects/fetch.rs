@@ -23,7 +23,7 @@ use tokio::time::{Sleep, sleep};
 
 use self::ended::FetchOutcome;
 use self::holders::HolderReader;
-use self::passage::{PassageChunks, spawn_pass_through};
+use self::passage::{PassThroughChunks, spawn_pass_through};
 use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
 use crate::ids::ObjectId;
@@ -53,23 +53,23 @@ pub enum Fetched {
 /// The bytes of an object that is being fetched, in order.
 #[derive(Debug)]
 pub struct Arriving {
-    source: Way,
+    source: ReadMode,
     /// Receives the outcome of the fetch. `None` if this reader streams the bytes without storing them locally.
     outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 #[derive(Debug)]
-enum Way {
+enum ReadMode {
     /// Reads from the transfer that all readers of the object share.
-    Along(Box<Along>),
+    Shared(Box<SharedFetchReader>),
     /// Reads from a separate transfer whose bytes are not stored locally.
-    Past(PassageChunks),
+    PassThrough(PassThroughChunks),
     /// The stream has ended with an error.
-    Over,
+    Failed,
 }
 
 /// One reader of an object transfer that is shared among all concurrent readers.
-struct Along {
+struct SharedFetchReader {
     fetcher: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
     reader: Reader,
@@ -77,9 +77,9 @@ struct Along {
     stall_timer: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
-impl fmt::Debug for Along {
+impl fmt::Debug for SharedFetchReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Along").field("reader", &self.reader).finish_non_exhaustive()
+        f.debug_struct("SharedFetchReader").field("reader", &self.reader).finish_non_exhaustive()
     }
 }
 
@@ -100,9 +100,9 @@ impl Arriving {
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ClusterError>>> {
         loop {
             let shared_reader = match &mut self.source {
-                Way::Along(shared_reader) => shared_reader,
-                Way::Past(chunks) => return chunks.poll_recv(cx),
-                Way::Over => return Poll::Ready(None),
+                ReadMode::Shared(shared_reader) => shared_reader,
+                ReadMode::PassThrough(chunks) => return chunks.poll_recv(cx),
+                ReadMode::Failed => return Poll::Ready(None),
             };
             let next = match shared_reader.reader.poll_next(cx) {
                 Poll::Ready(next) => next,
@@ -111,7 +111,7 @@ impl Arriving {
                     if let Some(chunks) =
                         shared_reader.start_hedged_transfer(self.outcome_rx.as_ref())
                     {
-                        self.source = Way::Past(chunks);
+                        self.source = ReadMode::PassThrough(chunks);
                     }
                     continue;
                 }
@@ -131,7 +131,7 @@ impl Arriving {
                 Next::End | Next::Elsewhere => return Poll::Ready(None),
                 Next::Broken => shared_reader.failure(self.outcome_rx.as_ref()),
             };
-            self.source = Way::Over;
+            self.source = ReadMode::Failed;
             return Poll::Ready(Some(Err(error)));
         }
     }
@@ -146,7 +146,7 @@ impl Arriving {
     }
 }
 
-impl Along {
+impl SharedFetchReader {
     fn remaining_range(&self) -> Range<u64> {
         self.reader.at()..self.entry.len
     }
@@ -161,7 +161,7 @@ impl Along {
     fn start_hedged_transfer(
         &mut self,
         outcome_rx: Option<&watch::Receiver<Option<FetchOutcome>>>,
-    ) -> Option<PassageChunks> {
+    ) -> Option<PassThroughChunks> {
         let (bytes_at_start, _) = self.stall_timer.take()?;
         if self.reader.arrival().arrived() > bytes_at_start {
             return None;
@@ -194,14 +194,14 @@ impl Along {
 pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
     attributes: Arc<AttributeExchange>,
-    running_fetches: Mutex<HashMap<ObjectId, UnderWay>>,
+    running_fetches: Mutex<HashMap<ObjectId, RunningFetch>>,
     pass_through_permits: Arc<Semaphore>,
     hedge_permits: Arc<Semaphore>,
 }
 
 /// A fetch in progress.
 #[derive(Debug, Clone)]
-struct UnderWay {
+struct RunningFetch {
     arrival: Arc<Arrival>,
     outcome_rx: watch::Receiver<Option<FetchOutcome>>,
 }
@@ -223,14 +223,19 @@ impl ObjectFetcher {
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
     ) -> Result<Fetched, ClusterError> {
-        let UnderWay { arrival, outcome_rx } = self.begin_fetch(entry)?;
+        let RunningFetch { arrival, outcome_rx } = self.begin_fetch(entry)?;
         if *outcome_rx.borrow() == Some(FetchOutcome::Stored) {
             return Ok(Fetched::Here);
         }
         let fetcher = self.clone();
         let entry = entry.clone();
         let reader = arrival.reader(0, None);
-        let source = Way::Along(Box::new(Along { fetcher, entry, reader, stall_timer: None }));
+        let source = ReadMode::Shared(Box::new(SharedFetchReader {
+            fetcher,
+            entry,
+            reader,
+            stall_timer: None,
+        }));
         Ok(Fetched::Arriving(Arriving { source, outcome_rx: Some(outcome_rx) }))
     }
 
@@ -239,16 +244,19 @@ impl ObjectFetcher {
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
     ) -> Result<bool, ClusterError> {
-        let UnderWay { mut outcome_rx, .. } = self.begin_fetch(entry)?;
+        let RunningFetch { mut outcome_rx, .. } = self.begin_fetch(entry)?;
         match FetchOutcome::wait_for(&mut outcome_rx).await {
             FetchOutcome::Stored => Ok(true),
-            FetchOutcome::NoRoom => Ok(false),
+            FetchOutcome::NoSpace => Ok(false),
             FetchOutcome::Failed => Err(unavailable_error(entry)),
         }
     }
 
     /// Returns the running fetch of the object, or starts a new fetch. Fails if too many fetches are running.
-    fn begin_fetch(self: &Arc<Self>, entry: &Arc<ObjectEntry>) -> Result<UnderWay, ClusterError> {
+    fn begin_fetch(
+        self: &Arc<Self>,
+        entry: &Arc<ObjectEntry>,
+    ) -> Result<RunningFetch, ClusterError> {
         let mut running_fetches = self.running_fetches.lock();
         if let Some(running_fetch) = running_fetches.get(&entry.object) {
             return Ok(running_fetch.clone());
@@ -258,7 +266,7 @@ impl ObjectFetcher {
         }
         let publisher = Publisher::default();
         let (outcome_tx, outcome_rx) = watch::channel(None);
-        let running_fetch = UnderWay { arrival: publisher.arrival().clone(), outcome_rx };
+        let running_fetch = RunningFetch { arrival: publisher.arrival().clone(), outcome_rx };
         running_fetches.insert(entry.object, running_fetch.clone());
         drop(running_fetches);
         let fetcher = self.clone();
@@ -277,7 +285,13 @@ impl ObjectFetcher {
         let permit = self.pass_through_permits.clone().try_acquire_owned();
         let permit = permit.map_err(|_| ClusterError::Busy { what: "the queue of readers" })?;
         Ok(Arriving {
-            source: Way::Past(spawn_pass_through(&self.replicas, entry, range, permit, None)),
+            source: ReadMode::PassThrough(spawn_pass_through(
+                &self.replicas,
+                entry,
+                range,
+                permit,
+                None,
+            )),
             outcome_rx: None,
         })
     }
@@ -321,17 +335,17 @@ impl Fetch {
                 // Delete the new copy if the object was removed from the catalogue during the download.
                 replicas.delete_unreferenced(vec![entry.object]).await;
             }
-            Err(NotBrought::NoRoom) => {
-                self.outcome = FetchOutcome::NoRoom;
+            Err(DownloadError::NoSpace) => {
+                self.outcome = FetchOutcome::NoSpace;
                 self.publisher.leave(false);
             }
-            Err(NotBrought::Failed(error)) => {
+            Err(DownloadError::Failed(error)) => {
                 tracing::debug!(key = %entry.key, %error, "an object could not be fetched");
             }
         }
     }
 
-    async fn download(&mut self) -> Result<(), NotBrought> {
+    async fn download(&mut self) -> Result<(), DownloadError> {
         let fetcher = self.fetcher.clone();
         let entry = self.entry.clone();
         if fetcher.has_local_copy(&entry).await {
@@ -342,16 +356,16 @@ impl Fetch {
         let mut holders = HolderReader::new(&fetcher.replicas, &entry);
         loop {
             let sink = fetcher.replicas.store.create(entry.object, &info).await;
-            let mut sink = sink.map_err(NotBrought::from)?;
+            let mut sink = sink.map_err(DownloadError::from)?;
             self.publisher.read_along(sink.follow());
-            let copy = OwnCopy { attributes: &fetcher.attributes, entry: &entry, sink };
+            let copy = LocalCopyWriter { attributes: &fetcher.attributes, entry: &entry, sink };
             let error = match fill(&self.publisher, &mut holders, copy).await {
                 Ok(()) => return Ok(()),
-                Err(Unfilled::Upstream(error)) => NotBrought::Failed(error),
-                Err(Unfilled::Store(error)) => NotBrought::from(error),
+                Err(Unfilled::Upstream(error)) => DownloadError::Failed(error),
+                Err(Unfilled::Store(error)) => DownloadError::from(error),
             };
             let has_wrong_digest =
-                matches!(error, NotBrought::Failed(ClusterError::Store(StoreError::Digest)));
+                matches!(error, DownloadError::Failed(ClusterError::Store(StoreError::Digest)));
             if !has_wrong_digest || !holders.has_more() {
                 return Err(error);
             }
@@ -374,13 +388,13 @@ impl Fetch {
 }
 
 /// Writes a fetched object and its attributes to the local store.
-struct OwnCopy<'a> {
+struct LocalCopyWriter<'a> {
     attributes: &'a AttributeExchange,
     entry: &'a ObjectEntry,
     sink: Box<dyn ObjectSink>,
 }
 
-impl Sink for OwnCopy<'_> {
+impl Sink for LocalCopyWriter<'_> {
     type Error = StoreError;
 
     async fn write(&mut self, chunk: &Bytes) -> Result<(), StoreError> {
@@ -393,19 +407,19 @@ impl Sink for OwnCopy<'_> {
 }
 
 /// Why an object was not stored here.
-enum NotBrought {
+enum DownloadError {
     /// This node's store refused the object.
-    NoRoom,
+    NoSpace,
     Failed(ClusterError),
 }
 
-impl From<StoreError> for NotBrought {
+impl From<StoreError> for DownloadError {
     fn from(error: StoreError) -> Self {
         if matches!(error, StoreError::Digest) {
             return Self::Failed(error.into());
         }
         tracing::debug!(%error, "a fetched object could not be stored here");
-        Self::NoRoom
+        Self::NoSpace
     }
 }
 

@@ -22,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What happened to a member's copy of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum CopyChange {
     Gained,
     /// The copy was evicted.
     Lost,
@@ -34,7 +34,7 @@ enum Fate {
 pub(crate) struct CopyReport {
     node: RaftId,
     object: ObjectId,
-    change: Fate,
+    change: CopyChange,
 }
 
 /// Queues reports of gained, lost and damaged copies for the catalogue. Drops a report if the queue is full.
@@ -48,15 +48,15 @@ impl CopyReporter {
     }
 
     pub(crate) fn report_gained(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Gained });
+        let _ = self.0.try_send(CopyReport { node, object, change: CopyChange::Gained });
     }
 
     pub(crate) fn report_lost(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Lost });
+        let _ = self.0.try_send(CopyReport { node, object, change: CopyChange::Lost });
     }
 
     pub(crate) fn report_damaged(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(CopyReport { node, object, change: Fate::Damaged });
+        let _ = self.0.try_send(CopyReport { node, object, change: CopyChange::Damaged });
     }
 }
 
@@ -90,12 +90,12 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut reports: mpsc::Receiver<
 
 /// Groups `batch` into one command per member, keeping the latest report for each copy.
 fn group_by_member(batch: &[CopyReport]) -> Vec<Holders> {
-    let mut latest_changes: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
+    let mut latest_changes: BTreeMap<(RaftId, ObjectId), CopyChange> = BTreeMap::new();
     for CopyReport { node, object, change } in batch {
         let latest_change = latest_changes.entry((*node, *object)).or_insert(*change);
         // A member cannot find its damaged copy afterwards, and so also reports it as lost. Keep the damage report, because only damaged
         // copies are repaired.
-        if (*latest_change, *change) != (Fate::Damaged, Fate::Lost) {
+        if (*latest_change, *change) != (CopyChange::Damaged, CopyChange::Lost) {
             *latest_change = *change;
         }
     }
@@ -108,9 +108,9 @@ fn group_by_member(batch: &[CopyReport]) -> Vec<Holders> {
             damaged: Vec::new(),
         });
         match change {
-            Fate::Gained => holders.gained.push(object),
-            Fate::Lost => holders.lost.push(object),
-            Fate::Damaged => holders.damaged.push(object),
+            CopyChange::Gained => holders.gained.push(object),
+            CopyChange::Lost => holders.lost.push(object),
+            CopyChange::Damaged => holders.damaged.push(object),
         }
     }
     by_node.into_values().collect()
@@ -125,14 +125,14 @@ mod tests {
         let object = |serial| ObjectId { node: 1, serial };
         let news = |node, serial, fate| CopyReport { node, object: object(serial), change: fate };
         let reports = group_by_member(&[
-            news(2, 1, Fate::Gained),
-            news(1, 1, Fate::Gained),
-            news(2, 1, Fate::Lost),
-            news(2, 2, Fate::Gained),
-            news(2, 3, Fate::Damaged),
-            news(2, 3, Fate::Lost),
-            news(2, 4, Fate::Damaged),
-            news(2, 4, Fate::Gained),
+            news(2, 1, CopyChange::Gained),
+            news(1, 1, CopyChange::Gained),
+            news(2, 1, CopyChange::Lost),
+            news(2, 2, CopyChange::Gained),
+            news(2, 3, CopyChange::Damaged),
+            news(2, 3, CopyChange::Lost),
+            news(2, 4, CopyChange::Damaged),
+            news(2, 4, CopyChange::Gained),
         ]);
         assert_eq!(reports.len(), 2);
         assert_eq!((reports[0].node, &reports[0].gained), (1, &vec![object(1)]));

@@ -15,9 +15,9 @@ use crate::node::agreement::leader::{LeaderClient, encode, refusal_error};
 use crate::node::clock::now_ms;
 use crate::node::objects::copying::PutReplication;
 use crate::node::objects::replicas::Replicas;
-use crate::node::objects::room::CatalogueRoom;
+use crate::node::objects::room::CatalogueLimiter;
 use crate::node::peers::directory::Peers;
-use crate::node::threads::pending::SettledCommand;
+use crate::node::threads::pending::CompletedCommand;
 use crate::store::ObjectInfo;
 
 /// Maximum number of times that a committed put checks that a majority has a copy, and adds copies if not. Several checks may be needed,
@@ -44,7 +44,7 @@ pub(crate) struct ObjectWriter {
     pub(crate) copies: usize,
     /// Limits how many puts continue to replicate in the background after they have returned.
     pub(crate) background_permits: Arc<Semaphore>,
-    pub(crate) catalogue_limiter: CatalogueRoom,
+    pub(crate) catalogue_limiter: CatalogueLimiter,
 }
 
 impl ObjectWriter {
@@ -119,7 +119,7 @@ impl ObjectWriter {
         condition: Condition,
     ) -> Result<Option<bool>, ClusterError> {
         let op = Op::Remove(Remove { key: key.to_owned(), condition, now_ms: now_ms() });
-        let SettledCommand { index, outcome } = self.leader.propose(op).await?;
+        let CompletedCommand { index, outcome } = self.leader.propose(op).await?;
         match outcome {
             Outcome::Removed(removed) => {
                 self.leader.wait_released(index).await?;
@@ -134,7 +134,7 @@ impl ObjectWriter {
     /// one.
     pub(crate) async fn purge(&self, scope: PurgeScope, value: &str) -> Result<u64, ClusterError> {
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let SettledCommand { index, outcome } = self.leader.propose(op).await?;
+        let CompletedCommand { index, outcome } = self.leader.propose(op).await?;
         match outcome {
             Outcome::Purged(count) => {
                 self.leader.wait_released(index).await?;
@@ -153,7 +153,7 @@ impl ObjectWriter {
     ) -> Result<u64, ClusterError> {
         let op = purge
             .map_or(Op::Noop, |(scope, value)| Op::Purge(Purge { scope, value: value.to_owned() }));
-        let SettledCommand { index, outcome } =
+        let CompletedCommand { index, outcome } =
             self.leader.propose_with_attachment(op, attachment).await?;
         let count = match outcome {
             Outcome::Purged(count) => count,
@@ -177,7 +177,7 @@ impl ObjectWriter {
             other => return Err(refusal_error(&other)),
         }
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let SettledCommand { index, .. } = self.leader.propose_soft_purge(op).await?;
+        let CompletedCommand { index, .. } = self.leader.propose_soft_purge(op).await?;
         self.leader.wait_released(index).await
     }
 

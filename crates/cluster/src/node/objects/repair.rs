@@ -85,7 +85,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, repair_after: Duration) {
     };
     let repair_delay =
         (repair_after / REPAIR_DELAY_DIVISOR).clamp(MIN_REPAIR_DELAY, LATE_COPY_TIMEOUT);
-    let mut scheduler = Watch::new(repair_after);
+    let mut scheduler = RepairScheduler::new(repair_after);
     loop {
         tokio::select! {
             () = progress.members_changed.notified() => {}
@@ -119,7 +119,7 @@ fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
 /// also scans the whole catalogue for its copies. Returns `None` if the node is stopping.
 async fn run_repair_pass(
     repairer: &Weak<Repairer>,
-    scheduler: &mut Watch,
+    scheduler: &mut RepairScheduler,
     end_index: u64,
 ) -> Option<()> {
     let mut cursor = scheduler.begin_pass();
@@ -134,13 +134,14 @@ async fn run_repair_pass(
         sleep(BATCH_DELAY).await;
     }
     scheduler.checked_index = scheduler.checked_index.max(cursor);
-    while let Walk::Due(key) = &scheduler.full_scan
+    while let FullScanState::Due(key) = &scheduler.full_scan
         && !scheduler.has_changes
     {
         let live_repairer = upgrade_if_running(repairer)?;
         let page = live_repairer.peers.catalogue.list("", key.as_deref(), MAX_BATCH);
         let last = page.get(MAX_BATCH - 1).map(|last| last.key.clone());
-        scheduler.full_scan = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
+        scheduler.full_scan =
+            last.map_or(FullScanState::Done, |last| FullScanState::Due(Some(last)));
         scheduler.needs_rescan |= live_repairer.repair_all(page, scheduler).await;
         drop(live_repairer);
         sleep(BATCH_DELAY).await;
@@ -153,14 +154,14 @@ async fn run_repair_pass(
 
 /// The progress of a full catalogue scan for missing copies.
 #[derive(Debug, PartialEq, Eq)]
-enum Walk {
+enum FullScanState {
     Done,
     /// The scan continues after this key, or starts from the beginning if `None`.
     Due(Option<Arc<str>>),
 }
 
 /// Tracks the members' reachability and decides when to run a repair.
-struct Watch {
+struct RepairScheduler {
     repair_after: Duration,
     other_members: Vec<RaftId>,
     reachable_members: BTreeSet<RaftId>,
@@ -173,7 +174,7 @@ struct Watch {
     /// Whether members or their reachability have changed, or more copies have gone missing, since the last repair run began.
     has_changes: bool,
     /// The progress of the full catalogue scan that follows the loss of a member.
-    full_scan: Walk,
+    full_scan: FullScanState,
     /// Whether the last full scan failed to repair some objects and must be repeated.
     needs_rescan: bool,
     /// The log index up to which objects have been checked for missing copies.
@@ -185,7 +186,7 @@ struct Watch {
     retry_delay: Duration,
 }
 
-impl Watch {
+impl RepairScheduler {
     fn new(repair_after: Duration) -> Self {
         Self {
             repair_after,
@@ -195,7 +196,7 @@ impl Watch {
             lost_members: BTreeSet::new(),
             shortfall_count: 0,
             has_changes: true,
-            full_scan: Walk::Done,
+            full_scan: FullScanState::Done,
             needs_rescan: false,
             checked_index: 0,
             is_retry_pass: false,
@@ -229,7 +230,7 @@ impl Watch {
         if !lost_members.is_subset(&self.lost_members)
             || !lost_members.is_empty() && other_members.iter().any(can_take_over)
         {
-            self.full_scan = Walk::Due(None);
+            self.full_scan = FullScanState::Due(None);
         }
         self.lost_members = lost_members;
         self.has_changes |= (&other_members, &reachable_members, shortfall_count)
@@ -246,12 +247,13 @@ impl Watch {
 
     /// Whether a repair run is due: copies are missing or a full scan is pending, and at least one other member is reachable.
     fn is_repair_due(&mut self, catalogue: &Catalogue) -> bool {
-        if self.needs_rescan && self.should_retry() && self.full_scan == Walk::Done {
-            self.full_scan = Walk::Due(None);
+        if self.needs_rescan && self.should_retry() && self.full_scan == FullScanState::Done {
+            self.full_scan = FullScanState::Due(None);
         }
         let start_index = if self.should_retry() { 0 } else { self.checked_index + 1 };
         !self.reachable_members.is_empty()
-            && (self.full_scan != Walk::Done || !catalogue.short(start_index.., 1).is_empty())
+            && (self.full_scan != FullScanState::Done
+                || !catalogue.short(start_index.., 1).is_empty())
     }
 
     /// Starts a repair run, and returns a log index. The run checks only objects stored after that index. It is normally the index at which
@@ -261,7 +263,7 @@ impl Watch {
         if std::mem::take(&mut self.has_changes) {
             self.retry_delay = Duration::ZERO;
         }
-        if self.full_scan == Walk::Due(None) {
+        if self.full_scan == FullScanState::Due(None) {
             self.needs_rescan = false;
         }
         if self.is_retry_pass { 0 } else { self.checked_index }
@@ -269,7 +271,7 @@ impl Watch {
 
     /// Whether a change among the members requires the current repair run to stop early.
     fn is_interrupted(&self) -> bool {
-        self.has_changes || self.full_scan != Walk::Done
+        self.has_changes || self.full_scan != FullScanState::Done
     }
 
     /// Finishes a repair run. `has_missing_copies` is true if copies are still missing.
@@ -286,13 +288,13 @@ impl Watch {
 
 /// The result of repairing one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mended {
+enum RepairOutcome {
     /// Copies are missing, but every reachable member already holds the object.
-    Nowhere,
+    NoTarget,
     /// The object needs no copy, or another member repairs it.
-    Nothing,
+    Skipped,
     /// All missing copies were made.
-    Made,
+    Repaired,
     /// Copies are still missing.
     Failed,
 }
@@ -302,13 +304,13 @@ impl Repairer {
     async fn repair_all(
         self: &Arc<Self>,
         entries: Vec<Arc<ObjectEntry>>,
-        scheduler: &mut Watch,
+        scheduler: &mut RepairScheduler,
     ) -> bool {
         let mut any_failed = false;
         for entry in entries {
             let outcome = self.repair_object(entry.object, scheduler).await;
-            any_failed |= matches!(outcome, Mended::Failed | Mended::Nowhere);
-            if matches!(outcome, Mended::Failed | Mended::Made) {
+            any_failed |= matches!(outcome, RepairOutcome::Failed | RepairOutcome::NoTarget);
+            if matches!(outcome, RepairOutcome::Failed | RepairOutcome::Repaired) {
                 // The members may have changed during the copy.
                 scheduler.check_members(&self.peers);
                 if self.health.is_stopping() {
@@ -320,10 +322,14 @@ impl Repairer {
     }
 
     /// Makes the missing copies of an object, if this member has the lowest ID among the reachable members that hold it.
-    async fn repair_object(self: &Arc<Self>, object: ObjectId, scheduler: &Watch) -> Mended {
+    async fn repair_object(
+        self: &Arc<Self>,
+        object: ObjectId,
+        scheduler: &RepairScheduler,
+    ) -> RepairOutcome {
         // Look up the entry again, because it may have changed while earlier objects were being repaired.
         let Replicas { peers, store, copy_reporter, .. } = &*self.replicas;
-        let Some(entry) = peers.catalogue.by_object(object) else { return Mended::Nothing };
+        let Some(entry) = peers.catalogue.by_object(object) else { return RepairOutcome::Skipped };
         let members: Vec<_> = peers.catalogue.members().iter().map(|member| member.id).collect();
         let is_reachable = |id: RaftId| id == peers.id || peers.mesh.is_reachable(id);
         let is_available =
@@ -336,14 +342,14 @@ impl Repairer {
             || !is_responsible
             || !entry.live(now_ms().saturating_add(MIN_REMAINING_TTL_MS))
         {
-            return Mended::Nothing;
+            return RepairOutcome::Skipped;
         }
         let mut targets: Vec<_> = members
             .into_iter()
             .filter(|id| *id != peers.id && !entry.holders.contains(id) && is_reachable(*id))
             .collect();
         if targets.is_empty() {
-            return Mended::Nowhere;
+            return RepairOutcome::NoTarget;
         }
         match store.open(object).await {
             Ok(Some(_)) => {}
@@ -351,13 +357,13 @@ impl Repairer {
             // the repair.
             Ok(None) => {
                 copy_reporter.report_lost(peers.id, object);
-                return Mended::Failed;
+                return RepairOutcome::Failed;
             }
             // Do not report the copy as lost, because it may still exist despite the error.
             Err(error) => {
                 tracing::debug!(key = %entry.key, %error, "the local copy of an object could not be opened for repair");
                 self.count_copy(false);
-                return Mended::Failed;
+                return RepairOutcome::Failed;
             }
         }
         targets.sort_unstable_by_key(|id| {
@@ -372,7 +378,7 @@ impl Repairer {
         targets: &[RaftId],
         entry: &ObjectEntry,
         mut missing_copies: usize,
-    ) -> Mended {
+    ) -> RepairOutcome {
         let info = ObjectInfo::from(entry);
         for target in targets {
             if missing_copies == 0 {
@@ -391,7 +397,7 @@ impl Repairer {
             }
             pace(entry.len).await;
         }
-        if missing_copies == 0 { Mended::Made } else { Mended::Failed }
+        if missing_copies == 0 { RepairOutcome::Repaired } else { RepairOutcome::Failed }
     }
 
     fn count_copy(&self, succeeded: bool) {
@@ -421,7 +427,7 @@ mod tests {
 
     #[test]
     fn failed_repairs_are_retried_with_backoff() {
-        let mut watch = Watch::new(Duration::from_secs(18));
+        let mut watch = RepairScheduler::new(Duration::from_secs(18));
         let waits: Vec<_> = [true, true, true, false, true]
             .into_iter()
             .map(|left| {
@@ -448,12 +454,12 @@ mod tests {
 
     #[test]
     fn failures_are_remembered_until_a_new_walk_begins() {
-        let mut watch = Watch::new(Duration::from_secs(18));
+        let mut watch = RepairScheduler::new(Duration::from_secs(18));
         watch.needs_rescan = true;
-        watch.full_scan = Walk::Due(Some("k".into()));
+        watch.full_scan = FullScanState::Due(Some("k".into()));
         watch.begin_pass();
         assert!(watch.needs_rescan, "it goes on where it was interrupted");
-        watch.full_scan = Walk::Due(None);
+        watch.full_scan = FullScanState::Due(None);
         watch.begin_pass();
         assert!(!watch.needs_rescan, "it begins anew");
     }

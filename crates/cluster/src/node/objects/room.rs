@@ -20,14 +20,14 @@ const IN_FLIGHT_BYTES: u32 = 1 << 20;
 const EXTRA_EVICTION_BYTES: u64 = 512 << 10;
 
 /// Enforces the catalogue's memory limit on this member's puts.
-pub(crate) struct CatalogueRoom {
+pub(crate) struct CatalogueLimiter {
     max_bytes: AtomicU64,
     in_flight_bytes: Semaphore,
     eviction_lock: Mutex<()>,
     warn_once: Once,
 }
 
-impl CatalogueRoom {
+impl CatalogueLimiter {
     pub(crate) fn new() -> Self {
         Self {
             max_bytes: AtomicU64::new(u64::MAX),

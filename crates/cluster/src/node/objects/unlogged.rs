@@ -87,7 +87,7 @@ impl UnloggedData {
             let peers = self.peers.clone();
             let key = key.clone();
             let query =
-                async move { peers.call(member, methods::KEEPS, key, KEY_QUERY_TIMEOUT).await };
+                async move { peers.call(member, methods::KEY_QUERY, key, KEY_QUERY_TIMEOUT).await };
             queries.spawn_on(query, &self.runtime);
         }
         while let Some(response) = queries.join_next().await {
@@ -107,14 +107,14 @@ impl UnloggedData {
     ) -> Result<Bytes, ClusterError> {
         let exchange = async {
             if member == self.peers.id {
-                return self.answer_question(&request).await;
+                return self.answer_app_request(&request).await;
             }
             if !self.peers.mesh.is_reachable(member) {
                 let reason = "its heartbeats are missing".to_owned();
                 return Err(ClusterError::Unreachable { peer: member, reason });
             }
             let _permit = self.request_permits.acquire().await;
-            self.peers.call(member, methods::QUESTION, request, time_limit).await
+            self.peers.call(member, methods::APP_REQUEST, request, time_limit).await
         };
         let timeout_error =
             ClusterError::Timeout { what: "a question to a member", waited: time_limit };
@@ -122,7 +122,7 @@ impl UnloggedData {
     }
 
     /// Passes an application request to the local [`Observer`] and returns the response.
-    pub(crate) async fn answer_question(&self, request: &[u8]) -> Result<Bytes, ClusterError> {
+    pub(crate) async fn answer_app_request(&self, request: &[u8]) -> Result<Bytes, ClusterError> {
         let response = match self.observer.upgrade() {
             Some(observer) => observer.answer(request).await,
             None => Err("this node is being stopped".to_owned()),

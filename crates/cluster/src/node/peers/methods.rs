@@ -17,7 +17,7 @@ pub(crate) const RELEASE: &str = "release";
 /// Tells the leader that the caller could not fetch the offered snapshot. The response is empty.
 pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
 /// Add, remove or promote members, or transfer leadership. Payload: `MembershipChange` in `membership/change.rs`.
-pub(crate) const MEMBERS: &str = "members";
+pub(crate) const CHANGE_MEMBERS: &str = "members";
 /// Asks a member for its member list. The response is `MemberList` in `membership/missed.rs`, as JSON.
 pub(crate) const MEMBER_LIST: &str = "member-list";
 /// Asks a member which of the given objects still have a put in progress on that member. The request and the response are lists of 16-byte
@@ -27,9 +27,9 @@ pub(crate) const UNANNOUNCED: &str = "unannounced";
 /// object.
 pub(crate) const ATTRIBUTES: &str = "attributes";
 /// Asks whether the member has data for a key outside the Raft log. The request is the key. The response is one byte, 0 for no.
-pub(crate) const KEEPS: &str = "keeps";
+pub(crate) const KEY_QUERY: &str = "keeps";
 /// An application-defined request. The cluster does not interpret the request or the response.
-pub(crate) const QUESTION: &str = "question";
+pub(crate) const APP_REQUEST: &str = "question";
 
 pub(crate) fn encode_index(index: u64) -> Bytes {
     Bytes::copy_from_slice(&index.to_le_bytes())

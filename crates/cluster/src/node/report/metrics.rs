@@ -117,7 +117,7 @@ impl Cluster {
             voters: detail.conf_state.voters.len() as u64,
             lease_held: node.lease.gate.may_serve(now).is_ok(),
             lease_remaining_ms: u64::try_from(remaining_ms).unwrap_or(u64::MAX),
-            log: progress.log(),
+            log: progress.log_stats(),
             transfers: node.transfer_server.stats(),
             mesh,
             mesh_rejected: Reject::ALL.map(rejection_count).to_vec(),

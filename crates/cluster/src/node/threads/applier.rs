@@ -36,9 +36,9 @@ pub(crate) enum ApplierTask {
     /// Replace the catalogue with this snapshot, and send the result on the channel.
     Install(Box<Verified>, Sender<Result<(), ClusterError>>),
     /// Send the catalogue's current log position to the Raft thread, which needs it to offer a snapshot.
-    Mark,
+    ReportPosition,
     /// Make a snapshot of the present state for a peer.
-    Freeze(Sender<Result<SnapshotWriter, ClusterError>>),
+    CaptureSnapshot(Sender<Result<SnapshotWriter, ClusterError>>),
     /// End the thread.
     Stop,
 }
@@ -104,13 +104,13 @@ impl Applier {
                         tracing::warn!("a snapshot could not be installed");
                     }
                 }
-                Some(ApplierTask::Mark) => {
+                Some(ApplierTask::ReportPosition) => {
                     // The reply can be dropped if the queue is full, because Raft will ask for a snapshot again.
                     let _ = self
                         .raft_inbox
-                        .put(inbox::DriverInput::SnapshotMade(self.catalogue.mark()));
+                        .put(inbox::DriverInput::SnapshotPosition(self.catalogue.mark()));
                 }
-                Some(ApplierTask::Freeze(reply_tx)) => {
+                Some(ApplierTask::CaptureSnapshot(reply_tx)) => {
                     let _ = reply_tx.send(self.sync().and_then(|()| self.catalogue.snapshot()));
                 }
                 Some(ApplierTask::Stop) => break,
@@ -166,7 +166,7 @@ impl Applier {
             }
             removed_objects.extend(objects);
             if let Some(request) = request {
-                self.pending_commands.settle(request, index, outcome);
+                self.pending_commands.complete(request, index, outcome);
             }
         }
         if !removed_objects.is_empty() {

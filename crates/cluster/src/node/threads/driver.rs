@@ -67,7 +67,7 @@ pub(crate) struct Driver {
 pub(crate) struct DriverState {
     lease_table: LeaseTable,
     /// The requests that wait for a majority to confirm this node's leadership. Each is a linearizable read or a batch of lease requests.
-    pending_reads: HashMap<ReadToken, Reader>,
+    pending_reads: HashMap<ReadToken, ReadWaiter>,
     last_token: ReadToken,
     /// The reply channel for each member's latest pending lease request.
     lease_requests: HashMap<RaftId, ReplySender<Grant>>,
@@ -87,7 +87,7 @@ pub(crate) struct DriverState {
     published_index: u64,
 }
 
-enum Reader {
+enum ReadWaiter {
     /// A linearizable read.
     Barrier(ReplySender<u64>),
     /// A leadership confirmation for a batch of lease requests, identified by its round number.
@@ -142,7 +142,7 @@ impl Driver {
             self.propose(proposals);
             self.advance(&mut ticks, Instant::now())?;
             self.report_log_progress();
-            self.begin_leases();
+            self.begin_lease_round();
             let output = self.core.poll()?;
             self.handle_output(output)?;
             self.answer_releases();
@@ -153,7 +153,7 @@ impl Driver {
         match input {
             DriverInput::Propose(command, reply_tx) => proposals.push((command, reply_tx)),
             DriverInput::Read(reply_tx) => self.read(reply_tx),
-            DriverInput::Ask(member, lease_request, reply_tx) => {
+            DriverInput::RequestLease(member, lease_request, reply_tx) => {
                 if self.state.lease_table.asked(member, &lease_request) {
                     // Replace any earlier reply channel, because a member that asks again has given up on its earlier request.
                     self.state.lease_requests.insert(member, reply_tx);
@@ -166,7 +166,7 @@ impl Driver {
             DriverInput::Release(index, reply_tx) => {
                 self.state.pending_releases.push((index, reply_tx));
             }
-            DriverInput::Members(change, reply_tx) => {
+            DriverInput::ChangeMembers(change, reply_tx) => {
                 // Skip a change that would turn a voter back into a learner. It comes from a requester whose view of the membership is out
                 // of date.
                 let is_outdated = demotes_voter(&change, &self.core.conf_state());
@@ -177,7 +177,7 @@ impl Driver {
                 };
                 reply(reply_tx, result);
             }
-            DriverInput::Transfer(new_leader, reply_tx) => {
+            DriverInput::TransferLeadership(new_leader, reply_tx) => {
                 let is_leader = self.core.is_leader();
                 if is_leader {
                     self.core.transfer(new_leader);
@@ -186,7 +186,7 @@ impl Driver {
             }
             DriverInput::Snapshot(snapshot) => self.on_snapshot_arrived(*snapshot),
             DriverInput::SnapshotFailed(peer) => self.core.snapshot_failed(peer),
-            DriverInput::SnapshotMade(mark) => {
+            DriverInput::SnapshotPosition(mark) => {
                 if let Ok(mark) = mark.decode() {
                     self.storage.set_snapshot(mark.to_snapshot());
                 }
@@ -372,8 +372,8 @@ impl Driver {
         self.publish();
         self.state.published_index = self.state.applied_index;
         if self.storage.take_snapshot_request() && !self.applier_tasks.is_full() {
-            // Ask the applying thread for the snapshot's log position. The reply arrives as `DriverInput::SnapshotMade`.
-            let _ = self.applier_tasks.try_send(ApplierTask::Mark);
+            // Ask the applying thread for the snapshot's log position. The reply arrives as `DriverInput::SnapshotPosition`.
+            let _ = self.applier_tasks.try_send(ApplierTask::ReportPosition);
         }
         self.compact_log()
     }

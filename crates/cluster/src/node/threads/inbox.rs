@@ -25,21 +25,21 @@ pub(crate) enum DriverInput {
     /// Request the log index that a linearizable read must wait for.
     Read(ReplySender<u64>),
     /// A member requests a lease to serve reads locally.
-    Ask(RaftId, Ask, ReplySender<Grant>),
+    RequestLease(RaftId, Ask, ReplySender<Grant>),
     /// A member has applied the log up to this index.
     Applied(RaftId, u64),
     /// Wait for the removal at this log index to take effect everywhere. The reply is sent once no member can serve the removed objects.
     Release(u64, ReplySender<()>),
     /// Change the members.
-    Members(Box<ConfChangeV2>, ReplySender<()>),
+    ChangeMembers(Box<ConfChangeV2>, ReplySender<()>),
     /// Hand over leadership.
-    Transfer(RaftId, ReplySender<()>),
+    TransferLeadership(RaftId, ReplySender<()>),
     /// A leader's snapshot message, with the fetched snapshot. The snapshot is `None` if the fetch failed.
     Snapshot(Box<(Message, Option<Verified>)>),
     /// A follower could not get the snapshot that it was offered.
     SnapshotFailed(RaftId),
     /// The catalogue's current log position, which Raft needs to offer a snapshot to a follower.
-    SnapshotMade(CatalogueMark),
+    SnapshotPosition(CatalogueMark),
     /// End the thread.
     Stop,
 }

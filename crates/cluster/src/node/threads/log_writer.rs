@@ -64,7 +64,7 @@ impl LogWriter {
                 LogJob::Compact(mark) => self.log.compact(&mark)?,
                 LogJob::Stop => return Ok(()),
             }
-            self.progress.set_log(self.log.stats());
+            self.progress.set_log_stats(self.log.stats());
         }
     }
 

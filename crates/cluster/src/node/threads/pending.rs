@@ -18,7 +18,7 @@ const _: () = assert!(MAX_SERIAL_SPAN <= limits::IN_FLIGHT);
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct SettledCommand {
+pub(crate) struct CompletedCommand {
     /// The command's index in the log.
     pub(crate) index: u64,
     /// The command's outcome.
@@ -30,13 +30,13 @@ pub(crate) struct SettledCommand {
 pub(crate) struct PendingCommands {
     node: RaftId,
     boot: u64,
-    waiters: Mutex<Waiting>,
+    waiters: Mutex<CommandWaiters>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct CommandWaiters {
     last_serial: u64,
-    senders: BTreeMap<u64, oneshot::Sender<SettledCommand>>,
+    senders: BTreeMap<u64, oneshot::Sender<CompletedCommand>>,
 }
 
 impl PendingCommands {
@@ -48,7 +48,7 @@ impl PendingCommands {
     /// command.
     pub(crate) fn register(
         &self,
-    ) -> Result<(RequestId, oneshot::Receiver<SettledCommand>), ClusterError> {
+    ) -> Result<(RequestId, oneshot::Receiver<CompletedCommand>), ClusterError> {
         let mut waiters = self.waiters.lock();
         let serial = waiters.last_serial + 1;
         let oldest_serial = waiters.senders.keys().next().copied().unwrap_or(serial);
@@ -66,7 +66,7 @@ impl PendingCommands {
     }
 
     /// Delivers an applied command's outcome to its local proposer, if there is one. Most commands come from other nodes.
-    pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
+    pub(crate) fn complete(&self, mut request: RequestId, index: u64, outcome: Outcome) {
         if request.boot == SOFT_PURGE_BOOT {
             request.boot = self.boot;
             request.serial ^= self.boot.reverse_bits();
@@ -76,7 +76,7 @@ impl PendingCommands {
         }
         if let Some(sender) = self.waiters.lock().senders.remove(&request.serial) {
             // Ignore a send error, because the proposer may have stopped waiting.
-            let _ = sender.send(SettledCommand { index, outcome });
+            let _ = sender.send(CompletedCommand { index, outcome });
         }
     }
 }
@@ -99,11 +99,11 @@ mod tests {
     fn only_ones_own_commands_settle_and_their_number_is_bounded() {
         let pending = PendingCommands::new(3, 7);
         let (first, mut waiting) = pending.register().unwrap();
-        pending.settle(RequestId { node: 4, ..first }, 5, Outcome::Done);
-        pending.settle(RequestId { boot: 6, ..first }, 5, Outcome::Done);
-        pending.settle(to_soft_purge_id(RequestId { boot: 6, ..first }), 5, Outcome::Done);
+        pending.complete(RequestId { node: 4, ..first }, 5, Outcome::Done);
+        pending.complete(RequestId { boot: 6, ..first }, 5, Outcome::Done);
+        pending.complete(to_soft_purge_id(RequestId { boot: 6, ..first }), 5, Outcome::Done);
         assert!(waiting.try_recv().is_err());
-        pending.settle(first, 9, Outcome::Removed(true));
+        pending.complete(first, 9, Outcome::Removed(true));
         assert_eq!(waiting.try_recv().unwrap().index, 9);
         let many: Vec<_> = (0..MAX_SERIAL_SPAN).map(|_| pending.register().unwrap()).collect();
         assert!(matches!(pending.register(), Err(ClusterError::Busy { .. })));

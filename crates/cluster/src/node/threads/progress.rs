@@ -56,11 +56,11 @@ impl RaftProgress {
         self.detail.lock().clone()
     }
 
-    pub(crate) fn set_log(&self, log_stats: LogStats) {
+    pub(crate) fn set_log_stats(&self, log_stats: LogStats) {
         *self.log_stats.lock() = log_stats;
     }
 
-    pub(crate) fn log(&self) -> LogStats {
+    pub(crate) fn log_stats(&self) -> LogStats {
         *self.log_stats.lock()
     }
 }

@@ -13,12 +13,12 @@ use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 use tokio::time::{Instant, timeout};
 
-use super::way::BodyWay;
+use super::way::BodyReadMode;
 use crate::body::fallback::{OnOutage, OriginFallback};
 use crate::body::fill::error::SliceError;
 use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
-use crate::body::progress::{BodyProgress, new_checksum, new_damage_checksum};
+use crate::body::progress::{BodyProgress, new_checksum, new_integrity_checksum};
 use crate::body::service::BodyService;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -31,7 +31,7 @@ use crate::upstream::OriginError;
 
 /// How long slower clients may delay a client that shares an uncached download with them. After this time, the fast client stops waiting
 /// for them, or tries an origin request of its own.
-const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
+const SLOW_READER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a reader that is held up by slower readers waits before it retries switching to its own origin request.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
@@ -160,7 +160,7 @@ impl DeliveryReader {
         if self.has_digest && matches!(self.cached_body, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
-            self.progress.start_checksum(new_damage_checksum);
+            self.progress.start_checksum(new_integrity_checksum);
         } else if !self.fallback.head.has_safe_validator() {
             self.progress.start_checksum(new_checksum);
         }
@@ -168,14 +168,14 @@ impl DeliveryReader {
 
     /// Opens the first slice that the range needs, for a body that is cached in slices. Returns where the range will be read from, such as
     /// the cache or the origin. Set `is_confirmed` if the origin has already confirmed this version of the body during the current request.
-    pub(crate) fn open_first(
+    pub(crate) fn open_first_slice(
         &mut self,
         is_confirmed: bool,
     ) -> BoxFuture<'_, Result<SliceSource, SliceError>> {
         Box::pin(async move {
             let Some(slices) = &mut self.slices else { return Ok(SliceSource::Cache) };
             let source = slices.prepare(&self.progress.remaining, is_confirmed).await?;
-            if source == SliceSource::Passed {
+            if source == SliceSource::PassThrough {
                 self.resume(OnOutage::GiveUp).await.map_err(Box::new)?;
             } else {
                 self.open().await?;
@@ -203,8 +203,8 @@ impl DeliveryReader {
             match step {
                 ReadStep::Bytes(bytes) => {
                     if let Some(slices) = &self.slices
-                        && slices.reaches_seam(self.progress.remaining.start, bytes.len())
-                        && Box::pin(slices.completes_wrong_body()).await
+                        && slices.may_be_last_chunk(self.progress.remaining.start, bytes.len())
+                        && Box::pin(slices.completes_corrupt_body()).await
                     {
                         return Err(OriginError::WrongDigest);
                     }
@@ -250,10 +250,10 @@ impl DeliveryReader {
         };
         match slices.wait_for_digest_check(self.progress.start).await {
             None => ReadStep::Bytes(last_chunk),
-            Some(DigestCheck::Right(checksum)) if delivered_checksum() == Some(checksum) => {
+            Some(DigestCheck::Matched(checksum)) if delivered_checksum() == Some(checksum) => {
                 ReadStep::Bytes(last_chunk)
             }
-            Some(DigestCheck::Wrong) => ReadStep::Failed(OriginError::WrongDigest),
+            Some(DigestCheck::Mismatched) => ReadStep::Failed(OriginError::WrongDigest),
             // The check did not confirm the delivered bytes. Fall back to the origin, whose body is then hashed and compared with them.
             Some(_) => ReadStep::Lost,
         }
@@ -265,7 +265,7 @@ impl DeliveryReader {
         let mut checksum = Box::new(new_checksum());
         let mut offset = self.progress.start;
         while offset < self.progress.remaining.start {
-            let read = || BodyWay::Copied.read(object, offset..self.progress.remaining.start);
+            let read = || BodyReadMode::Copied.read(object, offset..self.progress.remaining.start);
             let bytes = self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await?;
             checksum.update(&bytes);
             offset += bytes.len() as u64;
@@ -336,7 +336,7 @@ impl DeliveryReader {
                 if range.is_empty() {
                     return ReadStep::End;
                 }
-                let read_mode = BodyWay::choose(
+                let read_mode = BodyReadMode::choose(
                     object,
                     &self.fallback.request,
                     self.progress.checksum.is_some(),
@@ -381,7 +381,7 @@ impl DeliveryReader {
                 let Some(next) = read_shared(reader, wait_left).await else {
                     if body.head.has_safe_validator() {
                         reader.overtake();
-                        *wait_left = HOLD_BACK_TIMEOUT;
+                        *wait_left = SLOW_READER_TIMEOUT;
                     } else {
                         // Do not overtake the slower readers, because without a safe validator they might be unable to resume. Switch this
                         // reader to its own origin request if the origin sends the same bytes again. Otherwise keep to their pace.
@@ -397,7 +397,7 @@ impl DeliveryReader {
                     return ReadStep::End;
                 }
                 if body.is_invalid() {
-                    return ReadStep::Failed(OriginError::Refused(
+                    return ReadStep::Failed(OriginError::ResponseRejected(
                         "the shared transfer was ended".into(),
                     ));
                 }
@@ -432,7 +432,7 @@ impl DeliveryReader {
 
 impl Source {
     fn shared(body: Arc<SharedBody>, reader: SharedReader, base: u64) -> Self {
-        Self::Shared { body, reader, base, wait_left: HOLD_BACK_TIMEOUT, stays: false }
+        Self::Shared { body, reader, base, wait_left: SLOW_READER_TIMEOUT, stays: false }
     }
 }
 

@@ -8,11 +8,11 @@ use straightway_cache::{CacheError, Object};
 use crate::request::ProxyRequest;
 
 /// The size of one read, in bytes, for a reader that copies.
-const COPY_BYTES: u64 = 64 * 1024;
+const COPY_CHUNK_BYTES: u64 = 64 * 1024;
 
 /// How an object is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BodyWay {
+pub(super) enum BodyReadMode {
     /// Directly from frames, the in-memory buffers in which the cache holds the body.
     Framed,
     /// As slices of the memory-mapped cache file.
@@ -22,11 +22,11 @@ pub(super) enum BodyWay {
     Copied,
 }
 
-impl BodyWay {
+impl BodyReadMode {
     pub(super) fn choose(object: &Object, request: &ProxyRequest, has_checksum: bool) -> Self {
         if !request.client.takes_mapped {
             Self::Copied
-        } else if object.is_framed() {
+        } else if object.uses_frame_cache() {
             Self::Framed
         } else if has_checksum {
             // Computing a checksum of mapped bytes could block this thread on a disk read, so use a copy.
@@ -39,7 +39,7 @@ impl BodyWay {
     /// Returns the first chunk of `range` if it is available without waiting or copying.
     pub(super) fn try_read(self, object: &Object, range: &Range<u64>) -> Option<Bytes> {
         match self {
-            Self::Framed => object.next_bytes_now(range),
+            Self::Framed => object.try_next_bytes(range),
             Self::Mapped => {
                 let window = mapped_window(object, range);
                 object.is_ready(window.clone()).then(|| object.slice(window))?
@@ -62,8 +62,8 @@ impl BodyWay {
         {
             return object.prepare(window).await.map(|()| bytes);
         }
-        let reason = if object.is_framed() { Reason::Encrypt } else { Reason::SmallRead };
-        let end = range.end.min((range.start + 1).next_multiple_of(COPY_BYTES));
+        let reason = if object.uses_frame_cache() { Reason::Encrypt } else { Reason::SmallRead };
+        let end = range.end.min((range.start + 1).next_multiple_of(COPY_CHUNK_BYTES));
         object.read(range.start..end, reason).await
     }
 }

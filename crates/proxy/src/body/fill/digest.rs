@@ -12,7 +12,7 @@ use straightway_cache::Object;
 use straightway_mirrors::Hasher;
 
 use super::error::SliceError;
-use crate::body::progress::new_damage_checksum;
+use crate::body::progress::new_integrity_checksum;
 use crate::body::service::BodyService;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
@@ -25,10 +25,10 @@ use crate::store::timed::DISK_TIMEOUT;
 use crate::store::verified::is_slice_verified;
 
 /// Bytes that are read from the disk and hashed at a time.
-const STEP_BYTES: u64 = 1 << 20;
+const HASH_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The running digest and CRC of a body. The digest is skipped (`None`) while copying slices that another member has already verified.
-type Sums = Box<(Option<Box<Hasher>>, Digest)>;
+type BodyHashers = Box<(Option<Box<Hasher>>, Digest)>;
 
 pub(super) fn is_expected(request: &ProxyRequest, body: &SlicedBody) -> bool {
     request.hasher(body.head.headers(), Some(body.len)).is_some()
@@ -46,7 +46,7 @@ pub(super) fn is_due(
     let schedule = &state.schedule;
     let is_available = |index| match schedule.known_state(index) {
         Some(state) => !matches!(state, SliceState::Missing | SliceState::Failed),
-        None => bodies.store.may_hold(&body.slice_key(index)),
+        None => bodies.store.may_contain(&body.slice_key(index)),
     };
     is_expected(request, body)
         && (schedule.interests.values().any(|interest| interest.wants_whole_body)
@@ -67,13 +67,13 @@ pub(super) async fn check(
             if let Some(newest_ms) = newest_ms.filter(|_| !fill.state.lock().has_unhashed_slice) {
                 bodies.store.note_verified(request.policy(), &fill.body, newest_ms).await;
             }
-            DigestCheck::Right(sums.1.finalize())
+            DigestCheck::Matched(sums.1.finalize())
         }
         Some(_) => {
             bodies.store.remove_corrupt(&fill.body).await;
-            DigestCheck::Wrong
+            DigestCheck::Mismatched
         }
-        None => DigestCheck::GivenUp,
+        None => DigestCheck::Abandoned,
     };
     fill.update(|state| state.digest_check = verdict);
 }
@@ -84,7 +84,7 @@ async fn hash(
     bodies: &BodyService,
     request: &ProxyRequest,
     fill: &SliceFill,
-) -> Result<(Sums, Option<u64>), SliceError> {
+) -> Result<(BodyHashers, Option<u64>), SliceError> {
     let body = &fill.body;
     let store = bodies.store.uncounted();
     let hasher = request.hasher(body.head.headers(), Some(body.len));
@@ -105,24 +105,27 @@ async fn hash(
             newest_ms =
                 newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));
             match received_body {
-                Some(received_body) => add_arrived(&mut sums, &received_body).await?,
-                None => add_stored(bodies, &mut sums, &object.ok_or(SliceError::Missing)?).await?,
+                Some(received_body) => hash_downloaded_slice(&mut sums, &received_body).await?,
+                None => {
+                    hash_stored_slice(bodies, &mut sums, &object.ok_or(SliceError::Missing)?)
+                        .await?;
+                }
             }
             index += 1;
         }
-        fill.update(|state| state.digest_check = DigestCheck::At(index));
+        fill.update(|state| state.digest_check = DigestCheck::HashedUpTo(index));
     }
     Ok((sums.finish().await?, newest_ms))
 }
 
-fn new_background_hasher(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
-    let add = |sums: &mut Sums, bytes: &[u8]| {
+fn new_background_hasher(hasher: Option<Box<Hasher>>) -> BackgroundHasher<BodyHashers> {
+    let add = |sums: &mut BodyHashers, bytes: &[u8]| {
         if let Some(hasher) = &mut sums.0 {
             hasher.update(bytes);
         }
         sums.1.update(bytes);
     };
-    BackgroundHasher::new(Box::new((hasher, new_damage_checksum())), add).in_long_batches()
+    BackgroundHasher::new(Box::new((hasher, new_integrity_checksum())), add).with_large_batches()
 }
 
 /// Waits for slice `index` and returns handles to its bytes. An evicted slice is fetched once more if a reader still needs it.
@@ -131,7 +134,7 @@ async fn wait_for_slice(
     store: &ResponseStore,
     fill: &SliceFill,
     index: u64,
-) -> Option<Held> {
+) -> Option<SliceHandles> {
     for _ in 0..2 {
         let (received_body, object) =
             fill.wait_until(|state| try_get_slice(bodies, fill, state, index)).await?;
@@ -147,7 +150,7 @@ async fn wait_for_slice(
 }
 
 /// Handles to one slice: the bytes as received from the origin, and the cached object. Either may be absent.
-type Held = (Option<Arc<SharedBody>>, Option<Object>);
+type SliceHandles = (Option<Arc<SharedBody>>, Option<Object>);
 
 /// Looks up slice `index` in the running download. Returns `None` if the caller must keep waiting for the slice. Otherwise returns the pair
 /// `(received bytes, cached object)`. If the download does not have the slice, the pair is `(None, None)`.
@@ -157,9 +160,10 @@ fn try_get_slice(
     fill: &SliceFill,
     state: &FillState,
     index: u64,
-) -> Option<Option<Held>> {
+) -> Option<Option<SliceHandles>> {
     if let Some(slice) = state.fetched_slices.get(&index) {
-        let is_in_memory = slice.buffer.as_ref().is_some_and(|(bytes, _)| bytes.is_whole());
+        let is_in_memory =
+            slice.buffer.as_ref().is_some_and(|(bytes, _)| bytes.is_fully_buffered());
         // If a purge prevented the slice from being committed, `slice.body` can still read the bytes that were written.
         let body = (is_in_memory || slice.pin.is_none()).then(|| slice.body.clone());
         return slice.has_store_ended.then(|| Some((body, slice.pin.clone())));
@@ -169,20 +173,23 @@ fn try_get_slice(
     match state.schedule.known_state(index) {
         Some(SliceState::Requested | SliceState::Arriving) => None,
         Some(SliceState::Missing | SliceState::Failed) if is_wanted => None,
-        None if is_wanted && !bodies.store.may_hold(&fill.body.slice_key(index)) => None,
+        None if is_wanted && !bodies.store.may_contain(&fill.body.slice_key(index)) => None,
         _ => Some(Some((None, None))),
     }
 }
 
 /// Adds a downloaded slice to `sums`, reading it from memory or from its uncommitted bytes on disk.
-async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> io::Result<()> {
+async fn hash_downloaded_slice(
+    sums: &mut BackgroundHasher<BodyHashers>,
+    slice: &SharedBody,
+) -> io::Result<()> {
     let mut reader = slice.reader(0, slice.len);
     let mut reads_uncommitted = false;
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => sums.push(bytes),
             // Wait for the hasher only after reading the whole slice, because an uncommitted slice may not stay readable.
-            Next::End => return sums.make_room().await,
+            Next::End => return sums.flush_if_full().await,
             Next::Elsewhere if !reads_uncommitted && reader.stay() => reads_uncommitted = true,
             Next::Elsewhere => return Err(io::Error::other("the slice is no longer readable")),
             Next::Broken => return Err(io::Error::other("the download of the slice broke off")),
@@ -190,15 +197,16 @@ async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> i
     }
 }
 
-async fn add_stored(
+async fn hash_stored_slice(
     bodies: &BodyService,
-    sums: &mut BackgroundHasher<Sums>,
+    sums: &mut BackgroundHasher<BodyHashers>,
     slice: &Object,
 ) -> io::Result<()> {
     let mut offset = 0;
     let mut read_ahead_end = 0;
     while offset < slice.len() {
-        let read = || slice.read(offset..slice.len().min(offset + STEP_BYTES), Reason::SmallRead);
+        let read =
+            || slice.read(offset..slice.len().min(offset + HASH_CHUNK_BYTES), Reason::SmallRead);
         let bytes = match slice.peek_bytes(&(offset..slice.len())) {
             Some(bytes) => bytes,
             None => bodies

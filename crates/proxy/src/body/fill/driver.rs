@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::digest;
-use super::request::SliceJob;
+use super::request::SliceDownloader;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
@@ -72,10 +72,10 @@ impl Driver {
         let body = &self.fill.body;
         state
             .schedule
-            .scan_stored_slices(|index| self.bodies.store.may_hold(&body.slice_key(index)));
+            .scan_stored_slices(|index| self.bodies.store.may_contain(&body.slice_key(index)));
         state.requesters.retain(|reader, _| state.schedule.interests.contains_key(reader));
         self.has_fetched |= !state.fetched_slices.is_empty();
-        self.watch_speed(state, now);
+        self.adapt_to_speed(state, now);
         let prefetch_limit = self.bodies.fills.prefetch_limit(self.reported_requests);
         for (index, reader) in state.schedule.next_requests(now, prefetch_limit) {
             // Prefer the oldest client request if it is equivalent, because it already knows where the origin redirects to. A reader with a
@@ -86,7 +86,7 @@ impl Driver {
                 requester.is_none_or(|(reader_request, _)| reader_request.is_equivalent_to(other))
             };
             if let Some((request, runtime)) = oldest_requester.filter(is_equivalent).or(requester) {
-                let job = SliceJob::new(&self.bodies, request, &self.fill);
+                let job = SliceDownloader::new(&self.bodies, request, &self.fill);
                 runtime.spawn(Box::pin(job.download_slice(index, None)));
             } else {
                 state.schedule.end_request();
@@ -104,7 +104,7 @@ impl Driver {
         if state.digest_check == DigestCheck::NotBegun
             && digest::is_due(&self.bodies, &self.initial_request, &self.fill, state)
         {
-            state.digest_check = DigestCheck::At(0);
+            state.digest_check = DigestCheck::HashedUpTo(0);
             let check =
                 digest::check(self.bodies.clone(), self.initial_request.clone(), self.fill.clone());
             tokio::spawn(Box::pin(check));
@@ -113,7 +113,7 @@ impl Driver {
     }
 
     /// Adapts the number of connections to the download speed, and retries unusually slow requests.
-    fn watch_speed(&self, state: &mut FillState, now: Instant) {
+    fn adapt_to_speed(&self, state: &mut FillState, now: Instant) {
         let FillState { schedule, fetched_slices: fetched, received_bytes: received, .. } = state;
         let mut received = *received;
         let mut response_count = 0;
@@ -140,7 +140,7 @@ impl Driver {
         let pin_distance = self.fill.pin_window;
         let clients = schedule.interests.values().filter(|interest| !interest.is_background);
         let mut needed_ranges: Vec<_> = clients.map(|interest| interest.slices.clone()).collect();
-        if let DigestCheck::At(index) = *check {
+        if let DigestCheck::HashedUpTo(index) = *check {
             needed_ranges.push(index..body.slice_count());
         }
         let mut released_slices = BTreeSet::new();
@@ -165,7 +165,7 @@ impl Driver {
                 && state.schedule.running_requests() == 0
                 && !state.schedule.has_stream()
                 && state.fetched_slices.is_empty()
-                && !matches!(state.digest_check, DigestCheck::At(_))
+                && !matches!(state.digest_check, DigestCheck::HashedUpTo(_))
         };
         if !is_idle(&self.fill.state.lock()) {
             return false;

@@ -19,7 +19,7 @@ pub(crate) enum SliceError {
     #[error("the digest check does not keep up with the reader")]
     CheckTooSlow,
     #[error("the origin's ranges are unusable")]
-    UselessRanges,
+    UnusableRanges,
     #[error("the disk does not answer")]
     Stalled,
     #[error("the origin promises no digest")]

@@ -13,10 +13,10 @@ use crate::origin::response::OriginResponse;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::{ReaderInterest, SliceSchedule};
-use crate::shared::transfer::seam::RangeSeam;
+use crate::shared::transfer::seam::EarlyStopOffset;
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
-use crate::store::transient::TransientBody;
+use crate::store::transient::TransientBodyGuard;
 
 /// Maximum number of slices that are fetched ahead of a reader.
 const MAX_READ_AHEAD_SLICES: u64 = 32;
@@ -31,7 +31,7 @@ const MAX_BACKGROUND_RANGES: usize = 64;
 
 /// A reader's registration with a [`SliceFill`]. While it exists, the slices that the reader still needs are downloaded.
 #[derive(Debug)]
-pub(crate) struct FillEnrolment {
+pub(crate) struct FillRegistration {
     pub(super) fill: Arc<SliceFill>,
     reader_id: u64,
     /// Whether the slices are fetched even if the reader leaves.
@@ -49,13 +49,13 @@ pub(crate) fn begin(
     body: &SlicedBody,
     range: Range<u64>,
     response: Option<OriginResponse>,
-    transient: Option<TransientBody>,
-) -> FillEnrolment {
+    transient: Option<TransientBodyGuard>,
+) -> FillRegistration {
     let slices = body.slice_indices(&range);
     let is_whole = slices == (0..body.slice_count()) && range.end - range.start == body.len;
     // Register the reader and the running response under one lock. Otherwise the driver could request a slice that the response already
     // brings.
-    let mut enrolment = FillEnrolment::register_with(
+    let mut enrolment = FillRegistration::register_with(
         bodies,
         request,
         body,
@@ -77,7 +77,7 @@ pub(crate) fn begin(
     enrolment.0.outlives_reader = true;
     let (enrolment, is_stream) = enrolment;
     if let Some(response) = response {
-        let job = request::SliceJob::new(bodies, request, &enrolment.fill);
+        let job = request::SliceDownloader::new(bodies, request, &enrolment.fill);
         if is_stream {
             tokio::spawn(Box::pin(job.download_whole(response)));
         } else {
@@ -87,7 +87,7 @@ pub(crate) fn begin(
     enrolment
 }
 
-impl FillEnrolment {
+impl FillRegistration {
     /// Registers a reader for `slices` with the body's running download, or starts a download. `is_whole` is true if the client wants the
     /// entire body.
     pub(super) fn new(
@@ -104,7 +104,7 @@ impl FillEnrolment {
             !is_admitted
                 && !bodies.store.is_kept(&body.head_key)
                 && (body.len > bodies.max_object_bytes(request, Some(body.len))
-                    || is_whole && !has_room_for_rest(&bodies.store, request, body))
+                    || is_whole && !has_space_for_missing_slices(&bodies.store, request, body))
         };
         let transient = || is_transient().then(|| bodies.store.transient_bodies.add(body.slices));
         Self::register_with(bodies, request, body, slices, is_whole, transient, |_| ()).0
@@ -116,7 +116,7 @@ impl FillEnrolment {
         body: &SlicedBody,
         slices: Range<u64>,
         is_whole: bool,
-        transient: impl FnOnce() -> Option<TransientBody>,
+        transient: impl FnOnce() -> Option<TransientBodyGuard>,
         prepare: impl FnOnce(&mut FillState) -> T,
     ) -> (Self, T) {
         let mut fills = bodies.fills.fills.lock();
@@ -150,7 +150,7 @@ impl FillEnrolment {
     }
 }
 
-impl Drop for FillEnrolment {
+impl Drop for FillRegistration {
     fn drop(&mut self) {
         let keeps_downloading = self.outlives_reader && self.fill.transient.is_none();
         self.fill.update(|state| {
@@ -175,9 +175,13 @@ impl Drop for FillEnrolment {
 
 /// Whether the cache has room for the missing slices of `body`. They may be most of the body, because a response's headers can stay cached
 /// after its slices were evicted.
-fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
+fn has_space_for_missing_slices(
+    store: &ResponseStore,
+    request: &ProxyRequest,
+    body: &SlicedBody,
+) -> bool {
     let missing_slices =
-        (0..body.slice_count()).filter(|index| !store.may_hold(&body.slice_key(*index)));
+        (0..body.slice_count()).filter(|index| !store.may_contain(&body.slice_key(*index)));
     let bytes =
         missing_slices.map(|index| body.slice_range(index)).map(|bytes| bytes.end - bytes.start);
     !store.needs_admission(request, body.len) || {
@@ -188,7 +192,7 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
 
 /// Whether the cache has enough unreserved space to buffer a transient body. Each slice of a transient body is stored only until the
 /// current readers have read it. With too little space, every slice would have to wait before it could be written.
-pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
+pub(crate) fn has_space_for_transient(store: &ResponseStore) -> bool {
     let needed_bytes = transient_pin_count(MIN_TRANSIENT_WINDOW) * store.slice_len();
     !store.has_keeps() || needed_bytes <= store.unkept_capacity()
 }
@@ -203,7 +207,7 @@ fn new_fill(
     bodies: &BodyService,
     request: &ProxyRequest,
     body: &SlicedBody,
-    transient: Option<TransientBody>,
+    transient: Option<TransientBodyGuard>,
 ) -> SliceFill {
     let window = if transient.is_some() {
         let unreserved_bytes = bodies.store.capacity().saturating_sub(bodies.store.kept_bytes());
@@ -220,7 +224,7 @@ fn new_fill(
         received_bytes: 0,
         digest_check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
-        seam: RangeSeam::default(),
+        seam: EarlyStopOffset::default(),
     };
     let pin_distance = if transient.is_some() { transient_pin_count(window) } else { MAX_PINNED };
     SliceFill {

@@ -22,4 +22,4 @@ mod interest;
 pub(crate) mod reader;
 mod request;
 
-pub(crate) use interest::{FillEnrolment, begin, has_room_for_transient};
+pub(crate) use interest::{FillRegistration, begin, has_space_for_transient};

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::digest;
 use super::error::SliceError;
-use super::interest::FillEnrolment;
+use super::interest::FillRegistration;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
@@ -53,7 +53,7 @@ pub(crate) enum SliceSource {
     /// From requests to the origin that this client starts.
     Origin,
     /// The bytes come from a separate origin request for just this range. The whole slice is fetched in the background.
-    Passed,
+    PassThrough,
 }
 
 /// Opens the slices of one range, one after the other.
@@ -68,7 +68,7 @@ pub(crate) struct SliceReader {
     trusts_head: bool,
     /// Handles that keep the upcoming slices readable even after a purge or eviction. The first handle is for slice `remaining.start`.
     pinned_slices: VecDeque<Object>,
-    enrolment: Option<FillEnrolment>,
+    enrolment: Option<FillRegistration>,
     /// The shared download of this body that was running when the response began. Even if this reader's own slices are all stored, it may
     /// have to wait for that download's digest check.
     running_fill: Option<Arc<SliceFill>>,
@@ -110,14 +110,14 @@ impl SliceReader {
         let unpinned = self.remaining.clone().skip(self.pinned_slices.len()).take(MAX_PINNED_AHEAD);
         let is_missing = |index: &u64| {
             has_gap && *index == self.remaining.start + self.pinned_slices.len() as u64
-                || !self.bodies.store.may_hold(&self.body.slice_key(*index))
+                || !self.bodies.store.may_contain(&self.body.slice_key(*index))
         };
         let missing_slices: Vec<u64> = unpinned.filter(is_missing).collect();
         let has_digest = self.is_whole && digest::is_expected(&self.request, &self.body);
         self.trusts_head = has_digest && missing_slices.is_empty() && self.is_verified().await;
         let Some(&first_missing) = missing_slices.first() else {
             if has_digest && !self.trusts_head {
-                self.enrol();
+                self.register();
             }
             return Ok(SliceSource::Cache);
         };
@@ -156,10 +156,10 @@ impl SliceReader {
             && range.end.is_multiple_of(self.body.slices.len)
             && range.end < self.body.len;
         if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !may_continue {
-            self.enrol().outlives_reader = true;
-            return Ok(SliceSource::Passed);
+            self.register().outlives_reader = true;
+            return Ok(SliceSource::PassThrough);
         }
-        self.enrol();
+        self.register();
         // Confirm the version before sending the stored slices, because discovering a new version later would abort the download. This is
         // unnecessary while a whole-body response is bringing the rest of the stored version.
         if let Some(index) = first_unrequested.or(first_pending)
@@ -213,14 +213,14 @@ impl SliceReader {
     /// are unusable or the disk is stalled. An unavailable origin is not an error, because the stored slices can still be sent.
     async fn confirm_version(&self, index: u64) -> Result<(), SliceError> {
         let probe =
-            FillEnrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
+            FillRegistration::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
         let opened = timeout(CONFIRM_TIMEOUT, self.fetch(&probe.fill, index)).await;
         if matches!(opened, Ok(Ok(_))) {
             return Ok(());
         }
         // The fetch failed or timed out. If the origin is merely unavailable, the stored slices can still be sent.
         if probe.fill.state.lock().schedule.are_ranges_useless() {
-            return Err(SliceError::UselessRanges);
+            return Err(SliceError::UnusableRanges);
         }
         if self.bodies.store.is_stalled() {
             return Err(SliceError::Stalled);
@@ -237,10 +237,10 @@ impl SliceReader {
         }
     }
 
-    fn enrol(&mut self) -> &mut FillEnrolment {
+    fn register(&mut self) -> &mut FillRegistration {
         let Self { bodies, request, body, remaining: rest, is_whole, .. } = self;
         self.enrolment.get_or_insert_with(|| {
-            FillEnrolment::new(bodies, request, body, rest.clone(), *is_whole)
+            FillRegistration::new(bodies, request, body, rest.clone(), *is_whole)
         })
     }
 
@@ -276,10 +276,10 @@ impl SliceReader {
             enrolment.move_to(index);
         }
         if self.awaits_digest() {
-            let fill = self.enrol().fill.clone();
+            let fill = self.register().fill.clone();
             // Stay at most `window` slices ahead of the digest check, so that the wait for its result at the end of the body is short.
             let is_near = |state: &mut FillState| {
-                (!matches!(state.digest_check, DigestCheck::At(check_index) if check_index + fill.prefetch_window < index))
+                (!matches!(state.digest_check, DigestCheck::HashedUpTo(check_index) if check_index + fill.prefetch_window < index))
                     .then_some(())
             };
             timeout(self.request.route.settings.response_timeout, fill.wait_until(is_near))
@@ -289,7 +289,7 @@ impl SliceReader {
         let slice = if let Some(object) = stored_slice {
             OpenSlice::Stored(object)
         } else {
-            let fill = self.enrol().fill.clone();
+            let fill = self.register().fill.clone();
             let settings = &self.request.route.settings;
             let fetch_timeout =
                 settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
@@ -346,7 +346,7 @@ impl SliceReader {
 
     /// Whether the chunk of `len` bytes at `offset` may be the last chunk that the client reads. Clients such as aria2c request the whole
     /// body, but read only its start and fetch the rest with range requests.
-    pub(crate) fn reaches_seam(&self, offset: u64, len: usize) -> bool {
+    pub(crate) fn may_be_last_chunk(&self, offset: u64, len: usize) -> bool {
         self.is_whole
             && self.fill().is_some_and(|fill| fill.state.lock().seam.is_reached_by(offset, len))
     }
@@ -360,22 +360,22 @@ impl SliceReader {
             let verdict =
                 fill.wait_until(|state| Some(state.digest_check).filter(|check| check.is_over()));
             let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
-            return Some(verdict.unwrap_or(DigestCheck::GivenUp));
+            return Some(verdict.unwrap_or(DigestCheck::Abandoned));
         }
         if !self.request.can_skip_hashing {
             fill.state.lock().seam.note_range(start);
         }
-        self.completes_wrong_body().await.then_some(DigestCheck::Wrong)
+        self.completes_corrupt_body().await.then_some(DigestCheck::Mismatched)
     }
 
     /// Returns `true` if the whole body fails its digest check. Waits for the result only if all slices have arrived. A client that
     /// assembles the body from several ranges must not receive the last range of a corrupt body.
-    pub(crate) async fn completes_wrong_body(&self) -> bool {
+    pub(crate) async fn completes_corrupt_body(&self) -> bool {
         let Some(fill) = self.fill() else { return false };
         let verdict = fill.wait_until(|state| {
             let is_available = |index| match state.schedule.known_state(index) {
                 Some(state) => matches!(state, SliceState::Arriving | SliceState::Complete),
-                None => self.bodies.store.may_hold(&self.body.slice_key(index)),
+                None => self.bodies.store.may_contain(&self.body.slice_key(index)),
             };
             let must_wait = !state.digest_check.is_over()
                 && state.fetched_slices.values().all(|slice| slice.body.has_ended())
@@ -384,6 +384,8 @@ impl SliceReader {
                 && (0..self.body.slice_count()).rev().all(is_available);
             (!must_wait).then_some(state.digest_check)
         });
-        timeout(RANGE_DIGEST_TIMEOUT, verdict).await.is_ok_and(|check| check == DigestCheck::Wrong)
+        timeout(RANGE_DIGEST_TIMEOUT, verdict)
+            .await
+            .is_ok_and(|check| check == DigestCheck::Mismatched)
     }
 }

@@ -10,16 +10,16 @@ use tokio::time::Instant;
 use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
-use crate::body::writer::{BodyWriter, StoreFailure, warn_of_dropped_store};
+use crate::body::writer::{BodyWriter, StoreFailure, warn_store_failed};
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
-use crate::origin::verdict::AnswerVerdict;
+use crate::origin::verdict::ResponseVerdict;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parse_header;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::CollapseRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FetchedSlice, SliceFill};
-use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamTurn};
+use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamAction};
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::upstream::StatusClass;
 
@@ -33,13 +33,13 @@ const MAX_IN_MEMORY_DISTANCE: u64 = 8;
 
 /// Downloads slices for a [`SliceFill`], using the URL and headers of one reader's request.
 #[derive(Clone)]
-pub(super) struct SliceJob {
+pub(super) struct SliceDownloader {
     bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
 }
 
-impl SliceJob {
+impl SliceDownloader {
     pub(super) fn new(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -54,9 +54,9 @@ impl SliceJob {
         let mut stream = OriginStream::for_slices(self.fallback(), response, 0..self.fill.body.len);
         loop {
             let turn = self.fill.wait_until(|state| {
-                Some(state.schedule.next_stream_turn()).filter(|turn| *turn != StreamTurn::Wait)
+                Some(state.schedule.next_stream_action()).filter(|turn| *turn != StreamAction::Wait)
             });
-            let StreamTurn::Take(index) = turn.await else { break };
+            let StreamAction::Receive(index) = turn.await else { break };
             stream.skip_to(self.fill.body.slice_range(index).start);
             let memory_permit = self.reserve_memory(index).await;
             match self.receive(index, stream, memory_permit, false).await {
@@ -170,15 +170,17 @@ impl SliceJob {
                 response_range.is_some() || !self.request.is_for_shared_body()
             }
             _ if status.is_success() => true,
-            AnswerVerdict::Successor => StatusClass::from_status(status) == StatusClass::Missing,
+            ResponseVerdict::Superseded => StatusClass::from_status(status) == StatusClass::Missing,
             // A refusal does not show that the body is gone. The origin may only be rejecting the range, or an extra connection.
-            AnswerVerdict::Refusal | AnswerVerdict::Outage(_) | AnswerVerdict::Unrelated => false,
+            ResponseVerdict::Withdrawn
+            | ResponseVerdict::Outage(_)
+            | ResponseVerdict::Unrelated => false,
         };
         if !is_gone {
             return Err(SliceFailure::Unavailable);
         }
         if response_range.is_some() {
-            self.bodies.hints.insert(self.request.key(), UrlHint::KeepRange);
+            self.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
         }
         // Notify the readers before removing the stored head, because on a slow disk they would time out during the removal.
         self.fill.update(|state| state.schedule.give_up_ranges());
@@ -206,7 +208,7 @@ impl SliceJob {
     ) -> Option<OriginStream> {
         let opened = self.open_writer(index, memory_permit).await;
         let Ok(Some(writer)) =
-            opened.inspect_err(|reason| warn_of_dropped_store(&self.bodies, &self.request, reason))
+            opened.inspect_err(|reason| warn_store_failed(&self.bodies, &self.request, reason))
         else {
             self.fill.update(|state| state.schedule.set(index, SliceState::Failed));
             return None;
@@ -223,7 +225,7 @@ impl SliceJob {
             };
             let mut clients =
                 state.schedule.interests.values().filter(|interest| !interest.is_background);
-            let stays_in_memory = matches!(state.digest_check, DigestCheck::At(check_index) if is_near(check_index))
+            let stays_in_memory = matches!(state.digest_check, DigestCheck::HashedUpTo(check_index) if is_near(check_index))
                 || is_range
                     && clients.any(|interest| {
                         interest.slices.start < index && is_near(interest.slices.start)
@@ -238,7 +240,7 @@ impl SliceJob {
                 retry_signal: Some(retry_signal),
             };
             state.fetched_slices.insert(index, slice);
-            state.has_unhashed_slice |= matches!(state.digest_check, DigestCheck::At(check_index) if index < check_index);
+            state.has_unhashed_slice |= matches!(state.digest_check, DigestCheck::HashedUpTo(check_index) if index < check_index);
         });
         let (remaining_stream, write_done) = writer.start_slice(stream);
         let remaining_stream = remaining_stream.await.ok();

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::blocks::BlockReader;
 use super::file::CheckedFile;
-use super::range::NotedRange;
+use super::range::ChecksummedRange;
 use super::trickle::deliver_with_trickle;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
@@ -19,10 +19,10 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::range_ledgers::LedgerName;
+use crate::shared::transfer::range_ledgers::RangeTrackerId;
 use crate::upstream::OriginError;
 
-const WRONG_BYTES_MESSAGE: HeaderValue = HeaderValue::from_static(
+const CORRUPT_BYTES_MESSAGE: HeaderValue = HeaderValue::from_static(
     "the origin has sent wrong bytes of this file, so earlier ranges may be wrong; read all of it again in two minutes",
 );
 const NO_QUORUM_MESSAGE: HeaderValue = HeaderValue::from_static(
@@ -49,12 +49,12 @@ impl HttpCache {
             Some(_) => return None,
         };
         let is_whole = byte_range == (0..len);
-        let name = LedgerName::new(request.key(), len);
+        let name = RangeTrackerId::new(request.key(), len);
         let ledger = self.range_ledgers.get_or_create(name, Instant::now());
         let file = CheckedFile { cache: self.clone(), request: request.clone(), len, name, ledger };
         Some(Box::pin(async move {
             if !is_whole && !file.refresh_state_if_needed(byte_range.end == len).await {
-                return Ok(refusal(
+                return Ok(error_response(
                     &file.request,
                     StatusCode::SERVICE_UNAVAILABLE,
                     NO_QUORUM_MESSAGE,
@@ -71,10 +71,14 @@ impl HttpCache {
                     Box::pin(file.verify_then_serve()).await
                 } else {
                     // Answer 412, because clients end the download after this status instead of retrying the range.
-                    Ok(refusal(&file.request, StatusCode::PRECONDITION_FAILED, WRONG_BYTES_MESSAGE))
+                    Ok(error_response(
+                        &file.request,
+                        StatusCode::PRECONDITION_FAILED,
+                        CORRUPT_BYTES_MESSAGE,
+                    ))
                 };
             }
-            Box::pin(NotedRange::respond(file, byte_range)).await
+            Box::pin(ChecksummedRange::respond(file, byte_range)).await
         }))
     }
 }
@@ -124,7 +128,7 @@ impl CheckedFile {
     }
 
     /// Adds a fallback to a response from [`Self::serve_verified_range`], whose body fails at the first unverified byte. After a failure,
-    /// the rest of the range is sent as a [`NotedRange`], which sends unverified bytes and records their checksums.
+    /// the rest of the range is sent as a [`ChecksummedRange`], which sends unverified bytes and records their checksums.
     fn with_fallback(self, response: ProxyResponse, range: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = range.end - range.start;
@@ -134,7 +138,7 @@ impl CheckedFile {
                 let mut next = body.next().await.transpose();
                 if let Some(file) = file.take_if(|_| next.is_err() && !remaining.is_empty()) {
                     let fallback_response =
-                        Box::pin(NotedRange::respond(file, remaining.clone())).await?;
+                        Box::pin(ChecksummedRange::respond(file, remaining.clone())).await?;
                     let is_success = fallback_response.head.status().is_success();
                     body = fallback_response
                         .body
@@ -155,7 +159,11 @@ impl CheckedFile {
     }
 }
 
-fn refusal(request: &ProxyRequest, status: StatusCode, message: HeaderValue) -> ProxyResponse {
+fn error_response(
+    request: &ProxyRequest,
+    status: StatusCode,
+    message: HeaderValue,
+) -> ProxyResponse {
     let mut response = ProxyResponse::no_content(request);
     *response.head.status_mut() = status;
     response.head.headers_mut().insert("x-error-message", message);

@@ -19,12 +19,13 @@ use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 use crate::shared::transfer::range_ledger::{
-    BlockSums, LedgerNews, LedgerStage, MAX_SUMS_PER_CALL, RangeLedger, VERIFYING_BID,
+    BlockChecksums, MAX_CHECKSUMS_PER_CALL, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
+    VERIFYING_BID,
 };
-use crate::shared::transfer::range_ledgers::LedgerName;
+use crate::shared::transfer::range_ledgers::RangeTrackerId;
 use crate::upstream::OriginError;
 
 /// The interval at which a member polls whether another member is still verifying the file.
@@ -32,43 +33,43 @@ const CLAIM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay in milliseconds before each attempt to reach a quorum. Retries are needed because a member has no quorum right after startup.
 const QUORUM_RETRY_DELAYS_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 
-/// A call to another member. Resolves to that member's ID and [`RangeLedger`] state, or `None` without a reply.
-type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
+/// A call to another member. Resolves to that member's ID and [`RangeTracker`] state, or `None` without a reply.
+type RangeTrackerCall = BoxFuture<'static, Option<(u64, RangeTrackerSummary)>>;
 
 /// One client's handle to a file whose expected digest is known. Blocks of the file may be sent before that digest is verified, and the
-/// file's [`RangeLedger`] records those blocks.
+/// file's [`RangeTracker`] records those blocks.
 #[derive(Clone)]
 pub(super) struct CheckedFile {
     pub(super) cache: Arc<HttpCache>,
     pub(super) request: Arc<ProxyRequest>,
     pub(super) len: u64,
-    pub(super) name: LedgerName,
-    pub(super) ledger: watch::Sender<RangeLedger>,
+    pub(super) name: RangeTrackerId,
+    pub(super) ledger: watch::Sender<RangeTracker>,
 }
 
 /// The background task that verifies the whole file, and so confirms the blocks already sent. It outlives its client, so a retried range
 /// request need not repeat the work.
-struct SettlingTask(CheckedFile);
+struct FileVerificationTask(CheckedFile);
 
 impl HttpCache {
     /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. Fails if `payload` is
     /// malformed.
     pub(crate) fn merge_range_sums(&self, payload: Value) -> serde_json::Result<Value> {
-        let (name, peer_state, sums): (LedgerName, LedgerNews, BlockSums) =
+        let (name, peer_state, sums): (RangeTrackerId, RangeTrackerSummary, BlockChecksums) =
             serde_json::from_value(payload)?;
         let now = Instant::now();
         let ledger = self.range_ledgers.get_or_create(name, now);
         ledger.send_modify(|ledger| {
             ledger.merge(&peer_state, now);
-            ledger.record_sums(&sums, now);
+            ledger.record_checksums(&sums, now);
         });
         self.range_ledgers.save(name, &ledger, &sums);
-        serde_json::to_value(ledger.borrow().news(now))
+        serde_json::to_value(ledger.borrow().summary(now))
     }
 }
 
 impl CheckedFile {
-    pub(super) fn stage(&self) -> LedgerStage {
+    pub(super) fn stage(&self) -> RangeTrackerStage {
         self.ledger.borrow().stage
     }
 
@@ -78,7 +79,7 @@ impl CheckedFile {
         for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE]) {
             headers.remove(name);
         }
-        headers.extend(range.map(|range| (RANGE, range_field(range))));
+        headers.extend(range.map(|range| (RANGE, range_header(range))));
         self.request.subrequest(Method::GET, headers)
     }
 
@@ -90,15 +91,15 @@ impl CheckedFile {
     ) -> Result<ProxyResponse, ProxyError> {
         let mut request = self.request_for(range);
         request.client.takes_mapped = false;
-        request.can_skip_hashing = range.is_some() && self.stage() != LedgerStage::Settled;
+        request.can_skip_hashing = range.is_some() && self.stage() != RangeTrackerStage::Verified;
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
     /// Whether clients may have received corrupt bytes of this file. True after a mismatch of a block checksum or of the file's digest. If
     /// the digest was wrong and unverified blocks were sent, this call also makes the node refuse range requests for the file.
     pub(super) fn may_be_corrupt(&self) -> bool {
-        let had_wrong_bytes = self.cache.bodies.had_wrong_bytes(&self.request);
-        if had_wrong_bytes && self.stage() == LedgerStage::Open {
+        let had_wrong_bytes = self.cache.bodies.had_corrupt_delivery(&self.request);
+        if had_wrong_bytes && self.stage() == RangeTrackerStage::SentUnverified {
             self.ledger.send_modify(|ledger| ledger.refuse(Instant::now()));
         }
         had_wrong_bytes || self.ledger.borrow().is_refusing()
@@ -110,7 +111,7 @@ impl CheckedFile {
         if !self.may_be_corrupt() {
             return Ok(());
         }
-        self.exchange_state(&BlockSums::default()).await;
+        self.exchange_state(&BlockChecksums::default()).await;
         Err(OriginError::WrongDigest.into())
     }
 
@@ -121,29 +122,32 @@ impl CheckedFile {
             let now = Instant::now();
             self.ledger = self.cache.range_ledgers.get_or_create(self.name, now);
             self.ledger.send_modify(|ledger| ledger.refuse(now));
-            self.exchange_state(&BlockSums::default()).await;
+            self.exchange_state(&BlockChecksums::default()).await;
         }
     }
 
-    pub(super) fn is_shared(&self, block: u64) -> bool {
+    pub(super) fn is_replicated(&self, block: u64) -> bool {
         self.ledger.borrow().is_replicated(block)
     }
 
     /// Records the checksums of unverified blocks on a quorum of members. If no quorum is reached, waits until the whole file is verified
     /// instead. Call this before sending the blocks, because a client may keep them even if the response is aborted.
-    pub(super) async fn record_checksums(&self, block_sums: &BlockSums) -> Result<(), ProxyError> {
+    pub(super) async fn record_checksums(
+        &self,
+        block_sums: &BlockChecksums,
+    ) -> Result<(), ProxyError> {
         let is_replicated =
-            (block_sums.first..).take(block_sums.sums.len()).all(|block| self.is_shared(block));
+            (block_sums.first..).take(block_sums.sums.len()).all(|block| self.is_replicated(block));
         let has_quorum = is_replicated || self.share_checksums(block_sums).await;
-        if self.stage() == LedgerStage::Open && !has_quorum {
+        if self.stage() == RangeTrackerStage::SentUnverified && !has_quorum {
             self.verify_and_wait().await;
-            if self.stage() != LedgerStage::Settled {
+            if self.stage() != RangeTrackerStage::Verified {
                 self.abort_if_corrupt().await?;
                 return Err(unverified_error());
             }
         }
         self.ledger.send_modify(|ledger| {
-            ledger.record_sums(block_sums, Instant::now());
+            ledger.record_checksums(block_sums, Instant::now());
             if has_quorum {
                 ledger.mark_replicated(block_sums);
             }
@@ -153,11 +157,11 @@ impl CheckedFile {
 
     /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a
     /// quorum received them.
-    async fn share_checksums(&self, block_sums: &BlockSums) -> bool {
-        self.ledger.send_modify(RangeLedger::mark_sending_unverified);
+    async fn share_checksums(&self, block_sums: &BlockChecksums) -> bool {
+        self.ledger.send_modify(RangeTracker::mark_sending_unverified);
         for delay_ms in QUORUM_RETRY_DELAYS_MS {
             if delay_ms > 0 {
-                if self.stage() != LedgerStage::Open || self.is_cut_off() {
+                if self.stage() != RangeTrackerStage::SentUnverified || self.lacks_majority() {
                     break;
                 }
                 sleep(Duration::from_millis(delay_ms)).await;
@@ -171,7 +175,7 @@ impl CheckedFile {
 
     /// Sends `sums` and the file's verification state to the other members, then saves both in the journal. Returns the IDs of the members
     /// that replied. Waits for all calls, because a member that misses the update may act on outdated state.
-    async fn exchange_state(&self, sums: &BlockSums) -> Vec<u64> {
+    async fn exchange_state(&self, sums: &BlockChecksums) -> Vec<u64> {
         let replies = join_all(self.build_member_calls(sums)).await;
         self.save(sums);
         self.cache.range_ledgers.wait_until_written().await;
@@ -182,7 +186,7 @@ impl CheckedFile {
         self.cache.origins.members.as_ref()
     }
 
-    fn is_cut_off(&self) -> bool {
+    fn lacks_majority(&self) -> bool {
         self.members().is_some_and(Peers::lacks_majority)
     }
 
@@ -191,7 +195,7 @@ impl CheckedFile {
         self.members().is_none_or(|members| members.is_quorum(ids))
     }
 
-    fn save(&self, sums: &BlockSums) {
+    fn save(&self, sums: &BlockChecksums) {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
@@ -205,7 +209,7 @@ impl CheckedFile {
             return false;
         }
         if has_last_byte {
-            self.save(&BlockSums::default());
+            self.save(&BlockChecksums::default());
         }
         // Before the file's last byte is first sent, record that on disk and on a quorum. The client keeps the byte even if this member
         // stops.
@@ -223,13 +227,13 @@ impl CheckedFile {
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
 
-    /// Fetches the file's [`RangeLedger`] state from a quorum of members and merges it. This reveals whether any member has sent unverified
+    /// Fetches the file's [`RangeTracker`] state from a quorum of members and merges it. This reveals whether any member has sent unverified
     /// blocks, because each such block is recorded on a quorum. Returns `false` if no quorum replies.
     async fn consult_quorum(&self) -> bool {
         for delay_ms in QUORUM_RETRY_DELAYS_MS {
             let is_retry = delay_ms > 0;
             if is_retry {
-                if self.is_cut_off() {
+                if self.lacks_majority() {
                     break;
                 }
                 sleep(Duration::from_millis(delay_ms)).await;
@@ -242,7 +246,7 @@ impl CheckedFile {
             }
             // Resend the verified checksums if a member lacks them. Skip this on the first attempt, when they are usually still in transit.
             if is_retry && replies.iter().any(|(_, peer_state)| self.is_sender_behind(peer_state)) {
-                let verified_sums = self.ledger.borrow().verified_sums();
+                let verified_sums = self.ledger.borrow().verified_checksums();
                 self.publish(&verified_sums.unwrap_or_default()).await;
             }
         }
@@ -250,9 +254,9 @@ impl CheckedFile {
     }
 
     /// Calls all members and returns once enough have replied, normally a quorum. The remaining calls finish in the background.
-    async fn collect_quorum_replies(&self) -> Vec<(u64, LedgerNews)> {
+    async fn collect_quorum_replies(&self) -> Vec<(u64, RangeTrackerSummary)> {
         let mut calls: FuturesUnordered<_> =
-            self.build_member_calls(&BlockSums::default()).into_iter().collect();
+            self.build_member_calls(&BlockChecksums::default()).into_iter().collect();
         let needs_all = self.members().is_some_and(Peers::serves_without_majority);
         let mut replies = Vec::new();
         while needs_all || !self.has_quorum_replies(&replies) {
@@ -268,7 +272,7 @@ impl CheckedFile {
         replies
     }
 
-    fn has_quorum_replies(&self, replies: &[(u64, LedgerNews)]) -> bool {
+    fn has_quorum_replies(&self, replies: &[(u64, RangeTrackerSummary)]) -> bool {
         let current_replies =
             replies.iter().filter(|(_, peer_state)| !self.is_sender_behind(peer_state));
         self.is_quorum_with(current_replies.map(|(id, _)| *id))
@@ -276,8 +280,8 @@ impl CheckedFile {
 
     /// Whether this member has verified the file, but the member that replied with `peer_state` still has unverified blocks on record.
     /// Those blocks could be corrupt, so the reply does not count towards a quorum.
-    fn is_sender_behind(&self, peer_state: &LedgerNews) -> bool {
-        peer_state.is_open && self.stage() == LedgerStage::Settled
+    fn is_sender_behind(&self, peer_state: &RangeTrackerSummary) -> bool {
+        peer_state.is_open && self.stage() == RangeTrackerStage::Verified
     }
 
     /// Reads the whole file and returns the checksum of each block. Fails if the digest is wrong.
@@ -297,7 +301,7 @@ impl CheckedFile {
     /// Sends the checksums of verified blocks to all members, which compare them with the blocks already sent to clients.
     pub(super) async fn publish(&self, verified_sums: &[u64]) {
         let mut first_block = 0;
-        for sums in verified_sums.chunks(MAX_SUMS_PER_CALL) {
+        for sums in verified_sums.chunks(MAX_CHECKSUMS_PER_CALL) {
             self.publish_part(first_block, sums).await;
             first_block += sums.len() as u64;
         }
@@ -305,16 +309,17 @@ impl CheckedFile {
     }
 
     async fn publish_part(&self, first_block: u64, sums: &[u64]) {
-        let block_sums = BlockSums { first: first_block, sums: sums.to_vec(), are_right: true };
-        self.ledger.send_modify(|ledger| ledger.record_sums(&block_sums, Instant::now()));
+        let block_sums =
+            BlockChecksums { first: first_block, sums: sums.to_vec(), are_right: true };
+        self.ledger.send_modify(|ledger| ledger.record_checksums(&block_sums, Instant::now()));
         self.exchange_state(&block_sums).await;
     }
 
     /// Creates one request per reachable member. Each sends `sums` and the file's verification state, and merges the reply into the local
     /// state.
-    fn build_member_calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
+    fn build_member_calls(&self, sums: &BlockChecksums) -> Vec<RangeTrackerCall> {
         let Some(members) = self.members() else { return Vec::new() };
-        let local_state = self.ledger.borrow().news(Instant::now());
+        let local_state = self.ledger.borrow().summary(Instant::now());
         let call = ProxyCall::RangeSums(json!([self.name, local_state, sums]));
         members
             .other_ids()
@@ -323,10 +328,10 @@ impl CheckedFile {
             .collect()
     }
 
-    fn call_and_merge(self, id: u64, call: ProxyCall) -> LedgerCall {
+    fn call_and_merge(self, id: u64, call: ProxyCall) -> RangeTrackerCall {
         Box::pin(async move {
             let reply = self.members()?.call_member(id, call).await?;
-            let peer_state: LedgerNews = serde_json::from_value(reply)
+            let peer_state: RangeTrackerSummary = serde_json::from_value(reply)
                 .ok_or_log("a member's answer to block checksums is malformed")?;
             self.ledger.send_modify(|ledger| ledger.merge(&peer_state, Instant::now()));
             Some((id, peer_state))
@@ -341,14 +346,15 @@ impl CheckedFile {
             is_first
         });
         if is_first {
-            self.cache.bodies.background.spawn(SettlingTask(self.clone()).run());
+            self.cache.bodies.background.spawn(FileVerificationTask(self.clone()).run());
         }
         self.wait_for_verification().await;
     }
 
     async fn wait_for_verification(&self) {
-        let is_over =
-            |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.bid.is_none();
+        let is_over = |ledger: &RangeTracker| {
+            ledger.stage != RangeTrackerStage::SentUnverified || ledger.bid.is_none()
+        };
         drop(self.ledger.subscribe().wait_for(is_over).await);
     }
 }
@@ -361,10 +367,10 @@ pub(super) fn unverified_error() -> ProxyError {
     .into()
 }
 
-impl SettlingTask {
+impl FileVerificationTask {
     async fn run(self) {
         let file = &self.0;
-        while file.stage() == LedgerStage::Open {
+        while file.stage() == RangeTrackerStage::SentUnverified {
             if self.claim().await {
                 match file.compute_verified_sums().await {
                     Ok(verified_sums) => file.publish(&verified_sums).await,
@@ -384,16 +390,16 @@ impl SettlingTask {
     async fn claim(&self) -> bool {
         let bid = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
         self.0.ledger.send_modify(|ledger| ledger.bid = bid);
-        self.0.exchange_state(&BlockSums::default()).await;
+        self.0.exchange_state(&BlockChecksums::default()).await;
         self.0.ledger.send_if_modified(|ledger| {
-            let has_won = ledger.bid == bid && ledger.stage == LedgerStage::Open;
+            let has_won = ledger.bid == bid && ledger.stage == RangeTrackerStage::SentUnverified;
             ledger.bid = Some(if has_won { VERIFYING_BID } else { 0 });
             has_won
         })
     }
 }
 
-impl Drop for SettlingTask {
+impl Drop for FileVerificationTask {
     fn drop(&mut self) {
         self.0.ledger.send_modify(|ledger| ledger.bid = None);
     }

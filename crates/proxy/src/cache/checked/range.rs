@@ -1,4 +1,4 @@
-//! [`NotedRange`]: sends bytes that may be unverified, but only after the checksum of their block has been saved.
+//! [`ChecksummedRange`]: sends bytes that may be unverified, but only after the checksum of their block has been saved.
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
 use crate::ranges::content_range;
-use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockSums, LedgerStage};
+use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockChecksums, RangeTrackerStage};
 use crate::upstream::OriginError;
 
 /// Maximum number of blocks whose checksums are sent to the other members in one batch.
@@ -24,7 +24,7 @@ const BATCH_BLOCKS: usize = 16;
 /// Maximum time to wait for more blocks after the first block of a batch has been read.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) struct NotedRange {
+pub(super) struct ChecksummedRange {
     file: CheckedFile,
     requested_bytes: Range<u64>,
     /// The source of the blocks. `None` once all wanted bytes are read.
@@ -35,7 +35,7 @@ pub(super) struct NotedRange {
     permits: Vec<OwnedSemaphorePermit>,
 }
 
-impl NotedRange {
+impl ChecksummedRange {
     /// Builds the response for the range `requested_bytes`. An error response from the origin is passed through.
     pub(super) async fn respond(
         file: CheckedFile,
@@ -112,14 +112,14 @@ impl NotedRange {
     async fn read_batch(
         &mut self,
         blocks: &mut BlockReader,
-    ) -> Result<(BlockSums, Vec<Bytes>), ProxyError> {
+    ) -> Result<(BlockChecksums, Vec<Bytes>), ProxyError> {
         let first_block = blocks.current_block;
         let (sum, mut chunks) = blocks.next(&self.requested_bytes).await?;
         let mut sums = vec![sum];
         let deadline = Instant::now() + BATCH_DELAY;
         while sums.len() < BATCH_BLOCKS
             && self.wants(blocks.current_block)
-            && !self.file.is_shared(first_block)
+            && !self.file.is_replicated(first_block)
         {
             let Ok(permit) = self.file.cache.block_permits.clone().try_acquire_owned() else {
                 break;
@@ -132,13 +132,13 @@ impl NotedRange {
             sums.push(sum);
             chunks.extend(block_chunks);
         }
-        Ok((BlockSums { first: first_block, sums, are_right: false }, chunks))
+        Ok((BlockChecksums { first: first_block, sums, are_right: false }, chunks))
     }
 
     async fn finish(&mut self) -> Result<(), ProxyError> {
         let file = &self.file;
         if let Some(verified_sums) = &self.whole_file_sums {
-            if file.stage() == LedgerStage::Open {
+            if file.stage() == RangeTrackerStage::SentUnverified {
                 file.publish(verified_sums).await;
             }
             return Ok(());

@@ -19,7 +19,7 @@ impl OriginFetch {
         if len.map_or(max_bytes == 0, |len| len > max_bytes) {
             // Do not warn if the key's owner stores the body. That member may have a larger cache, and otherwise logs its own warning.
             if let Some(len) = len.filter(|_| may_store && !is_left_to_owner) {
-                bodies.note_too_large(request, len, max_bytes);
+                bodies.warn_too_large(request, len, max_bytes);
             }
             return Some(Reason::TooLarge);
         }
@@ -32,7 +32,7 @@ impl OriginFetch {
         if !is_left_to_owner && !bodies.store.admits(request, extra_bytes, 0) {
             return Some(Reason::NoRoom);
         }
-        for hint in self.pass_hints() {
+        for hint in self.bypass_hints() {
             bodies.hints.forget(request.key(), hint);
         }
         None

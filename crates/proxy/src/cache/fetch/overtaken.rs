@@ -10,7 +10,7 @@ use super::OriginFetch;
 use super::step::ObtainedResponse;
 use crate::cache::decision::LookupDecision;
 use crate::logged::LoggedResult as _;
-use crate::origin::verdict::AnswerVerdict;
+use crate::origin::verdict::ResponseVerdict;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::CachedResponse;
 use crate::store::attributes::SliceLayout;
@@ -24,7 +24,7 @@ impl OriginFetch {
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
         store.is_kept(self.request.key())
             && stale.is_none_or(|entry| store.has_replaced(entry))
-            && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
+            && !(self.verdict == ResponseVerdict::Withdrawn && self.request.is_private())
     }
 
     /// Repeats the cache lookup, in case another task stored a response during this fetch. If that response can be served, returns it.

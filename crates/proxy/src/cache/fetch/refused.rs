@@ -36,14 +36,14 @@ impl OriginFetch {
         let request = &*self.request;
         let head = &response.head;
         let reason = match obstacle {
-            StoreObstacle::Rule(rule) => Reason::for_refusal(request, rule, &head.into()),
+            StoreObstacle::Rule(rule) => Reason::for_uncacheable(request, rule, &head.into()),
             StoreObstacle::Unrelated => Reason::for_status_or_method(request, head.status),
             StoreObstacle::Length(reason) => reason,
             StoreObstacle::Owner => Reason::OtherMember,
             StoreObstacle::Range if self.owner_role == OwnerRole::Relays => Reason::OtherMember,
             StoreObstacle::Range if self.cache.store.is_stalled() => Reason::CannotStore,
             StoreObstacle::Range => Reason::Range,
-            StoreObstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
+            StoreObstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_purged) => {
                 Reason::Superseded
             }
             StoreObstacle::Cache => Reason::CannotStore,
@@ -78,7 +78,7 @@ impl OriginFetch {
     }
 
     /// Records, for `explain`, the origin failure that caused a stale response to be served.
-    pub(super) fn note_outage(&self, failure: Failure, error: Option<&OriginError>) {
+    pub(super) fn record_outage(&self, failure: Failure, error: Option<&OriginError>) {
         let refusals = &self.cache.bodies.refusals;
         let request = &*self.request;
         if let Some(error) = error {
@@ -93,8 +93,8 @@ impl OriginFetch {
     pub(super) fn record_not_updated(&self, head: &Stored) -> Reason {
         let response_head = ResponseHead { status: head.status(), headers: head.headers() };
         // If no caching rule forbids storing the response, the cause must be connection-based authentication.
-        let rule = self.request.refusal_of(head).unwrap_or(NotStored::Credentials);
-        let reason = Reason::for_refusal(&self.request, rule, &response_head);
+        let rule = self.request.uncacheable_reason(head).unwrap_or(NotStored::Credentials);
+        let reason = Reason::for_uncacheable(&self.request, rule, &response_head);
         self.cache.bodies.refusals.record(
             &self.request,
             reason,

@@ -30,7 +30,7 @@ impl OriginFetch {
         // head from this member.
         let is_for_owner =
             is_shared && self.owner_role != OwnerRole::Failed && !request.stripe_role.is_slice();
-        let first_hop = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
+        let first_hop = if is_for_owner { FirstHop::OwnerAllowHeadOnly } else { FirstHop::Origin };
         origins.send(request, self.build_request(), first_hop).await
     }
 

@@ -5,13 +5,13 @@ use http::header::{ACCEPT_RANGES, CONTENT_LENGTH};
 use straightway_caching::{Failure, Stored};
 
 use super::OriginFetch;
-use super::step::{FetchStep, FirstBytes};
+use super::step::{FetchStep, FirstBytesGuard};
 use crate::body::fill;
 use crate::cache::response::CacheResult;
 use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::parse_header;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::FetchState;
@@ -38,7 +38,7 @@ impl OriginFetch {
             return false;
         }
         let node_added_range = content_range.is_some() && request.range().is_none();
-        let shares_slices = || self.may_share_oversized() && fill::has_room_for_transient(store);
+        let shares_slices = || self.may_share_oversized() && fill::has_space_for_transient(store);
         if is_oversized && !node_added_range && !shares_slices() {
             return false;
         }
@@ -52,8 +52,8 @@ impl OriginFetch {
             && parse_header(head.headers(), &CONTENT_LENGTH) == Some(len)
             // If the origin answered a range request with the whole body, it would ignore slice requests too.
             && request.range().is_none()
-            && !request.may_expire()
-            && !self.cache.bodies.hints.has(request.key(), UrlHint::KeepRange)
+            && !request.credentials_may_expire()
+            && !self.cache.bodies.hints.has(request.key(), UrlHint::ForwardClientRange)
             // Preserve a stale copy that could serve in an outage. A sliced response replaces it at once, whereas a whole body replaces it
             // only when complete.
             && (is_oversized || !self.has_copy_for_outage())
@@ -67,7 +67,7 @@ impl OriginFetch {
         };
         let store = &self.cache.store;
         let is_complete = stale.entry().and_then(StoredResponse::sliced_body).is_none_or(|body| {
-            (0..body.slice_count()).all(|index| store.may_hold(&body.slice_key(index)))
+            (0..body.slice_count()).all(|index| store.may_contain(&body.slice_key(index)))
         });
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
@@ -85,7 +85,7 @@ impl OriginFetch {
         let Ok(layout) = cache.store.new_slice_layout(self.request.stripe_role.is_slice()) else {
             return Err(Box::new(response));
         };
-        let _announcement = cache.bodies.fills.announce(layout.body_id);
+        let _announcement = cache.bodies.fills.register_pending(layout.body_id);
         let transient = oversize_reason.map(|_| cache.store.transient_bodies.add(layout));
         let stored_entry = self
             .store_head(&head, layout)
@@ -137,8 +137,8 @@ impl OriginFetch {
             }
             _ => FetchStep::cached(
                 Grant::for_fetcher(entry.into(), headers),
-                CacheResult::new(cache_status, Served::Miss, reason),
-                Some(FirstBytes::Sliced(enrolment)),
+                CacheResult::new(cache_status, ProxyCacheOutcome::Miss, reason),
+                Some(FirstBytesGuard::Sliced(enrolment)),
             ),
         })
     }

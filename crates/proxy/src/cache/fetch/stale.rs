@@ -2,7 +2,7 @@
 use http::StatusCode;
 
 use super::OriginFetch;
-use crate::origin::verdict::AnswerVerdict;
+use crate::origin::verdict::ResponseVerdict;
 use crate::shared::sharing::CachedResponse;
 
 impl OriginFetch {
@@ -30,12 +30,12 @@ impl OriginFetch {
             status.as_u16() < 400
                 && self.cache.should_retain_stale(&self.request, stale, is_forbidden)
         };
-        if self.verdict == AnswerVerdict::Successor
+        if self.verdict == ResponseVerdict::Superseded
             && is_comparable
-            && (self.request.is_personal() || !self.may_be_superseded())
+            && (self.request.is_private() || !self.may_be_superseded())
             && let Some(stale) = self.stale.take_if(|stale| !should_retain(stale))
         {
-            let revokes_access = self.request.is_personal() && stale.head.status().is_success();
+            let revokes_access = self.request.is_private() && stale.head.status().is_success();
             self.cache.invalidate_stale(self.request.key(), revokes_access).await;
         }
     }

@@ -1,5 +1,5 @@
 //! The results of one request to the origin.
-use crate::body::fill::FillEnrolment;
+use crate::body::fill::FillRegistration;
 use crate::cache::plan::FetchPlan;
 use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
@@ -10,35 +10,35 @@ use crate::shared::sharing::Grant;
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum FetchStep {
     Done(ObtainedResponse),
-    Repeat(FetchPlan),
+    Retry(FetchPlan),
 }
 
 /// The response for the client.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum ObtainedResponse {
     /// A response that other clients may get as well.
-    Cached(Grant, CacheResult, Option<FirstBytes>),
+    Cached(Grant, CacheResult, Option<FirstBytesGuard>),
     /// A response for this client alone.
-    Own(Box<OriginResponse>, Reason),
+    Unshared(Box<OriginResponse>, Reason),
 }
 
 /// A guard that keeps the first bytes of a new response available until the client's reader is created.
 #[expect(dead_code, reason = "held, and not read")]
-pub(super) enum FirstBytes {
+pub(super) enum FirstBytesGuard {
     Whole(straightway_arrival::Reader),
-    Sliced(FillEnrolment),
+    Sliced(FillRegistration),
 }
 
 impl FetchStep {
     pub(super) fn cached(
         grant: Grant,
         result: CacheResult,
-        first_bytes: Option<FirstBytes>,
+        first_bytes: Option<FirstBytesGuard>,
     ) -> Self {
         Self::Done(ObtainedResponse::Cached(grant, result, first_bytes))
     }
 
     pub(super) fn unshared(response: OriginResponse, reason: Reason) -> Self {
-        Self::Done(ObtainedResponse::Own(Box::new(response), reason))
+        Self::Done(ObtainedResponse::Unshared(Box::new(response), reason))
     }
 }

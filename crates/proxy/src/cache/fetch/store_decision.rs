@@ -3,7 +3,7 @@ use straightway_caching::{NotStored, Storable};
 
 use super::refused::StoreObstacle;
 use super::{OriginFetch, OwnerRole};
-use crate::cache::heat::SMALL_BYTES;
+use crate::cache::heat::MAX_SMALL_BODY_BYTES;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 
@@ -15,7 +15,7 @@ pub(super) enum StoreDecision<Head> {
     /// Store the head and the body as one object.
     Whole(Head),
     /// Ask the origin again, for the whole body.
-    RepeatWithoutRange,
+    RetryWithoutRange,
     /// Pass the response on without storing it.
     Pass(StoreObstacle),
     /// Forward the response without storing it, and disable request collapsing for its key.
@@ -25,7 +25,7 @@ pub(super) enum StoreDecision<Head> {
 /// The facts about a response and its request on which a [`StoreDecision`] depends.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the independent inputs of one decision")]
-pub(super) struct StoreFacts {
+pub(super) struct StoreDecisionInputs {
     /// The length of the whole body in bytes, if the response states it.
     pub(super) len: Option<u64>,
     /// Why the body is too large to cache. `None` if it fits.
@@ -49,7 +49,7 @@ pub(super) struct StoreFacts {
     is_mirror_step: bool,
 }
 
-impl StoreFacts {
+impl StoreDecisionInputs {
     /// Chooses the next step. `storable` is the head to store, or the caching rule that forbids storing it.
     pub(super) fn decide<Head>(&self, storable: Result<Head, NotStored>) -> StoreDecision<Head> {
         let fits = self.oversize_reason.is_none();
@@ -69,7 +69,7 @@ impl StoreFacts {
             Ok(_) if self.is_storable_part && fits => StoreDecision::Pass(StoreObstacle::Range),
             // A slice cannot be stored without a safe validator, so fetch the whole body and serve ranges from that.
             Err(NotStored::Part) if self.has_range && fits && self.asked_for_slice => {
-                StoreDecision::RepeatWithoutRange
+                StoreDecision::RetryWithoutRange
             }
             Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
                 if fits =>
@@ -95,11 +95,11 @@ impl StoreFacts {
 impl OriginFetch {
     /// Collects the inputs for deciding how to store `response`. Call it only once per response, because it runs the cache's admission
     /// check. `storable` is `None` if the caching rules forbid storing the response.
-    pub(super) fn store_facts(
+    pub(super) fn store_decision_inputs(
         &self,
         storable: Option<&Storable>,
         response: &OriginResponse,
-    ) -> StoreFacts {
+    ) -> StoreDecisionInputs {
         let request = &self.request;
         let status = response.head.status;
         let (content_range, len) = response.range_and_total_len();
@@ -107,8 +107,8 @@ impl OriginFetch {
         // access, because only the owner sees the denial.
         let is_left_to_owner = self.owner_role == OwnerRole::Relays
             && status.is_success()
-            && len.is_none_or(|len| len > SMALL_BYTES)
-            || response.owner.is_some() && request.is_personal();
+            && len.is_none_or(|len| len > MAX_SMALL_BODY_BYTES)
+            || response.owner.is_some() && request.is_private();
         // A slice of a striped body needs no local size check, because the response's owner has admitted the body for all members.
         let is_admitted = request.stripe_role.is_slice() && content_range.is_some();
         let oversize_reason = if is_admitted {
@@ -123,7 +123,7 @@ impl OriginFetch {
             && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {
                 self.should_slice(head, response, oversize_reason.is_some())
             });
-        StoreFacts {
+        StoreDecisionInputs {
             len,
             oversize_reason,
             is_success: status.is_success(),
@@ -144,43 +144,55 @@ impl OriginFetch {
 #[cfg(test)]
 mod tests {
     use super::NotStored::{Method, Part, Private, RequestNoStore};
-    use super::StoreDecision::{Pass, PassAndStopCollapsing, RepeatWithoutRange, Sliced, Whole};
+    use super::StoreDecision::{Pass, PassAndStopCollapsing, RetryWithoutRange, Sliced, Whole};
     use super::StoreObstacle::{Length, Owner, Range, Rule};
-    use super::{Reason, StoreFacts};
+    use super::{Reason, StoreDecisionInputs};
 
     #[test]
     fn the_facts_decide_how_a_response_is_stored() {
-        let small = StoreFacts { len: Some(1), is_success: true, ..StoreFacts::default() };
-        let large = StoreFacts { oversize_reason: Some(Reason::NoRoom), ..small };
-        let shared = StoreFacts { may_share_oversized: true, ..large };
-        let uncuttable = StoreFacts { len: None, changed_range: true, ..small };
-        let slice = StoreFacts { has_range: true, asked_for_slice: true, ..small };
+        let small = StoreDecisionInputs {
+            len: Some(1),
+            is_success: true,
+            ..StoreDecisionInputs::default()
+        };
+        let large = StoreDecisionInputs { oversize_reason: Some(Reason::NoRoom), ..small };
+        let shared = StoreDecisionInputs { may_share_oversized: true, ..large };
+        let uncuttable = StoreDecisionInputs { len: None, changed_range: true, ..small };
+        let slice = StoreDecisionInputs { has_range: true, asked_for_slice: true, ..small };
         let no_room = || PassAndStopCollapsing(Length(Reason::NoRoom));
         let private = || PassAndStopCollapsing(Rule(Private));
         for (facts, storable, expected) in [
             (small, Ok(()), Whole(())),
-            (StoreFacts { can_slice: true, ..small }, Ok(()), Sliced(())),
-            (StoreFacts { can_slice: true, ..large }, Ok(()), Sliced(())),
-            (StoreFacts { is_left_to_owner: true, ..small }, Ok(()), Pass(Owner)),
+            (StoreDecisionInputs { can_slice: true, ..small }, Ok(()), Sliced(())),
+            (StoreDecisionInputs { can_slice: true, ..large }, Ok(()), Sliced(())),
+            (StoreDecisionInputs { is_left_to_owner: true, ..small }, Ok(()), Pass(Owner)),
             (uncuttable, Ok(()), Pass(Range)),
-            (StoreFacts { len: Some(1), ..uncuttable }, Ok(()), Whole(())),
-            (StoreFacts { is_success: false, ..uncuttable }, Ok(()), Whole(())),
-            (StoreFacts { changed_range: false, ..uncuttable }, Ok(()), Whole(())),
+            (StoreDecisionInputs { len: Some(1), ..uncuttable }, Ok(()), Whole(())),
+            (StoreDecisionInputs { is_success: false, ..uncuttable }, Ok(()), Whole(())),
+            (StoreDecisionInputs { changed_range: false, ..uncuttable }, Ok(()), Whole(())),
             (large, Ok(()), no_room()),
             (shared, Ok(()), Whole(())),
-            (StoreFacts { is_left_to_owner: true, ..shared }, Ok(()), no_room()),
-            (StoreFacts { is_storable_part: true, ..shared }, Ok(()), no_room()),
-            (StoreFacts { is_storable_part: true, ..small }, Ok(()), Pass(Range)),
-            (slice, Err(Part), RepeatWithoutRange),
-            (StoreFacts { asked_for_slice: false, ..slice }, Err(Part), Pass(Rule(Part))),
-            (StoreFacts { has_range: false, ..slice }, Err(Part), Pass(Rule(Part))),
-            (StoreFacts { oversize_reason: large.oversize_reason, ..slice }, Err(Part), no_room()),
+            (StoreDecisionInputs { is_left_to_owner: true, ..shared }, Ok(()), no_room()),
+            (StoreDecisionInputs { is_storable_part: true, ..shared }, Ok(()), no_room()),
+            (StoreDecisionInputs { is_storable_part: true, ..small }, Ok(()), Pass(Range)),
+            (slice, Err(Part), RetryWithoutRange),
+            (StoreDecisionInputs { asked_for_slice: false, ..slice }, Err(Part), Pass(Rule(Part))),
+            (StoreDecisionInputs { has_range: false, ..slice }, Err(Part), Pass(Rule(Part))),
+            (
+                StoreDecisionInputs { oversize_reason: large.oversize_reason, ..slice },
+                Err(Part),
+                no_room(),
+            ),
             (small, Err(RequestNoStore), Pass(Rule(RequestNoStore))),
             (small, Err(Method), Pass(Rule(Method))),
             (large, Err(Method), PassAndStopCollapsing(Rule(Method))),
             (small, Err(Private), private()),
-            (StoreFacts { is_mirror_step: true, ..small }, Err(Private), Pass(Rule(Private))),
-            (StoreFacts { is_mirror_step: true, ..large }, Err(Private), private()),
+            (
+                StoreDecisionInputs { is_mirror_step: true, ..small },
+                Err(Private),
+                Pass(Rule(Private)),
+            ),
+            (StoreDecisionInputs { is_mirror_step: true, ..large }, Err(Private), private()),
         ] {
             assert_eq!(facts.decide(storable), expected, "{facts:?} {storable:?}");
         }

@@ -18,7 +18,7 @@ use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::stripe::StripeLayout;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::FetchState;
@@ -44,7 +44,7 @@ impl OriginFetch {
         request.expected_len().is_some_and(|len| self.may_stripe(len))
             && self.stale.is_none()
             && !bodies.origins.has_other_owner(request)
-            && !bodies.hints.has(request.key(), UrlHint::KeepRange)
+            && !bodies.hints.has(request.key(), UrlHint::ForwardClientRange)
     }
 
     /// Requests only the first byte, to get the headers of a body that will probably be striped (spread across members). Each member
@@ -107,8 +107,8 @@ impl OriginFetch {
             && len > MAX_UNSTRIPED_SLICES * bodies.store.slice_len()
             && self.guard.is_some()
             && !request.stripe_role.is_slice()
-            && !request.is_personal()
-            && !request.may_expire()
+            && !request.is_private()
+            && !request.credentials_may_expire()
             && bodies.configured_limit(&request.route).is_none_or(|limit| len <= limit)
             && bodies.fills.connections_for(request) > 1
             && !bodies.hints.has(request.key(), UrlHint::NoStripes)
@@ -125,7 +125,7 @@ impl OriginFetch {
         let slice_len = self.cache.store.slice_len();
         let hasher = self.request.hasher(head.headers(), Some(len));
         let is_from_origin = response.owner.is_none() && !self.from_former_owner;
-        (hasher.is_none_or(|hasher| hasher.is_binding())
+        (hasher.is_none_or(|hasher| hasher.is_mandatory())
             && is_from_origin
             && !head.is_never_fresh()
             && self.should_slice(head, response, false))
@@ -146,7 +146,7 @@ impl OriginFetch {
         let (member_count, member_capacity) = peers.stripe_capacity(stripes.slice_len).await?;
         let bytes_per_member = stripes.len.div_ceil(member_count);
         let has_room = peers.has_slice_reservation(request.placement_key())
-            || bytes_per_member <= member_capacity.min(bodies.store.largest_possible());
+            || bytes_per_member <= member_capacity.min(bodies.store.max_storable_bytes());
         if !has_room || !bodies.store.admits(&request, bytes_per_member, 0) {
             return None;
         }
@@ -164,7 +164,7 @@ impl OriginFetch {
         let status = self.cache_status(status);
         let reason = Reason::for_fetched(&request, self.forward_reason, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
-        let result = CacheResult::new(status.stored(), Served::Miss, reason);
+        let result = CacheResult::new(status.stored(), ProxyCacheOutcome::Miss, reason);
         Some(FetchStep::cached(Grant::for_fetcher(entry.into(), headers), result, None))
     }
 
@@ -211,7 +211,7 @@ impl OriginFetch {
             );
             CachedResponse::striped(head, stripes)
         };
-        let result = CacheResult::new(cache_status, Served::Miss, Reason::OtherMember);
+        let result = CacheResult::new(cache_status, ProxyCacheOutcome::Miss, Reason::OtherMember);
         FetchStep::cached(Grant::for_fetcher(response, headers), result, None)
     }
 

@@ -43,12 +43,12 @@ const MIN_THREAD_BYTES: usize = 256 << 10;
 /// Maximum combined size in bytes of the response head and request target for an entry in the hot table.
 pub(crate) const MAX_TEXT_BYTES: usize = 4096;
 /// The memory of an entry of a `HeaderMap`, in bytes.
-pub(crate) const FIELD_BYTES: usize = 112;
+pub(crate) const HEADER_ENTRY_BYTES: usize = 112;
 /// The estimated size in bytes of a cached object's metadata, excluding its strings and its list of parts.
 const METADATA_BYTES: usize = 512;
 
 thread_local! {
-    static HOT: RefCell<Option<HotTable<Hot>>> = const { RefCell::new(None) };
+    static HOT: RefCell<Option<HotTable<HotEntry>>> = const { RefCell::new(None) };
 }
 
 /// A response served from the current thread's table of recently used responses.
@@ -72,12 +72,12 @@ pub enum HotBody {
     /// A range of a stored body.
     Stored(Object, Range<u64>),
     /// Bytes that a mirror has generated.
-    Made(Bytes),
+    Generated(Bytes),
 }
 
 /// Identifies the fresh cached response that answered a mirror's internal request. Attached to the response as an extension.
 #[derive(Debug, Clone)]
-pub(crate) struct FreshSource {
+pub(crate) struct FreshResponseHandle {
     pub(crate) object_handle: Known,
     pub(crate) head: Arc<Stored>,
     /// An estimate of the memory that this value holds, in bytes.
@@ -95,7 +95,7 @@ enum RequestKind {
 }
 
 /// An entry in the per-thread table of recent responses, with the host, target and `Vary` header values that a request must match.
-struct Hot {
+struct HotEntry {
     /// The version of the routing table (`Routes::table_id`) when the response was remembered.
     routes_version: u64,
     /// The soft purge counter when this entry was created. The entry is valid only while the counter is unchanged.
@@ -132,7 +132,8 @@ impl HttpCache {
         let target = uri.path_and_query()?.as_str();
         HOT.with_borrow_mut(|table| {
             // Search the table before any other check, because requests for uploaded objects also get here and should leave quickly.
-            let is_match = |entry: &Hot| entry.is_for(host, target, headers, is_https);
+            let is_match =
+                |entry: &HotEntry| entry.matches_request(host, target, headers, is_https);
             let table = table.as_mut()?;
             let hash = url_hash(host.as_bytes(), target);
             let entry = table.find(hash, is_match)?;
@@ -149,7 +150,7 @@ impl HttpCache {
                 return None;
             }
             let object =
-                self.store.find_again(&entry.object_handle, entry.variant_list.as_ref())?;
+                self.store.reopen_by_handle(&entry.object_handle, entry.variant_list.as_ref())?;
             entry.answer(request, hash, kind, object, now)
         })
     }
@@ -199,7 +200,7 @@ pub(crate) fn insert_response(
         return;
     }
     let is_https = request.client.is_https;
-    let make_entry = || Hot {
+    let make_entry = || HotEntry {
         routes_version: request.route.table_id,
         soft_purge_count,
         route: Arc::downgrade(&request.route),
@@ -215,12 +216,14 @@ pub(crate) fn insert_response(
         valid_ms: 0..0,
     };
     // Count the headers twice, because their map doubles its capacity when `Age` is added.
-    let header_bytes = (2 * head.headers().len() + 2) * FIELD_BYTES;
-    let entry_bytes = size_of::<Hot>() + header_bytes + request_bytes + weight_of(head, object);
+    let header_bytes = (2 * head.headers().len() + 2) * HEADER_ENTRY_BYTES;
+    let entry_bytes =
+        size_of::<HotEntry>() + header_bytes + request_bytes + estimate_memory_bytes(head, object);
     let entry_bytes = u32::try_from(entry_bytes).unwrap_or(u32::MAX);
     HOT.with_borrow_mut(|table| {
         let table = table.get_or_insert_with(|| thread_table(cache));
-        let is_match = |entry: &Hot| entry.is_for(host, target, &request.headers, is_https);
+        let is_match =
+            |entry: &HotEntry| entry.matches_request(host, target, &request.headers, is_https);
         table.replace(url_hash(host.as_bytes(), target), is_match, entry_bytes, make_entry);
     });
 }
@@ -232,7 +235,7 @@ pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
 
 /// Returns `(interval, value)`, where `value` is the `Cache-Status` for a hit at `now`. That value and `Age` stay correct during `interval`
 /// (Unix milliseconds). Returns `None` if the response is stale.
-pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
+pub(crate) fn cache_status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
     let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
     // When the age is exactly a whole second, the rounded TTL drops one millisecond later, so the value is valid only that long.
     let remaining_ms = match freshness.age(now).subsec_millis() {
@@ -243,7 +246,7 @@ pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, He
     Some((now.unix_ms()..now.unix_ms() + remaining_ms, cache_status))
 }
 
-impl FreshSource {
+impl FreshResponseHandle {
     /// The time for which the response stays fresh.
     pub(crate) fn time_to_live(&self, now: Timestamp) -> Duration {
         let freshness = self.head.freshness();
@@ -262,7 +265,7 @@ impl FreshSource {
         (is_reusable && candidate.variants.is_none()).then(|| Self {
             object_handle: object.known(),
             head: head.clone(),
-            memory_bytes: weight_of(head, object),
+            memory_bytes: estimate_memory_bytes(head, object),
         })
     }
 }
@@ -318,7 +321,7 @@ impl RequestKind {
     }
 }
 
-impl Hot {
+impl HotEntry {
     /// Builds the hit, applying the request's conditions and range. Returns `None` if the slow path is needed, as for revalidation or
     /// multiple ranges.
     fn answer(
@@ -378,7 +381,7 @@ impl Hot {
     }
 
     /// Whether a request has the same host, target, scheme and `Vary` fields as the one that first got the response.
-    fn is_for(
+    fn matches_request(
         &self,
         host: &HeaderValue,
         target: &str,
@@ -399,7 +402,7 @@ impl Hot {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let Some((valid_ms, cache_status)) = status_at(&self.head, now) else { return false };
+        let Some((valid_ms, cache_status)) = cache_status_at(&self.head, now) else { return false };
         self.headers = self.head.headers_at(now);
         // Remove `Content-Length`, because hyper derives it from the body.
         self.headers.remove(CONTENT_LENGTH);
@@ -410,12 +413,12 @@ impl Hot {
 }
 
 /// Estimates the memory in bytes used by a stored response's headers and object metadata.
-fn weight_of(head: &Stored, object: &Object) -> usize {
+fn estimate_memory_bytes(head: &Stored, object: &Object) -> usize {
     let fixed_bytes = size_of::<Stored>() + METADATA_BYTES;
     let text_bytes = object.attributes().len() + object.meta().key.len();
     // The metadata lists the body's extents, which takes at most 64 bytes per MiB of body.
     let extent_list_bytes = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);
-    fixed_bytes + head.headers().capacity() * FIELD_BYTES + text_bytes + extent_list_bytes
+    fixed_bytes + head.headers().capacity() * HEADER_ENTRY_BYTES + text_bytes + extent_list_bytes
 }
 
 /// Hashes a host and request target. The hash is unkeyed, because a collision only evicts a hot table entry and causes a normal lookup.

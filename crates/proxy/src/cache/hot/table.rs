@@ -4,7 +4,7 @@
 const WAYS: usize = 8;
 /// The table has about one slot for this many bytes of its memory limit. A typical value is several times larger, so the table usually runs
 /// out of bytes before it runs out of slots.
-const BYTES_FOR_SLOT: usize = 1024;
+const BYTES_PER_SLOT: usize = 1024;
 /// A full table accepts only one in this many insertions. A popular value is offered often, so it soon gets in. Most values that are used
 /// only once are rejected, which saves the cost of building them.
 const ADMIT_EVERY: usize = 8;
@@ -31,7 +31,7 @@ struct HotSlot<T> {
 
 impl<T> HotTable<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
-        let len = 1 << (max_bytes / BYTES_FOR_SLOT).max(WAYS).ilog2();
+        let len = 1 << (max_bytes / BYTES_PER_SLOT).max(WAYS).ilog2();
         let slots = (0..len).map(|_| None).collect();
         Self { slots, max_bytes, used_bytes: 0, clock_hand: 0, inserts_while_full: 0 }
     }

@@ -17,20 +17,20 @@ use super::source::{ONLY_IF_CACHED_ANY_AGE, slice_request_headers};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
-use crate::checksums::SliceSum;
+use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
 use crate::origin::error::MemberError;
-use crate::origin::peers::ask_stored;
-use crate::ranges::range_field;
+use crate::origin::peers::fetch_cached_from_member;
+use crate::ranges::range_header;
 use crate::redact::redacted;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{STRIPE_ROLE_HEADER, StripeLayout, StripeRole};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::error::StoreError;
-use crate::store::held::HeldSlices;
+use crate::store::held::SliceSet;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
-use crate::store::verified::stored_sum;
+use crate::store::verified::stored_checksum;
 use crate::upstream::OriginError;
 
 /// How long a member may take to answer.
@@ -42,19 +42,19 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a delegate waits for its copies to arrive. It is short because a client's last range waits only briefly for the verdict.
 const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+const MAX_REPLY_BYTES: usize = 1 << 20;
 /// Maximum number of slice checksums per reply, since each may need a disk read. Slices that were stored in the same millisecond are always
 /// reported together, so a reply can exceed this limit.
-pub(super) const SUMS_PER_CALL: usize = 64;
+pub(super) const CHECKSUMS_PER_REPLY: usize = 64;
 
 /// A member's JSON reply about the slices that it stores of a striped body.
 #[derive(Serialize, Deserialize)]
-pub(super) struct CallAnswer {
+pub(super) struct StripeCallReply {
     #[serde(flatten)]
-    pub(super) held: HeldSlices,
+    pub(super) held: SliceSet,
     /// The member's unverified slices. Only for [`StripeRole::Checksums`], and only if there are any.
     pub(super) unverified: Option<UnverifiedSlices>,
-    /// The index and checksum of each verified slice. Empty unless the request was [`StripeRole::RightSums`].
+    /// The index and checksum of each verified slice. Empty unless the request was [`StripeRole::VerifiedChecksums`].
     #[serde(default)]
     pub(super) right_sums: Vec<(usize, u32)>,
     /// The member's priority in choosing which member hashes the body. Set only in reply to [`StripeRole::Checksums`], and only if the
@@ -104,10 +104,10 @@ impl HttpCache {
         request: &ProxyRequest,
         head: &Stored,
         stripes: StripeLayout,
-    ) -> HeldSlices {
-        let mut held_slices = HeldSlices::empty(head, stripes);
-        for reply in self.call_members(request, head, StripeRole::Survey, |_| true).await {
-            held_slices.add(&reply.held);
+    ) -> SliceSet {
+        let mut held_slices = SliceSet::empty(head, stripes);
+        for reply in self.call_members(request, head, StripeRole::ListSlices, |_| true).await {
+            held_slices.merge(&reply.held);
         }
         held_slices
     }
@@ -120,11 +120,11 @@ impl HttpCache {
         head: &Stored,
         role: StripeRole,
         is_chosen: impl Fn(Option<u64>) -> bool,
-    ) -> Vec<CallAnswer> {
+    ) -> Vec<StripeCallReply> {
         let mut headers = slice_request_headers(request, head);
         headers.insert(CACHE_CONTROL, ONLY_IF_CACHED_ANY_AGE);
         // Ask for only one byte, because a member on an older release treats an unknown call as a request for the body.
-        headers.insert(RANGE, range_field(&(0..1)));
+        headers.insert(RANGE, range_header(&(0..1)));
         let mut call = request.subrequest(Method::GET, headers);
         call.stripe_role = role;
         let call = &call;
@@ -132,7 +132,7 @@ impl HttpCache {
         let Some(members) = &origins.members else { return Vec::new() };
         // Use a separate connection pool. A connection is tied to the event loop that opened it, and this code may run outside the network
         // threads.
-        let client = &origins.client_for(call).another();
+        let client = &origins.client_for(call).for_another_thread();
         let is_slow = call.is_warming() || role == StripeRole::Checksums;
         let call_timeout = if is_slow { WARM_TIMEOUT } else { CALL_TIMEOUT };
         let mut others = members.other_members(&call.route.settings);
@@ -140,13 +140,16 @@ impl HttpCache {
         let peer_calls = others.into_iter().map(|member| async move {
             let reply = async {
                 let outgoing = call.to_member(&call.as_outgoing());
-                let response = ask_stored(members, client, &member, outgoing).await?;
+                let response = fetch_cached_from_member(members, client, &member, outgoing).await?;
                 let response =
                     response.filter(|response| response.headers().contains_key(STRIPE_ROLE_HEADER));
                 let Some(response) = response else { return Ok(None) };
-                let body = Limited::new(response.into_body(), MAX_ANSWER_BYTES);
+                let body = Limited::new(response.into_body(), MAX_REPLY_BYTES);
                 let bytes = body.collect().await.map_err(OriginError::Broken)?.to_bytes();
-                Ok(Some(CallAnswer { member: Some(member.0), ..serde_json::from_slice(&bytes)? }))
+                Ok(Some(StripeCallReply {
+                    member: Some(member.0),
+                    ..serde_json::from_slice(&bytes)?
+                }))
             };
             let reply = timeout(call_timeout, reply).await.unwrap_or(Err(MemberError::Unanswered));
             reply.ok_or_log("a member does not report on a striped body")?
@@ -159,7 +162,7 @@ impl HttpCache {
     }
 
     /// Handles another member's control request about a striped body, such as listing or removing the local slices.
-    pub(in crate::cache) fn answer_call<'a>(
+    pub(in crate::cache) fn handle_stripe_call<'a>(
         &'a self,
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, ProxyResponse> {
@@ -178,11 +181,11 @@ impl HttpCache {
         })
     }
 
-    async fn execute_stripe_call(&self, call: &ProxyRequest) -> Option<CallAnswer> {
+    async fn execute_stripe_call(&self, call: &ProxyRequest) -> Option<StripeCallReply> {
         let bodies = &self.bodies;
         let store = self.store.uncounted();
         match call.stripe_role {
-            StripeRole::WrongDigest | StripeRole::Damaged => bodies.note_wrong_bytes(call),
+            StripeRole::WrongDigest | StripeRole::Damaged => bodies.record_corrupt_delivery(call),
             StripeRole::Outdated => bodies.hints.insert(call.key(), UrlHint::NoStripes),
             _ => {}
         }
@@ -195,14 +198,14 @@ impl HttpCache {
         let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced_body()?;
 
         match call.stripe_role {
-            StripeRole::Survey | StripeRole::Checksums => {
+            StripeRole::ListSlices | StripeRole::Checksums => {
                 let report = self.report_held_slices(call, body).await;
                 return report.ok_or_log("the held slices cannot be reported");
             }
-            StripeRole::RightSums => {
-                let held_slices = store.held_slices(&body);
-                let verified_sums = store.verified_sums(&body).await;
-                return Some(CallAnswer {
+            StripeRole::VerifiedChecksums => {
+                let held_slices = store.stored_slice_set(&body);
+                let verified_sums = store.verified_checksums(&body).await;
+                return Some(StripeCallReply {
                     held: held_slices,
                     unverified: None,
                     right_sums: verified_sums,
@@ -228,14 +231,14 @@ impl HttpCache {
         &self,
         call: &ProxyRequest,
         body: SlicedBody,
-    ) -> Result<CallAnswer, StoreError> {
+    ) -> Result<StripeCallReply, StoreError> {
         let store = &self.store;
         // A delegate's copy ends just after the owner's slice. If the digest check missed it, the body would be read and hashed again.
         if call.stripe_role == StripeRole::Checksums && self.is_recent_delegate(call) {
             drop(timeout(COPY_TIMEOUT, self.wait_for_slice_requests(&body)).await);
         }
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
-        let held_slices = store.held_slices(&body);
+        let held_slices = store.stored_slice_set(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held_slices);
             store.flush().await?;
@@ -243,12 +246,18 @@ impl HttpCache {
         let mut unverified = None;
         if call.stripe_role == StripeRole::Checksums {
             let slices = store.unverified_slices(&body).await?;
-            if let Some(&(until_ms, _)) = slices.get(SUMS_PER_CALL - 1).or(slices.last()) {
+            if let Some(&(until_ms, _)) = slices.get(CHECKSUMS_PER_REPLY - 1).or(slices.last()) {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
         }
         let rank = self.digest_check_rank(call, &body, &held_slices);
-        Ok(CallAnswer { held: held_slices, unverified, right_sums: Vec::new(), rank, member: None })
+        Ok(StripeCallReply {
+            held: held_slices,
+            unverified,
+            right_sums: Vec::new(),
+            rank,
+            member: None,
+        })
     }
 
     /// Returns this member's rank in the election of the member that hashes the body. There is a rank only if `call` asks for checksums and
@@ -258,7 +267,7 @@ impl HttpCache {
         &self,
         call: &ProxyRequest,
         body: &SlicedBody,
-        held_slices: &HeldSlices,
+        held_slices: &SliceSet,
     ) -> Option<CheckRank> {
         let check = self
             .stripe_checks
@@ -290,7 +299,7 @@ impl HttpCache {
             let unreadable =
                 || StoreError::Unreadable(redacted(&body.slice_key(index)).into_owned());
             let slice = store.pin_slice(body, index).await.ok_or_else(unreadable)?;
-            let sum = if let Some(sum) = stored_sum(&slice) {
+            let sum = if let Some(sum) = stored_checksum(&slice) {
                 sum
             } else {
                 let slice = StoredResponse::from_object(slice).ok_or_else(unreadable)?;
@@ -304,7 +313,7 @@ impl HttpCache {
 
     /// Computes a slice's checksum by reading it. Used for slices stored without a checksum.
     async fn compute_slice_checksum(&self, slice: StoredResponse) -> Option<u32> {
-        let mut checksum = SliceSum::new();
+        let mut checksum = SliceChecksum::new();
         let mut remaining = 0..slice.len();
         let mut chunks = pin!(self.store.uncounted().stream_body(slice));
         while !remaining.is_empty() {

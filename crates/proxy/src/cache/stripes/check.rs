@@ -19,19 +19,19 @@ use straightway_mirrors::Hasher;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::calls::{CallAnswer, SUMS_PER_CALL, UnverifiedSlices};
+use super::calls::{CHECKSUMS_PER_REPLY, StripeCallReply, UnverifiedSlices};
 use super::source::StripeSource;
 use super::verified::VerifiedRead;
 use crate::body::fallback::OriginFallback;
 use crate::body::fill::reader::RANGE_DIGEST_TIMEOUT;
-use crate::checksums::SliceSum;
+use crate::checksums::SliceChecksum;
 use crate::logged::LoggedResult as _;
-use crate::request::WARMING;
+use crate::request::WARM_HEADER;
 use crate::request::mirrored::DIGEST_HEADER;
 use crate::request::stripe::StripeRole;
-use crate::shared::transfer::seam::RangeSeam;
+use crate::shared::transfer::seam::EarlyStopOffset;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
-use crate::store::held::HeldSlices;
+use crate::store::held::SliceSet;
 use crate::upstream::OriginError;
 
 /// The delays in seconds between queries that ask the members whether all slices of a body are stored. The query is repeated because the
@@ -50,13 +50,13 @@ const PEER_CHECK_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// A reader's handle to the digest check of a striped body, whose slices are spread across members. If a check is due, dropping the handle
 /// requests it. The check therefore runs even if the client disconnects.
-pub(super) struct ReaderCheck {
+pub(super) struct DigestCheckHandle {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
     /// The offset at which the reader began.
     start: u64,
     /// The digest and checksums so far. Set only for a reader that hashes the whole body.
-    hasher: Option<BackgroundHasher<BodySums>>,
+    hasher: Option<BackgroundHasher<StripedBodyHasher>>,
     /// The body's count of failed digest checks when the reader began. An increase means that the reader may have sent corrupt bytes.
     failures_at_start: u64,
     /// Whether the reader has hashed the whole body.
@@ -67,34 +67,34 @@ pub(super) struct ReaderCheck {
 }
 
 /// The digest of the bytes so far, and the checksums of their slices.
-struct BodySums {
+struct StripedBodyHasher {
     hasher: Box<Hasher>,
     slice_len: usize,
     slice_sums: Vec<u32>,
-    current_sum: SliceSum,
+    current_sum: SliceChecksum,
     current_len: usize,
 }
 
 /// The background task that verifies the digest of a body whose slices are spread across members. It runs one check at a time.
-struct CheckTask {
+struct DigestCheckTask {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
     /// Whether this task owns the shared [`CheckProgress::is_running`] flag, and so must clear it when dropped.
     is_running: bool,
 }
 
-impl ReaderCheck {
+impl DigestCheckHandle {
     /// Registers a reader of `range` with the body's digest check. If `range` covers the whole body, the reader hashes the bytes as it
     /// reads them. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, range: &Range<u64>) -> Option<Self> {
         let is_whole = *range == (0..source.stripes.len);
-        let hasher = Some(BodySums::background_hasher(source)?).filter(|_| is_whole);
+        let hasher = Some(StripedBodyHasher::background_hasher(source)?).filter(|_| is_whole);
         let OriginFallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST_HEADER), source.stripes.slice_len);
         let progress = source.cache.stripe_checks.get_or_create(request.key(), &version);
         progress.send_modify(|state| {
             if state.whole_readers == 0 {
-                state.seam = RangeSeam::default();
+                state.seam = EarlyStopOffset::default();
             }
             state.whole_readers += usize::from(is_whole);
         });
@@ -124,7 +124,7 @@ impl ReaderCheck {
     }
 
     /// Hashes `bytes`, which start at `offset` in the body. Call this before sending them. A client that fetched the rest through range
-    /// requests may stop reading early, at the [`RangeSeam`]. If `bytes` reach that offset, this waits for the digest check, so that a
+    /// requests may stop reading early, at the [`EarlyStopOffset`]. If `bytes` reach that offset, this waits for the digest check, so that a
     /// corrupt download still fails.
     pub(super) async fn update(&mut self, offset: u64, bytes: &Bytes) -> Result<(), OriginError> {
         let Some(hasher) = &mut self.hasher else { return Ok(()) };
@@ -143,10 +143,10 @@ impl ReaderCheck {
 
     /// Tells the other members that a slice did not match its verified checksum. Also schedules a check, because a stored copy may be
     /// corrupt.
-    pub(super) async fn note_damage(&self) -> OriginError {
+    pub(super) async fn report_checksum_mismatch(&self) -> OriginError {
         let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
-        let error = bodies.note_damage(request);
+        let error = bodies.report_checksum_mismatch(request);
         self.source
             .cache
             .call_members(request, head, StripeRole::Damaged, |member| member.is_some())
@@ -188,7 +188,7 @@ impl ReaderCheck {
     }
 }
 
-impl Drop for ReaderCheck {
+impl Drop for DigestCheckHandle {
     fn drop(&mut self) {
         let source = &self.source;
         let is_whole = self.hasher.is_some();
@@ -212,18 +212,18 @@ impl Drop for ReaderCheck {
                 .cache
                 .bodies
                 .background
-                .spawn(CheckTask::new(source, self.progress.clone()).run());
+                .spawn(DigestCheckTask::new(source, self.progress.clone()).run());
         }
     }
 }
 
-impl BodySums {
+impl StripedBodyHasher {
     fn background_hasher(source: &StripeSource) -> Option<BackgroundHasher<Self>> {
         let sums = Self {
             hasher: source.fallback.hasher()?,
             slice_len: usize::try_from(source.stripes.slice_len).unwrap_or(usize::MAX),
             slice_sums: Vec::new(),
-            current_sum: SliceSum::new(),
+            current_sum: SliceChecksum::new(),
             current_len: 0,
         };
         Some(BackgroundHasher::new(sums, Self::update))
@@ -263,12 +263,12 @@ impl BodySums {
     }
 }
 
-impl CheckTask {
+impl DigestCheckTask {
     fn new(reader_source: &StripeSource, progress: watch::Sender<CheckProgress>) -> Self {
         let mut fallback = reader_source.fallback.clone();
         let request = &reader_source.fallback.request;
         let mut headers = request.headers.clone();
-        headers.remove(WARMING);
+        headers.remove(WARM_HEADER);
         fallback.request = Arc::new(request.subrequest(Method::GET, headers));
         let source = StripeSource {
             cache: reader_source.cache.clone(),
@@ -293,7 +293,7 @@ impl CheckTask {
         while self.is_running {
             self.progress.send_modify(|state| {
                 checks_requested = state.checks_requested;
-                state.stage = CheckStage::Surveying;
+                state.stage = CheckStage::PollingMembers;
                 if std::mem::take(&mut state.has_new_slice) {
                     poll_delays = Some(POLL_DELAYS_SECS.into_iter());
                 }
@@ -313,7 +313,7 @@ impl CheckTask {
                 state.checks_answered = checks_requested;
                 state.is_running = self.is_running;
                 state.stage =
-                    if delay.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
+                    if delay.is_some() { CheckStage::Pausing } else { CheckStage::PollingMembers };
             });
             if let Some(delay) = delay {
                 drop(
@@ -341,14 +341,14 @@ impl CheckTask {
         });
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
-        for round in 0..=stripes.len / stripes.slice_len / SUMS_PER_CALL as u64 {
-            let (replies, reported_slices) = self.checksums_in_turn().await?;
+        for round in 0..=stripes.len / stripes.slice_len / CHECKSUMS_PER_REPLY as u64 {
+            let (replies, reported_slices) = self.wait_for_turn_to_hash().await?;
             // Hash the body anyway if some slices were not reported, because members on an older release report no checksums.
             if round == 0 && has_unhashed_slice && !reported_slices.is_whole() {
                 self.hash().await.ok_or_log("a striped body stays unverified")?;
             }
             let mut is_done = true;
-            for CallAnswer { unverified, member, .. } in replies {
+            for StripeCallReply { unverified, member, .. } in replies {
                 let Some(slices) = unverified else { continue };
                 self.compare_checksums(&slices).await?;
                 let role =
@@ -366,7 +366,7 @@ impl CheckTask {
     /// Polls the members until no other member is about to hash the body, to avoid duplicate work. Returns `(replies, slices)`. Each reply
     /// has one member's checksums, and `slices` lists the slices stored on any member. Returns `None` if another member has hashed and then
     /// removed the body.
-    async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
+    async fn wait_for_turn_to_hash(&self) -> Option<(Vec<StripeCallReply>, SliceSet)> {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
         let started_at = Instant::now();
@@ -374,10 +374,10 @@ impl CheckTask {
         loop {
             let mut replies =
                 cache.call_members(request, head, StripeRole::Checksums, |_| true).await;
-            let mut reported_slices = HeldSlices::empty(head, *stripes);
+            let mut reported_slices = SliceSet::empty(head, *stripes);
             replies.retain(|reply| reply.held.is_same_version(&reported_slices));
             for reply in &replies {
-                reported_slices.add(&reply.held);
+                reported_slices.merge(&reply.held);
             }
             if replies.iter().all(|reply| reply.unverified.is_none()) {
                 return (reported_slices.is_whole() || !has_waited)
@@ -406,16 +406,16 @@ impl CheckTask {
             return Some(());
         }
         let OriginFallback { bodies, request, .. } = &self.source.fallback;
-        bodies.note_wrong_digest(request);
+        bodies.record_digest_mismatch(request);
         discard_corrupt_body(&self.source, &self.progress).await;
         None
     }
 
     /// Reads the whole body from the members, and hashes it off the network thread.
     async fn hash(&self) -> Result<(), OriginError> {
-        let hasher = BodySums::background_hasher(&self.source)
-            .ok_or_else(|| OriginError::Refused("it promises no digest".into()))?;
-        let mut hasher = hasher.in_long_batches();
+        let hasher = StripedBodyHasher::background_hasher(&self.source)
+            .ok_or_else(|| OriginError::ResponseRejected("it promises no digest".into()))?;
+        let mut hasher = hasher.with_large_batches();
         let stripes = self.source.stripes;
         let mut offset = 0;
         while offset < stripes.len {
@@ -440,7 +440,7 @@ impl CheckTask {
     }
 }
 
-impl Drop for CheckTask {
+impl Drop for DigestCheckTask {
     fn drop(&mut self) {
         if self.is_running {
             self.progress.send_modify(|state| state.is_running = false);

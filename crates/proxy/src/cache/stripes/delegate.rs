@@ -22,7 +22,7 @@ use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST_HEADER, VERIFIED_HEADER};
 use crate::request::stripe::StripeRole;
@@ -235,7 +235,7 @@ impl HttpCache {
         let Some(index) = plan.first_owned_slice else { return false };
         let start = index * self.store.slice_len();
         let mut prefetch = as_local_request(request);
-        prefetch.headers.insert(RANGE, range_field(&(start..start + 1)));
+        prefetch.headers.insert(RANGE, range_header(&(start..start + 1)));
         prefetch.stripe_role = StripeRole::Slice { index, is_use: false };
         if self.origins.has_other_owner(&prefetch) {
             return false;

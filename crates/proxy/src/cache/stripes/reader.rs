@@ -11,8 +11,8 @@ use futures_util::{StreamExt as _, stream};
 use straightway_caching::Stored;
 use tokio::task::JoinHandle;
 
-use super::check::{ReaderCheck, remove_everywhere};
-use super::source::{SliceRefusal, StripeSource};
+use super::check::{DigestCheckHandle, remove_everywhere};
+use super::source::{SliceFetchError, StripeSource};
 use super::verified::VerifiedRead;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::{OnOutage, OriginFallback};
@@ -38,13 +38,13 @@ pub(in crate::cache) struct StripeReader {
     /// The number of times that a slice stream has failed or ended since the last byte arrived.
     interruptions: u32,
     /// The prefetch tasks with their slice indices, in order. A task finishes when its slice's first byte arrives.
-    prefetch_tasks: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
+    prefetch_tasks: VecDeque<(u64, JoinHandle<Result<bool, SliceFetchError>>)>,
     /// The index of the first slice that may still need prefetching.
     next_prefetch: u64,
     /// Maximum number of slices in `prefetch_tasks`.
     prefetch_window: usize,
     /// The reader's handle to the body's digest check. `None` if the body has no digest, or the caller verifies the bytes itself.
-    digest_check: Option<ReaderCheck>,
+    digest_check: Option<DigestCheckHandle>,
     /// Checks each slice against the checksum that the members report for it, instead of computing the body's digest. Set when reading a
     /// whole body whose slices have all been verified before.
     verified_read: Option<VerifiedRead>,
@@ -100,8 +100,10 @@ impl StripeReader {
     ) -> Self {
         let fallback = OriginFallback::new(&cache.bodies, request, head.clone(), Some(stripes.len));
         let may_ask_origin = !request.directives().only_if_cached;
-        let is_read_only =
-            !may_ask_origin || request.is_signed || request.signs_in() || !request.may_store(head);
+        let is_read_only = !may_ask_origin
+            || request.is_signed
+            || request.uses_connection_auth()
+            || !request.may_store(head);
         let connections = cache.bodies.fills.connections_for(request).saturating_sub(1);
         let is_whole = range == (0..stripes.len);
         let takes_mapped =
@@ -119,7 +121,7 @@ impl StripeReader {
         });
         let needs_check = is_whole || !request.needs_verified && !request.can_skip_hashing;
         Self {
-            digest_check: needs_check.then(|| ReaderCheck::new(&source, &range)).flatten(),
+            digest_check: needs_check.then(|| DigestCheckHandle::new(&source, &range)).flatten(),
             source,
             verified_read: None,
             remaining: range,
@@ -194,7 +196,7 @@ impl StripeReader {
         if let Some(check) = &mut self.digest_check {
             if let Some(verified_read) = &mut self.verified_read {
                 let Some(new_bytes) = verified_read.accept(bytes) else {
-                    return Err(Box::pin(check.note_damage()).await.into());
+                    return Err(Box::pin(check.report_checksum_mismatch()).await.into());
                 };
                 bytes = new_bytes;
             }
@@ -218,7 +220,7 @@ impl StripeReader {
         };
         // Read only this slice from the origin, because the members may supply the next slice. Read all the rest if the version is
         // outdated, or if members may not fetch slices for this request.
-        let reads_to_end = refusal == SliceRefusal::Outdated || self.source.is_read_only;
+        let reads_to_end = refusal == SliceFetchError::Outdated || self.source.is_read_only;
         let range = if reads_to_end { self.remaining.clone() } else { self.remaining_in_slice() };
         let fallback = self.source.fallback.clone();
         let progress = BodyProgress::new(range);
@@ -226,7 +228,7 @@ impl StripeReader {
         Ok(Delivery::from_origin(stream, None))
     }
 
-    async fn open_slice(&mut self) -> Result<Delivery, SliceRefusal> {
+    async fn open_slice(&mut self) -> Result<Delivery, SliceFetchError> {
         let index = self.remaining_slices().start;
         let mut counts_as_hit = true;
         if let Some((_, task)) =
@@ -235,7 +237,7 @@ impl StripeReader {
             match task.await {
                 Ok(Ok(was_stored)) => counts_as_hit = was_stored,
                 // Halve the read-ahead, because the origin may be overloaded.
-                Ok(Err(SliceRefusal::Unavailable)) => {
+                Ok(Err(SliceFetchError::Unavailable)) => {
                     self.prefetch_window -= self.prefetch_window / 2;
                 }
                 _ => {}
@@ -250,7 +252,7 @@ impl StripeReader {
         let result = self.source.open(&self.remaining_in_slice(), counts_as_hit).await;
         match result.as_ref().err().copied() {
             None => self.fetch_ahead(),
-            Some(SliceRefusal::Outdated) if !self.source.is_read_only => {
+            Some(SliceFetchError::Outdated) if !self.source.is_read_only => {
                 remove_everywhere(&self.source, StripeRole::Outdated).await;
             }
             Some(_) => self.prefetch_window /= 2,

@@ -15,9 +15,9 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::stripe::{StripeLayout, StripeRole};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
 
@@ -51,7 +51,7 @@ pub(super) struct StripeSource {
 
 /// Why no member has sent a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub(super) enum SliceRefusal {
+pub(super) enum SliceFetchError {
     /// The file has changed or no longer exists at the origin.
     #[error("the origin no longer has this version")]
     Outdated,
@@ -62,7 +62,7 @@ pub(super) enum SliceRefusal {
 
 impl StripeSource {
     /// Prefetches slice `index` on its owner by requesting the first byte. Returns whether the slice was already stored.
-    pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceRefusal> {
+    pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceFetchError> {
         let start = index * self.stripes.slice_len;
         let range = start..start + 1;
         let response =
@@ -81,7 +81,7 @@ impl StripeSource {
         self: &Arc<Self>,
         range: &Range<u64>,
         counts_as_hit: bool,
-    ) -> Result<Delivery, SliceRefusal> {
+    ) -> Result<Delivery, SliceFetchError> {
         let request = self.request(range, counts_as_hit, self.read_directive());
         if request.needs_verified {
             return Box::pin(self.open_if_verified(request, range)).await;
@@ -89,7 +89,7 @@ impl StripeSource {
         let is_hot = self.is_hot(&request, range) && !self.is_read_only;
         let mut result = self.open_once(request, range, is_hot).await;
         // Retry with `no-cache`, because the slice's owner may still have an earlier version cached.
-        if matches!(result, Err(SliceRefusal::Outdated)) && !self.is_read_only {
+        if matches!(result, Err(SliceFetchError::Outdated)) && !self.is_read_only {
             let request = self.request(range, counts_as_hit, NO_CACHE);
             result =
                 self.extract_matching_body(self.send_and_record_miss(request, false).await, range);
@@ -106,7 +106,7 @@ impl StripeSource {
         request: Arc<ProxyRequest>,
         range: &Range<u64>,
         is_hot: bool,
-    ) -> Result<Delivery, SliceRefusal> {
+    ) -> Result<Delivery, SliceFetchError> {
         if !is_hot && let Some(slice) = Box::pin(self.open_at_delegate(&request, range)).await {
             return Ok(slice);
         }
@@ -119,7 +119,7 @@ impl StripeSource {
         self: &Arc<Self>,
         request: Arc<ProxyRequest>,
         range: &Range<u64>,
-    ) -> Result<Delivery, SliceRefusal> {
+    ) -> Result<Delivery, SliceFetchError> {
         let slice = self.open_once(request.clone(), range, false).await?;
         if self.is_hot(&request, range)
             && !self.should_read_locally(&request, false).await
@@ -142,7 +142,7 @@ impl StripeSource {
             .await
             .ok_or_log("a verified slice cannot be read");
         self.extract_matching_body(
-            response.filter(|response| response.result.served == Served::Hit),
+            response.filter(|response| response.result.served == ProxyCacheOutcome::Hit),
             range,
         )
         .ok()
@@ -157,7 +157,7 @@ impl StripeSource {
         let OriginFallback { request, head, .. } = &self.fallback;
         let mut headers = slice_request_headers(request, head);
         let needs_verified = request.needs_verified && directive == ONLY_IF_CACHED_ANY_AGE;
-        headers.extend([(RANGE, range_field(range)), (CACHE_CONTROL, directive)]);
+        headers.extend([(RANGE, range_header(range)), (CACHE_CONTROL, directive)]);
         let mut subrequest = request.subrequest(Method::GET, headers);
         subrequest.stripe_role = StripeRole::Slice {
             index: range.start / self.stripes.slice_len,
@@ -182,8 +182,8 @@ impl StripeSource {
         let relay_heat = &self.cache.relay_heat;
         let key = request.owner_key();
         let len = range.end - range.start;
-        let is_hot = relay_heat.note_request(&key, false);
-        relay_heat.note_response(&key, len, Some(self.stripes.slice_len));
+        let is_hot = relay_heat.record_request(&key, false);
+        relay_heat.record_response(&key, len, Some(self.stripes.slice_len));
         is_hot
     }
 
@@ -248,7 +248,11 @@ impl StripeSource {
         request: &Arc<ProxyRequest>,
         response: OriginResponse,
     ) -> ProxyResponse {
-        let served = if is_hit_at_sender(&response) { Served::Hit } else { Served::Miss };
+        let served = if is_hit_at_sender(&response) {
+            ProxyCacheOutcome::Hit
+        } else {
+            ProxyCacheOutcome::Miss
+        };
         let status = CacheStatus::forwarded(Forward::UriMiss);
         let result = CacheResult::new(status, served, Reason::OtherMember);
         ProxyResponse::pass_through(&self.cache.bodies, request, response, result)
@@ -259,8 +263,8 @@ impl StripeSource {
         &self,
         response: Option<ProxyResponse>,
         range: &Range<u64>,
-    ) -> Result<Delivery, SliceRefusal> {
-        let ProxyResponse { head, body, .. } = response.ok_or(SliceRefusal::Unavailable)?;
+    ) -> Result<Delivery, SliceFetchError> {
+        let ProxyResponse { head, body, .. } = response.ok_or(SliceFetchError::Unavailable)?;
         let status = head.status();
         let headers = head.headers();
         let body = body.into_delivery();
@@ -269,16 +273,16 @@ impl StripeSource {
         match self.fallback.range_in_message(status, headers, len) {
             Some(response_range) if self.fallback.has_witness_in(headers) => body
                 .filter(|_| status == StatusCode::PARTIAL_CONTENT && response_range == *range)
-                .ok_or(SliceRefusal::Unavailable),
+                .ok_or(SliceFetchError::Unavailable),
             // A body that several URLs share has only one version. A 200 with other content may just be one reader's login page, so it does
             // not show that the body is outdated.
             None if status == StatusCode::OK && self.fallback.request.is_for_shared_body() => {
-                Err(SliceRefusal::Unavailable)
+                Err(SliceFetchError::Unavailable)
             }
             _ if matches!(status.as_u16(), 200 | 206 | 404 | 409 | 410 | 416) => {
-                Err(SliceRefusal::Outdated)
+                Err(SliceFetchError::Outdated)
             }
-            _ => Err(SliceRefusal::Unavailable),
+            _ => Err(SliceFetchError::Unavailable),
         }
     }
 }

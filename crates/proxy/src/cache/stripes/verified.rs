@@ -9,13 +9,13 @@ use bytes::{Buf as _, Bytes};
 use super::source::StripeSource;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::OriginFallback;
-use crate::checksums::{RightSums, SumCheck};
+use crate::checksums::{ChecksumVerifier, VerifiedChecksums};
 use crate::request::stripe::StripeRole;
-use crate::store::held::HeldSlices;
+use crate::store::held::SliceSet;
 
 /// Checks a body against the checksums of its already verified slices, which is cheaper than computing the digest.
 pub(super) struct VerifiedRead {
-    check: SumCheck,
+    check: ChecksumVerifier,
     /// For each slice, whether it is verified on this member and has not been tried yet.
     has_local_copy: Vec<bool>,
     /// Whether the current slice is being read from a verified local copy. If so, `check` is skipped, because the local cache detects
@@ -32,8 +32,8 @@ impl VerifiedRead {
         let OriginFallback { request, head, .. } = &source.fallback;
         let stripes = source.stripes;
         let mut replies =
-            source.cache.call_members(request, head, StripeRole::RightSums, |_| true).await;
-        let version = HeldSlices::empty(head, stripes);
+            source.cache.call_members(request, head, StripeRole::VerifiedChecksums, |_| true).await;
+        let version = SliceSet::empty(head, stripes);
         replies.retain(|reply| reply.held.is_same_version(&version));
         // Check the slice count against the reported checksums before allocating, because the origin could state a huge length.
         let reported_count: usize = replies.iter().map(|reply| reply.right_sums.len()).sum();
@@ -51,7 +51,7 @@ impl VerifiedRead {
             }
         }
         let sums = sums.into_iter().collect::<Option<_>>()?;
-        let check = RightSums::new(0..stripes.len, stripes.slice_len, sums).into_check();
+        let check = VerifiedChecksums::new(0..stripes.len, stripes.slice_len, sums).into_verifier();
         Some(Self { check, has_local_copy, is_reading_local: false, reread_bytes: 0 })
     }
 
@@ -84,7 +84,7 @@ impl VerifiedRead {
     /// Feeds `bytes` into the current slice's checksum, and returns them without any prefix that the client has already received. Returns
     /// `None` if a slice ends in `bytes` and its checksum is wrong.
     pub(super) fn accept(&mut self, mut bytes: Bytes) -> Option<Bytes> {
-        if !self.is_reading_local && !self.check.accepts(&bytes) {
+        if !self.is_reading_local && !self.check.verify_next(&bytes) {
             return None;
         }
         let skip_len = bytes.len().min(usize::try_from(self.reread_bytes).unwrap_or(usize::MAX));

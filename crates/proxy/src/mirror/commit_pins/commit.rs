@@ -19,7 +19,7 @@ impl Commit {
     /// Parses a commit ID of 40 hexadecimal digits. Returns `None` for anything else, such as a branch or tag name.
     ///
     /// The date is derived from the ID, so that all members agree on it and clients that compare dates notice when the commit changes.
-    pub fn named(revision: &str) -> Option<Self> {
+    pub fn from_id(revision: &str) -> Option<Self> {
         if revision.len() != 40 || !revision.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
@@ -31,7 +31,7 @@ impl Commit {
     }
 
     /// Parses the commit from the hub's JSON description of a revision. Uses `lastModified` as the date if it is present and in the past.
-    pub fn described_by(document: &[u8]) -> Option<Self> {
+    pub fn from_revision_json(document: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Description {
@@ -39,7 +39,7 @@ impl Commit {
             last_modified: Option<String>,
         }
         let Description { sha, last_modified } = serde_json::from_slice(document).ok()?;
-        let commit = Self::named(&sha)?;
+        let commit = Self::from_id(&sha)?;
         let date = last_modified.and_then(|date| date.parse::<Timestamp>().ok());
         // Ignore a date in the future, because the S3 client s5cmd skips files with such a date.
         let stated_seconds = date

@@ -7,4 +7,4 @@ mod tests;
 
 pub use commit::Commit;
 pub use service::{CommitPins, PinError};
-pub use table::PinName;
+pub use table::CommitPinKey;

@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::commit::Commit;
-use super::table::{LIFETIME_MS, PinName, PinTable, RENEWAL_MS};
+use super::table::{CommitPinKey, LIFETIME_MS, PinTable, RENEWAL_MS};
 use crate::clock;
 use crate::logged::LoggedResult as _;
 use crate::origin::error::MemberError;
@@ -61,7 +61,7 @@ pub struct CommitPins {
 
 /// One member's answer about a pin: the commit that it holds, if any.
 #[derive(Serialize, Deserialize)]
-struct Holding {
+struct CommitPinReply {
     rank: u64,
     commit: Option<Commit>,
     /// The ID of the member that answered. `None` for this member.
@@ -71,7 +71,7 @@ struct Holding {
 
 impl CommitPins {
     /// The interval at which a branch pin in use must be renewed with [`Self::confirm`].
-    pub const RENEWAL: Duration = Duration::from_millis(RENEWAL_MS);
+    pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(RENEWAL_MS);
 
     pub(crate) fn new(cluster: Option<Arc<dyn Membership>>) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl CommitPins {
     }
 
     /// Returns the commit that any member has pinned for `name`, or `None` if there is no pin. Does not extend the pin's lifetime.
-    pub async fn find(&self, name: &PinName) -> Result<Option<Commit>, PinError> {
+    pub async fn find(&self, name: &CommitPinKey) -> Result<Option<Commit>, PinError> {
         if let Some(commit) = self.confirmed_commit(name) {
             return Ok(Some(commit));
         }
@@ -102,7 +102,7 @@ impl CommitPins {
     }
 
     /// Proposes a commit for a new pin. Returns this commit, or the one that another request has proposed first.
-    pub async fn propose(&self, name: &PinName, commit: &Commit) -> Result<Commit, PinError> {
+    pub async fn propose(&self, name: &CommitPinKey, commit: &Commit) -> Result<Commit, PinError> {
         let mut replies = self.ask_all(name, None).await;
         if let Some(pinned_commit) = unanimous_commit(&replies)? {
             return Ok(pinned_commit);
@@ -121,8 +121,8 @@ impl CommitPins {
         self.get_or_pin_locally(name, Some(commit)).commit.ok_or(PinError::Full)
     }
 
-    /// Asks all members to store the pin or extend its lifetime. Does nothing if the pin was confirmed within [`Self::RENEWAL`].
-    pub async fn confirm(&self, name: &PinName, commit: &Commit) -> Result<(), PinError> {
+    /// Asks all members to store the pin or extend its lifetime. Does nothing if the pin was confirmed within [`Self::RENEWAL_INTERVAL`].
+    pub async fn confirm(&self, name: &CommitPinKey, commit: &Commit) -> Result<(), PinError> {
         if self.confirmed_commit(name).is_some_and(|pinned_commit| pinned_commit.id == commit.id) {
             return Ok(());
         }
@@ -151,62 +151,70 @@ impl CommitPins {
     /// Loads saved pins from the file at `path`, and appends future pins to that file. Blocks.
     pub(crate) fn open_journal(&self, path: PathBuf) {
         let now_ms = self.now_ms();
-        let replay = |(name, commit): (PinName, Commit), age: Duration| {
+        let replay = |(name, commit): (CommitPinKey, Commit), age: Duration| {
             let age_ms = u64::try_from(age.as_millis()).unwrap_or_default();
-            self.table.lock().offer(&name, &commit, now_ms.saturating_sub(age_ms));
+            self.table.lock().insert_or_renew(&name, &commit, now_ms.saturating_sub(age_ms));
         };
         self.journal
             .get_or_init(|| JournalFile::open(path, Duration::from_millis(LIFETIME_MS), replay));
     }
 
     /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Fails if `call` is malformed.
-    pub(crate) fn answer_member(&self, call: Value) -> serde_json::Result<Value> {
-        let (name, proposed_commit): (PinName, Option<Commit>) = serde_json::from_value(call)?;
+    pub(crate) fn handle_member_call(&self, call: Value) -> serde_json::Result<Value> {
+        let (name, proposed_commit): (CommitPinKey, Option<Commit>) = serde_json::from_value(call)?;
         serde_json::to_value(self.get_or_pin_locally(&name, proposed_commit.as_ref()))
     }
 
     /// Whether the members that sent these replies form a quorum. Always true outside a cluster.
-    fn is_quorum(&self, replies: &[Holding]) -> bool {
+    fn is_quorum(&self, replies: &[CommitPinReply]) -> bool {
         let ids = replies.iter().map(|reply| reply.member);
         self.members.as_ref().is_none_or(|members| members.is_quorum(ids))
     }
 
-    fn confirmed_commit(&self, name: &PinName) -> Option<Commit> {
+    fn confirmed_commit(&self, name: &CommitPinKey) -> Option<Commit> {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
         let pin = table.get(name, now_ms)?;
         (pin.confirmed_until_ms > now_ms).then(|| pin.commit.clone())
     }
 
-    fn get_or_pin_locally(&self, name: &PinName, proposed_commit: Option<&Commit>) -> Holding {
+    fn get_or_pin_locally(
+        &self,
+        name: &CommitPinKey,
+        proposed_commit: Option<&Commit>,
+    ) -> CommitPinReply {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
         if let Some(commit) = proposed_commit
-            && table.offer(name, commit, now_ms)
+            && table.insert_or_renew(name, commit, now_ms)
             && let Some(journal) = self.journal.get()
         {
             journal.append(&(name, commit));
         }
         let commit = table.get(name, now_ms).map(|pin| pin.commit.clone());
-        Holding { rank: self.rank, commit, member: None }
+        CommitPinReply { rank: self.rank, commit, member: None }
     }
 
     async fn ask(
         &self,
         member: u64,
-        name: &PinName,
+        name: &CommitPinKey,
         proposed_commit: Option<&Commit>,
-    ) -> Result<Holding, MemberError> {
+    ) -> Result<CommitPinReply, MemberError> {
         let call = ProxyCall::CommitPin(json!([name, proposed_commit]));
         let members = self.members.as_ref().ok_or(MemberError::NoMember)?;
         let payload = members.call_member(member, call).await.ok_or(MemberError::Unanswered)?;
-        let reply: Holding = serde_json::from_value(payload)?;
-        Ok(Holding { member: Some(member), ..reply })
+        let reply: CommitPinReply = serde_json::from_value(payload)?;
+        Ok(CommitPinReply { member: Some(member), ..reply })
     }
 
     /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `proposed_commit`.
     /// Returns the replies that arrived.
-    async fn ask_all(&self, name: &PinName, proposed_commit: Option<&Commit>) -> Vec<Holding> {
+    async fn ask_all(
+        &self,
+        name: &CommitPinKey,
+        proposed_commit: Option<&Commit>,
+    ) -> Vec<CommitPinReply> {
         let peer_ids = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
         let calls =
             join_all(peer_ids.into_iter().map(|member| self.ask(member, name, proposed_commit)));
@@ -224,7 +232,7 @@ impl CommitPins {
     }
 }
 
-fn unanimous_commit(replies: &[Holding]) -> Result<Option<Commit>, PinError> {
+fn unanimous_commit(replies: &[CommitPinReply]) -> Result<Option<Commit>, PinError> {
     let mut commits = replies.iter().filter_map(|reply| reply.commit.as_ref());
     let Some(first) = commits.next() else { return Ok(None) };
     if commits.all(|other| other.id == first.id) {

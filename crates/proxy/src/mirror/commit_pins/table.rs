@@ -18,9 +18,9 @@ pub(super) const MAX_PINS_PER_ADDRESS: usize = 4096;
 /// Identifies a pin, which ties a branch to one commit for one client. Holds the client's address, and a hash of its credentials and the
 /// branch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PinName(Option<IpAddr>, [u8; 32]);
+pub struct CommitPinKey(Option<IpAddr>, [u8; 32]);
 
-impl PinName {
+impl CommitPinKey {
     /// Creates a pin ID from the client's address and the strings that identify its credentials and the branch.
     pub fn new(address: Option<IpAddr>, texts: &[&str]) -> Self {
         let mut hasher = Sha256::new();
@@ -53,18 +53,23 @@ impl CommitPin {
 /// its client files from two different commits.
 #[derive(Debug, Default)]
 pub(super) struct PinTable {
-    pins: BTreeMap<PinName, CommitPin>,
+    pins: BTreeMap<CommitPinKey, CommitPin>,
     next_sweep_ms: u64,
 }
 
 impl PinTable {
-    pub(super) fn get(&mut self, name: &PinName, now_ms: u64) -> Option<&mut CommitPin> {
+    pub(super) fn get(&mut self, name: &CommitPinKey, now_ms: u64) -> Option<&mut CommitPin> {
         self.pins.get_mut(name).filter(|pin| pin.expires_ms > now_ms)
     }
 
     /// Pins a client's branch, identified by `name`, to `commit`. If that pin exists, extends its lifetime. Returns `false` if the branch
     /// is pinned to another commit, or if the table has no room for a new pin.
-    pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) -> bool {
+    pub(super) fn insert_or_renew(
+        &mut self,
+        name: &CommitPinKey,
+        commit: &Commit,
+        now_ms: u64,
+    ) -> bool {
         if now_ms >= self.next_sweep_ms {
             self.pins.retain(|_, pin| pin.expires_ms > now_ms);
             self.next_sweep_ms = now_ms + RENEWAL_MS;
@@ -74,7 +79,7 @@ impl PinTable {
             if pin.commit.id == commit.id {
                 pin.expires_ms = pin.expires_ms.max(expires_ms);
             }
-        } else if self.has_room(name.0) {
+        } else if self.has_capacity(name.0) {
             self.pins.insert(
                 *name,
                 CommitPin {
@@ -88,8 +93,8 @@ impl PinTable {
         self.get(name, now_ms).is_some_and(|pin| pin.commit.id == commit.id)
     }
 
-    fn has_room(&self, address: Option<IpAddr>) -> bool {
-        let address_range = PinName(address, [0; 32])..=PinName(address, [u8::MAX; 32]);
+    fn has_capacity(&self, address: Option<IpAddr>) -> bool {
+        let address_range = CommitPinKey(address, [0; 32])..=CommitPinKey(address, [u8::MAX; 32]);
         self.pins.len() < MAX_PINS_PER_ADDRESS
             || self.pins.len() < MAX_PINS
                 && self.pins.range(address_range).count() < MAX_PINS_PER_ADDRESS

@@ -1,10 +1,10 @@
-//! [`AnswerBasis`]: what a mirror's answer was made from. It travels with the response, as an extension of its head.
+//! [`ResponseDependencies`]: what a mirror's answer was made from. It travels with the response, as an extension of its head.
 use std::sync::Weak;
 use std::time::Duration;
 
-use crate::cache::hot::FreshSource;
+use crate::cache::hot::FreshResponseHandle;
 use crate::cache::response::ProxyResponse;
-use crate::changes::ChangeWatch;
+use crate::changes::ChangeSnapshot;
 use crate::mirror::pulls::Pull;
 use crate::mirror::served::ServedIndex;
 use crate::store::responses::now;
@@ -14,13 +14,13 @@ const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The inputs of a mirror's answer. The answer may be reused while none of them changes.
 #[derive(Debug, Clone)]
-pub(in crate::mirror) struct AnswerBasis {
+pub(in crate::mirror) struct ResponseDependencies {
     /// The stored response that supplies the headers. `None` for a *derived* answer, which the node has generated and which may depend on
     /// any stored response.
-    pub(super) head: Option<FreshSource>,
+    pub(super) head: Option<FreshResponseHandle>,
     /// The stored response that supplies the body, if it is a different cache entry than `head`.
-    pub(super) body: Option<FreshSource>,
-    pub(super) watches: Vec<ChangeWatch>,
+    pub(super) body: Option<FreshResponseHandle>,
+    pub(super) watches: Vec<ChangeSnapshot>,
     /// If the response is a package index, the record of when that index was last served. Each reuse of the response must update this
     /// record.
     pub(super) served_index: Option<Weak<ServedIndex>>,
@@ -32,27 +32,27 @@ pub(in crate::mirror) struct AnswerBasis {
 
 /// Response extension with the name entry (a bodiless response that points to a shared body) through which the body was found.
 #[derive(Debug, Clone)]
-struct NameSource(FreshSource);
+struct NameSource(FreshResponseHandle);
 
 /// Response extension that says how long a generated response may be reused. Within that time, generating the response again would not
 /// contact an origin either.
 #[derive(Debug, Clone)]
-struct DerivedFor(Duration);
+struct ReuseLifetime(Duration);
 
-impl AnswerBasis {
-    /// Makes the final response reusable for later requests by attaching an [`AnswerBasis`]. The response must come entirely from fresh
-    /// cache hits, or be marked with [`DerivedFor`]. Any other response gets no basis.
+impl ResponseDependencies {
+    /// Makes the final response reusable for later requests by attaching an [`ResponseDependencies`]. The response must come entirely from fresh
+    /// cache hits, or be marked with [`ReuseLifetime`]. Any other response gets no basis.
     pub(in crate::mirror) fn attach(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
-        let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
-        {
-            (Some(source), Some(NameSource(name))) => (Some(name), Some(source), None),
-            (Some(source), None) => (Some(source), None, None),
-            (None, _) => {
-                let Some(DerivedFor(lifetime)) = extensions.remove() else { return };
-                (None, None, Some(lifetime))
-            }
-        };
+        let (head, body, lifetime) =
+            match (extensions.remove::<FreshResponseHandle>(), extensions.remove()) {
+                (Some(source), Some(NameSource(name))) => (Some(name), Some(source), None),
+                (Some(source), None) => (Some(source), None, None),
+                (None, _) => {
+                    let Some(ReuseLifetime(lifetime)) = extensions.remove() else { return };
+                    (None, None, Some(lifetime))
+                }
+            };
         extensions.insert(Self {
             head,
             body,
@@ -65,7 +65,7 @@ impl AnswerBasis {
 
     /// Marks `response` as reusable for [`DERIVED_LIFETIME`]. Only for requests that never go to an origin.
     pub(in crate::mirror) fn mark_derived(response: &mut ProxyResponse) {
-        response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
+        response.head.extensions_mut().insert(ReuseLifetime(DERIVED_LIFETIME));
     }
 
     /// Allows `response` to be reused briefly for later requests. `response` is a substitute for the cached response `replaced`. It cannot
@@ -74,9 +74,9 @@ impl AnswerBasis {
         replaced: &ProxyResponse,
         response: &mut ProxyResponse,
     ) {
-        if let Some(source) = replaced.head.extensions().get::<FreshSource>() {
+        if let Some(source) = replaced.head.extensions().get::<FreshResponseHandle>() {
             let lifetime = DERIVED_LIFETIME.min(source.time_to_live(now()));
-            response.head.extensions_mut().insert(DerivedFor(lifetime));
+            response.head.extensions_mut().insert(ReuseLifetime(lifetime));
         }
     }
 
@@ -86,17 +86,17 @@ impl AnswerBasis {
         name_response: &mut ProxyResponse,
         body_response: &mut ProxyResponse,
     ) {
-        match name_response.head.extensions_mut().remove::<FreshSource>() {
+        match name_response.head.extensions_mut().remove::<FreshResponseHandle>() {
             Some(name) => drop(body_response.head.extensions_mut().insert(NameSource(name))),
             None => Self::prevent_reuse(body_response),
         }
     }
 
-    /// Prevents reuse of `response`. Call this if the response depends on an input that [`AnswerBasis`] cannot track.
+    /// Prevents reuse of `response`. Call this if the response depends on an input that [`ResponseDependencies`] cannot track.
     pub(in crate::mirror) fn prevent_reuse(response: &mut ProxyResponse) {
         let extensions = response.head.extensions_mut();
-        extensions.remove::<FreshSource>();
-        extensions.remove::<DerivedFor>();
+        extensions.remove::<FreshResponseHandle>();
+        extensions.remove::<ReuseLifetime>();
         extensions.remove::<Self>();
     }
 
@@ -104,7 +104,10 @@ impl AnswerBasis {
         response.head.extensions_mut().get_mut()
     }
 
-    pub(in crate::mirror) fn watch(&mut self, watches: impl IntoIterator<Item = ChangeWatch>) {
+    pub(in crate::mirror) fn depend_on(
+        &mut self,
+        watches: impl IntoIterator<Item = ChangeSnapshot>,
+    ) {
         self.watches.extend(watches);
     }
 
@@ -126,21 +129,24 @@ mod tests {
 
     use super::*;
     use crate::cache::response::{CacheResult, ProxyBody};
-    use crate::reason::served::Served;
+    use crate::reason::served::ProxyCacheOutcome;
 
     #[test]
     fn a_derived_answer_gets_no_basis_once_it_is_forgotten() {
         for is_forgotten in [false, true] {
-            let result =
-                CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
+            let result = CacheResult {
+                status: CacheStatus::hit(0),
+                served: ProxyCacheOutcome::Hit,
+                reason: None,
+            };
             let mut response =
                 ProxyResponse { head: Response::new(()), body: ProxyBody::Empty, result };
-            AnswerBasis::mark_derived(&mut response);
+            ResponseDependencies::mark_derived(&mut response);
             if is_forgotten {
-                AnswerBasis::prevent_reuse(&mut response);
+                ResponseDependencies::prevent_reuse(&mut response);
             }
-            AnswerBasis::attach(&mut response, None);
-            assert_eq!(AnswerBasis::get_mut(&mut response).is_none(), is_forgotten);
+            ResponseDependencies::attach(&mut response, None);
+            assert_eq!(ResponseDependencies::get_mut(&mut response).is_none(), is_forgotten);
         }
     }
 }

@@ -30,7 +30,7 @@ use http::{Method, StatusCode};
 use straightway_cache::Known;
 use straightway_caching::{CACHE_STATUS, Timestamp};
 
-pub(super) use self::basis::AnswerBasis;
+pub(super) use self::basis::ResponseDependencies;
 use self::selector::{OwnedSelector, RequestSelector};
 use super::public_links::RewrittenFromStore;
 use super::pulls::Pull;
@@ -38,11 +38,11 @@ use super::recent::StoredRevision;
 use super::served::ServedIndex;
 use super::service::MirrorService;
 use crate::cache::hot::table::HotTable;
-use crate::cache::hot::{self, FreshSource, HotBody, HotHit, MAX_TEXT_BYTES};
+use crate::cache::hot::{self, FreshResponseHandle, HotBody, HotHit, MAX_TEXT_BYTES};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
-use crate::changes::ChangeWatch;
+use crate::changes::ChangeSnapshot;
 use crate::origin::peers::Peers;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::route::{RouteId, Routes};
@@ -53,7 +53,7 @@ use crate::store::responses::now;
 pub(super) const MAX_GENERATED_PAGE_BYTES: usize = 256 << 10;
 
 thread_local! {
-    static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
+    static ANSWERS: RefCell<Option<HotTable<HotMirrorEntry>>> = const { RefCell::new(None) };
 }
 
 /// Accompanies a mirror response from a thread's table of recent responses ([`HotHit`]). Used to update the download statistics, and to
@@ -70,22 +70,22 @@ pub struct MirrorHit {
 
 /// A snapshot of the node's change counters, taken before a request is handled. The response may be remembered for repeated requests, and
 /// becomes invalid when the counters change.
-pub(super) struct NodeCounters {
+pub(super) struct NodeChangeCounts {
     soft_purge_count: u64,
-    records_watch: Option<ChangeWatch>,
+    records_watch: Option<ChangeSnapshot>,
     cache_revision: Option<StoredRevision>,
 }
 
-struct HotAnswer {
+struct HotMirrorEntry {
     selector: OwnedSelector,
     /// The version of the routing table (`Routes::table_id`) when the answer was remembered.
     routes_version: u64,
     route_id: RouteId,
     soft_purge_count: u64,
-    watches: Box<[ChangeWatch]>,
+    watches: Box<[ChangeSnapshot]>,
     served_index: Option<Weak<ServedIndex>>,
-    source: AnswerSource,
-    body: KnownBody,
+    source: HotEntrySource,
+    body: HotEntryBody,
     /// The time at which this entry expires, in Unix milliseconds. It expires earlier if the cached response in `source` becomes stale.
     expires_ms: u64,
     status: StatusCode,
@@ -95,19 +95,19 @@ struct HotAnswer {
     hit: Arc<MirrorHit>,
 }
 
-enum AnswerSource {
+enum HotEntrySource {
     /// The headers come from the fresh stored response `head`. `is_name` is true if `head` is a *name*: a cache entry that only maps the
     /// URL to a separately stored body.
     Fresh {
-        head: FreshSource,
+        head: FreshResponseHandle,
         is_name: bool,
     },
     Derived(StoredRevision),
 }
 
-enum KnownBody {
+enum HotEntryBody {
     Stored(Known, Range<u64>),
-    Made(Bytes),
+    Generated(Bytes),
     /// A stored page, and a copy whose links were rewritten to the client's public address.
     Rewritten(Known, Bytes),
 }
@@ -124,33 +124,33 @@ impl MirrorService {
             let table = table.as_mut()?;
             let selector = RequestSelector::from_parts(request, is_https)?;
             let hash = selector.url_hash();
-            let is_match = |entry: &HotAnswer| selector.matches(&entry.selector);
+            let is_match = |entry: &HotMirrorEntry| selector.matches(&entry.selector);
             let entry = table.find(selector.table_hash(hash), is_match)?;
             // Reuse the response only while this member is up to date with the cluster. Otherwise it could have missed an acknowledged
             // purge of the response.
             let is_valid = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
                 && entry.routes_version == routes.load().table_id
                 && entry.soft_purge_count == self.store.soft_purges.update_count()
-                && entry.watches.iter().all(ChangeWatch::is_unchanged)
+                && entry.watches.iter().all(ChangeSnapshot::is_unchanged)
                 && entry.served_index.as_ref().is_none_or(|index| index.strong_count() > 0)
                 && entry.update_age(now(), self);
             if !is_valid {
                 return None;
             }
             let name_handle = match &entry.source {
-                AnswerSource::Fresh { head, is_name } => is_name.then_some(&head.object_handle),
-                AnswerSource::Derived(revision) if self.stored_revision()? == *revision => None,
-                AnswerSource::Derived(_) => return None,
+                HotEntrySource::Fresh { head, is_name } => is_name.then_some(&head.object_handle),
+                HotEntrySource::Derived(revision) if self.stored_revision()? == *revision => None,
+                HotEntrySource::Derived(_) => return None,
             };
             let body = match &entry.body {
-                KnownBody::Stored(object_handle, range) => HotBody::Stored(
-                    self.store.find_again(object_handle, name_handle)?,
+                HotEntryBody::Stored(object_handle, range) => HotBody::Stored(
+                    self.store.reopen_by_handle(object_handle, name_handle)?,
                     range.clone(),
                 ),
-                KnownBody::Made(bytes) => HotBody::Made(bytes.clone()),
-                KnownBody::Rewritten(object_handle, bytes) => {
-                    self.store.find_again(object_handle, name_handle)?;
-                    HotBody::Made(bytes.clone())
+                HotEntryBody::Generated(bytes) => HotBody::Generated(bytes.clone()),
+                HotEntryBody::Rewritten(object_handle, bytes) => {
+                    self.store.reopen_by_handle(object_handle, name_handle)?;
+                    HotBody::Generated(bytes.clone())
                 }
             };
             let headers = entry.headers.clone();
@@ -168,34 +168,36 @@ impl MirrorService {
     }
 
     /// Reads the change counters that invalidate remembered responses. Returns `None` if this member's artifact records are not up to date.
-    pub(super) fn node_counters(&self) -> Option<NodeCounters> {
+    pub(super) fn node_change_counts(&self) -> Option<NodeChangeCounts> {
         let records_watch = match self.cache.record_source() {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
         let soft_purge_count = self.store.soft_purges.update_count();
-        Some(NodeCounters {
+        Some(NodeChangeCounts {
             soft_purge_count,
             records_watch,
             cache_revision: self.settled_revision(),
         })
     }
 
-    /// Adds `response` to this thread's table of recent responses, if an [`AnswerBasis`] marks it as reusable.
+    /// Adds `response` to this thread's table of recent responses, if an [`ResponseDependencies`] marks it as reusable.
     pub(super) fn insert_hot(
         &self,
         request: &ProxyRequest,
-        counters: NodeCounters,
+        counters: NodeChangeCounts,
         response: &mut ProxyResponse,
     ) {
-        let Some(basis) = response.head.extensions_mut().remove::<AnswerBasis>() else { return };
+        let Some(basis) = response.head.extensions_mut().remove::<ResponseDependencies>() else {
+            return;
+        };
         let Some(selector) = RequestSelector::from_request(request) else { return };
         let Some((source, body)) = source_and_body(&basis, counters.cache_revision, response)
         else {
             return;
         };
         let refetch_step = match (&source, &response.body) {
-            (AnswerSource::Fresh { .. }, ProxyBody::Stored(body)) => {
+            (HotEntrySource::Fresh { .. }, ProxyBody::Stored(body)) => {
                 body.request.mirror_request.as_ref()
             }
             _ => None,
@@ -204,8 +206,8 @@ impl MirrorService {
             (mirror_request.step.clone(), mirror_request.credentials.is_some())
         });
         let (body_len, generated_bytes) = match &body {
-            KnownBody::Stored(_, range) => (range.end - range.start, 0),
-            KnownBody::Made(bytes) | KnownBody::Rewritten(_, bytes) => {
+            HotEntryBody::Stored(_, range) => (range.end - range.start, 0),
+            HotEntryBody::Generated(bytes) | HotEntryBody::Rewritten(_, bytes) => {
                 (bytes.len() as u64, bytes.len())
             }
         };
@@ -221,15 +223,15 @@ impl MirrorService {
             return;
         }
         let sources = basis.head.iter().chain(&basis.body);
-        let bytes = size_of::<HotAnswer>()
+        let bytes = size_of::<HotMirrorEntry>()
             + size_of::<MirrorHit>()
-            + hot::FIELD_BYTES * headers.capacity()
+            + hot::HEADER_ENTRY_BYTES * headers.capacity()
             + header_bytes
             + generated_bytes
             + 2 * selector.text_len()
             + sources.map(|source| source.memory_bytes).sum::<usize>();
         let now = now();
-        let make_entry = || HotAnswer {
+        let make_entry = || HotMirrorEntry {
             selector: selector.to_owned(),
             routes_version: request.route.table_id,
             route_id: request.route.id(),
@@ -246,30 +248,31 @@ impl MirrorService {
         };
         ANSWERS.with_borrow_mut(|table| {
             let table = table.get_or_insert_with(|| hot::thread_table(&self.cache));
-            let is_match = |response: &HotAnswer| selector.matches(&response.selector);
+            let is_match = |response: &HotMirrorEntry| selector.matches(&response.selector);
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             table.replace(selector.table_hash(selector.url_hash()), is_match, bytes, make_entry);
         });
     }
 }
 
-impl HotAnswer {
+impl HotMirrorEntry {
     /// Returns whether this entry is still valid at `now`. An entry that comes from a fresh cached response is also refreshed once per
     /// second. The refresh updates `Age` and `Cache-Status`, and marks the cached response as used to delay its eviction.
     fn update_age(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let AnswerSource::Fresh { head: FreshSource { head, object_handle, .. }, .. } =
+        let HotEntrySource::Fresh { head: FreshResponseHandle { head, object_handle, .. }, .. } =
             &self.source
         else {
             return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.expires_ms;
         };
         let store = &mirrors.store;
-        let Some((valid_ms, cache_status)) = hot::status_at(head, now) else { return false };
+        let Some((valid_ms, cache_status)) = hot::cache_status_at(head, now) else { return false };
         // Reopen the entry with the headers to mark it as used. Otherwise the cache would evict that entry while its body is still in
         // demand.
-        if now.unix_ms() >= self.expires_ms || store.find_again(object_handle, None).is_none() {
+        if now.unix_ms() >= self.expires_ms || store.reopen_by_handle(object_handle, None).is_none()
+        {
             return false;
         }
         if let Some(index) = self.served_index.as_ref().and_then(Weak::upgrade) {
@@ -291,38 +294,40 @@ impl HotAnswer {
 /// Extracts the source and body of `response`, to store them in this thread's table of recent responses. Returns `None` if `response`
 /// cannot be reused. `revision` is the cache's change counter. The caller must read it before building `response`.
 fn source_and_body(
-    basis: &AnswerBasis,
+    basis: &ResponseDependencies,
     revision: Option<StoredRevision>,
     response: &ProxyResponse,
-) -> Option<(AnswerSource, KnownBody)> {
+) -> Option<(HotEntrySource, HotEntryBody)> {
     let Some(head) = &basis.head else {
         let body = match &response.body {
-            ProxyBody::Stored(body) => KnownBody::Stored(body.object.known(), body.range.clone()),
-            ProxyBody::Bytes(bytes) => KnownBody::Made(bytes.clone()),
-            ProxyBody::Empty => KnownBody::Made(Bytes::new()),
+            ProxyBody::Stored(body) => {
+                HotEntryBody::Stored(body.object.known(), body.range.clone())
+            }
+            ProxyBody::Bytes(bytes) => HotEntryBody::Generated(bytes.clone()),
+            ProxyBody::Empty => HotEntryBody::Generated(Bytes::new()),
             _ => return None,
         };
-        return Some((AnswerSource::Derived(revision?), body));
+        return Some((HotEntrySource::Derived(revision?), body));
     };
     let object_handle = basis.body.as_ref().unwrap_or(head).object_handle.clone();
     let body = match &response.body {
-        _ if response.result.served != Served::Hit => return None,
-        ProxyBody::Stored(body) => KnownBody::Stored(object_handle, body.range.clone()),
-        ProxyBody::Empty => KnownBody::Stored(object_handle, 0..0),
+        _ if response.result.served != ProxyCacheOutcome::Hit => return None,
+        ProxyBody::Stored(body) => HotEntryBody::Stored(object_handle, body.range.clone()),
+        ProxyBody::Empty => HotEntryBody::Stored(object_handle, 0..0),
         ProxyBody::Bytes(bytes)
             if response.head.extensions().get::<RewrittenFromStore>().is_some() =>
         {
-            KnownBody::Rewritten(object_handle, bytes.clone())
+            HotEntryBody::Rewritten(object_handle, bytes.clone())
         }
         _ => return None,
     };
-    let source = AnswerSource::Fresh { head: head.clone(), is_name: basis.body.is_some() };
+    let source = HotEntrySource::Fresh { head: head.clone(), is_name: basis.body.is_some() };
     Some((source, body))
 }
 
 /// Returns the deadline for reusing a response, in Unix milliseconds. Two optional limits apply, and the earlier one wins:
 /// `now + basis.lifetime`, and the expiry of the body if it is stored separately. Returns `u64::MAX` if there is no limit.
-fn reuse_deadline_ms(basis: &AnswerBasis, now: Timestamp) -> u64 {
+fn reuse_deadline_ms(basis: &ResponseDependencies, now: Timestamp) -> u64 {
     let body_ttl = basis.body.as_ref().map(|body| body.time_to_live(now));
     let remaining = body_ttl.into_iter().chain(basis.lifetime).min();
     let remaining_ms = remaining.and_then(|remaining| u64::try_from(remaining.as_millis()).ok());

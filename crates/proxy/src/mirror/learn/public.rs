@@ -8,16 +8,16 @@ use http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
 use straightway_arrival::BackgroundHasher;
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::{Class, Form, HubRequest};
+use straightway_mirrors::{FreshnessClass, HubRequest, StorageForm};
 
-use super::{Lesson, MAX_PREFETCH_BYTES, path_of};
+use super::{MAX_PREFETCH_BYTES, PrefetchJob, path_of};
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::reader::{NodePath, ReadFailure};
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::mirrored::{MirrorStep, parse_header};
 
-impl Lesson {
+impl PrefetchJob {
     /// Returns whether the resource can be fetched without credentials. If so, also caches it for anonymous clients. If the service refuses
     /// the anonymous request, the whole repository counts as private for `ttl`, and is not probed again in that time.
     pub(super) async fn is_public(&self) -> bool {
@@ -26,25 +26,25 @@ impl Lesson {
         let private_repo_key = ("closed", self.repository_key());
         let path = path_of(&self.request, &self.mirror_request);
         // Skip client errors for blobs. A hub's file list already shows which files are absent, and registry clients do not expect a 404.
-        let should_skip = form == Form::Blob && self.status.is_client_error()
+        let should_skip = form == StorageForm::Blob && self.status.is_client_error()
             || parse_header(&self.headers, &CONTENT_LENGTH) > Some(MAX_PREFETCH_BYTES);
         if should_skip || prefetches.has_failed(&private_repo_key) {
             return false;
         }
-        let is_immutable = self.mirror_request.class() == Class::Immutable;
+        let is_immutable = self.mirror_request.class() == FreshnessClass::Immutable;
         if is_immutable && self.is_stored_publicly(&path).await {
             return true;
         }
         let mut is_first = false;
         let first_probe = async {
             is_first = true;
-            (self.ask_without_login(&path).await, self.lifetime())
+            (self.probe_anonymously(&path).await, self.lifetime())
         };
-        let probe_key = ("open", self.repository_key(), matches!(form, Form::Document(_)));
+        let probe_key = ("open", self.repository_key(), matches!(form, StorageForm::Document(_)));
         let is_public = prefetches.run_once(probe_key, Box::pin(first_probe)).await
             && (is_first
                 || self.is_stored_publicly(&path).await
-                || self.ask_without_login(&path).await);
+                || self.probe_anonymously(&path).await);
         if !is_public {
             prefetches.record_failure(&private_repo_key, self.lifetime());
         }
@@ -64,14 +64,14 @@ impl Lesson {
 
     /// Repeats the request without credentials, and returns whether the service gives a cacheable response with the same status. An HTML
     /// page must also have the same `ETag` or content, because it could be a login page.
-    async fn ask_without_login(&self, path: &NodePath) -> bool {
+    async fn probe_anonymously(&self, path: &NodePath) -> bool {
         let anonymous_reader = self.reader().anonymous();
         let step = &self.mirror_request.step;
         let was_stored = anonymous_reader.get_stored(path, step.clone()).await.is_some();
         let Some(response) = anonymous_reader.fetch(path, step.clone()).await else { return false };
         let headers = response.head.headers();
         let is_equivalent = self.has_status_of(&response)
-            && response.result.served != Served::Stale
+            && response.result.served != ProxyCacheOutcome::Stale
             && !ResponseDirectives::of(headers, &[]).no_store;
         let is_html = headers
             .get(CONTENT_TYPE)

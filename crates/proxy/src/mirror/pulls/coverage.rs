@@ -92,7 +92,7 @@ impl PullCoverage {
 
     /// Records the IDs of the current cluster `members`, and marks members that are newly absent as having left at `time_ms`. Returns
     /// whether anything changed.
-    pub(super) fn note_members(&mut self, members: &[u64], time_ms: u64) -> bool {
+    pub(super) fn record_members(&mut self, members: &[u64], time_ms: u64) -> bool {
         let mut is_changed = false;
         for (id, departed_ms) in &mut self.members {
             if departed_ms.is_none() && !members.contains(id) {
@@ -132,7 +132,7 @@ mod tests {
             ("a late overflow", |coverage| coverage.forget_until(Some(171 * DAY)), 30, None),
             (
                 "a member has just left",
-                |coverage| _ = coverage.note_members(&[1, 3], 199 * DAY),
+                |coverage| _ = coverage.record_members(&[1, 3], 199 * DAY),
                 30,
                 None,
             ),
@@ -141,8 +141,8 @@ mod tests {
         for (what, event, days, cutoff) in table {
             let mut coverage = PullCoverage::default();
             coverage.begin_run(100 * DAY);
-            coverage.note_members(&[1, 2], 100 * DAY);
-            coverage.note_members(&[1], 110 * DAY);
+            coverage.record_members(&[1, 2], 100 * DAY);
+            coverage.record_members(&[1], 110 * DAY);
             coverage.advance(200 * DAY, 100 * DAY);
             event(&mut coverage);
             assert_eq!(coverage.cutoff_ms(days * DAY, &[1]), cutoff.map(|day| day * DAY), "{what}");

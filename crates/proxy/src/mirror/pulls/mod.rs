@@ -18,7 +18,7 @@ pub use coverage::PullCoverage;
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, Response, StatusCode};
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::{HubRequest, Place, Preset};
+use straightway_mirrors::{HubRequest, Preset, UpstreamLocation};
 pub use table::PullTable;
 
 use crate::request::ProxyRequest;
@@ -31,7 +31,7 @@ const MAX_NAME_BYTES: usize = 512;
 /// The download (pull) statistics of one artifact version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct PullCount {
+pub struct PullStats {
     /// The number of pulls. For a model, this counts downloads of one representative file. For an image it counts manifest downloads, and
     /// for a package downloads of any file.
     pub count: u64,
@@ -71,7 +71,7 @@ pub(super) struct Pull {
     token_name: Option<Arc<str>>,
 }
 
-impl PullCount {
+impl PullStats {
     /// Merges `other` into these statistics. Used to combine the counts from several members or repository names.
     pub fn add(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
@@ -151,7 +151,7 @@ impl Pull {
     pub(super) fn from_response(
         request: &ProxyRequest,
         preset: &dyn Preset,
-        location: &Place,
+        location: &UpstreamLocation,
         head: &Response<()>,
     ) -> Option<Self> {
         let is_cache_probe = request

@@ -17,7 +17,7 @@ use straightway_mirrors::ArtifactName;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Pull, PullCount, PullCoverage, VersionKey};
+use super::{Pull, PullCoverage, PullStats, VersionKey};
 use crate::clock::now_ms;
 use crate::store::replace::replace_file;
 
@@ -29,7 +29,7 @@ const MAX_APPENDED: usize = 1024;
 /// How often an idle node rewrites the statistics file, to record that it was running and saw no pulls.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_hours(1);
 
-type SavedCounts = Vec<(VersionKey, PullCount)>;
+type SavedCounts = Vec<(VersionKey, PullStats)>;
 
 /// This node's download (pull) statistics per artifact version. Only one task may write the statistics file.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ struct TableState {
 
 #[derive(Debug, Default)]
 struct CountedVersion {
-    pulls: PullCount,
+    pulls: PullStats,
     save_state: SaveState,
 }
 
@@ -105,7 +105,7 @@ impl PullTable {
     }
 
     /// Returns `(repository, version, pulls)` for each pulled version of the repositories that match `name`.
-    pub(crate) fn counts_for(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
+    pub(crate) fn counts_for(&self, name: &ArtifactName) -> Vec<(String, String, PullStats)> {
         let mut selected = Vec::new();
         let state = self.state.lock();
         for (key, entry) in &state.versions {
@@ -123,19 +123,19 @@ impl PullTable {
 
     /// Records the current cluster members. When a member leaves, its pull counts are lost, so the statistics before that time are
     /// incomplete.
-    pub fn note_members(&self, members: &[u64]) {
+    pub fn record_members(&self, members: &[u64]) {
         let mut state = self.state.lock();
-        let is_changed = state.coverage.note_members(members, now_ms());
+        let is_changed = state.coverage.record_members(members, now_ms());
         state.is_dirty |= is_changed;
     }
 
     /// Records that this is the node's first start, so no earlier pulls can be missing from the statistics.
-    pub fn note_first_run(&self) {
+    pub fn record_first_run(&self) {
         self.state.lock().coverage.has_first_run = true;
     }
 
     /// Waits until there may be new pull counts to [append](Self::append) to the statistics file. Cancel safe.
-    pub async fn await_news(&self) {
+    pub async fn wait_for_new_pulls(&self) {
         self.pending_notify.notified().await;
     }
 
@@ -165,7 +165,7 @@ impl PullTable {
     }
 
     /// Whether the statistics file needs to be saved. Call this every minute, because it also detects jumps of the system clock.
-    pub fn is_due(&self) -> bool {
+    pub fn is_save_due(&self) -> bool {
         let mut state = self.state.lock();
         state.advance_coverage();
         state.is_dirty || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_SAVE_INTERVAL)
@@ -328,7 +328,7 @@ mod tests {
         table.count(&pull("1"), None);
         std::fs::create_dir(path.with_extension("new")).unwrap();
         table.save(&path).unwrap_err();
-        assert!(!path.exists() && table.is_due());
+        assert!(!path.exists() && table.is_save_due());
         std::fs::remove_dir(path.with_extension("new")).unwrap();
         table.append(&path).unwrap();
         assert_eq!(versions_in(&path), ["1"]);
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn the_latest_clients_of_all_members_are_listed_once() {
         let address = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
-        let mut members = [PullCount::default(), PullCount::default()];
+        let mut members = [PullStats::default(), PullStats::default()];
         for (time, number) in (0..30).chain([29, 4]).enumerate() {
             members[time % 2].record(&pull("1"), address(number), time as u64);
         }

@@ -30,7 +30,7 @@ pub enum HolderCall {
     /// Check whether the whole response is stored.
     Check {
         /// The digest and length that the response must have. If `None`, any 200 response matches.
-        file: Option<WantedFile>,
+        file: Option<ExpectedFile>,
         /// Whether the check marks the response as recently used, which delays its eviction.
         is_use: bool,
     },
@@ -40,7 +40,7 @@ pub enum HolderCall {
     /// `file`, if it is set, and skips the first `skip` of them.
     ReadAny {
         /// The digest and length that the response must have. If `None`, any complete 200 response matches.
-        file: Option<WantedFile>,
+        file: Option<ExpectedFile>,
         /// The number of matching responses to skip, so that the caller can read each variant in turn.
         skip: usize,
     },
@@ -58,7 +58,7 @@ pub enum HolderCall {
 
 /// The digest and length that a stored file must have.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct WantedFile {
+pub struct ExpectedFile {
     /// The expected digest. `None`: the service states no digest.
     pub digest: Option<String>,
     /// The expected length in bytes. `None`: any length will do.

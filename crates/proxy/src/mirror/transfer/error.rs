@@ -35,12 +35,12 @@ pub enum TransferError {
     NoIndex(String, String),
     /// Requests to the host (second field) do not reach the chosen route (first field).
     #[error("requests to {1} do not reach the route {0:?}; name one of its hosts in --url")]
-    OtherHost(String, String),
+    HostMismatch(String, String),
     /// The target route (first field) shares its cache entries with another route (second field), which would serve the imported files too.
     #[error(
         "the route {0:?} shares its stored responses with the route {1:?}, which would serve the import too; give {0:?} another origin or a credentials_file"
     )]
-    Shared(Arc<str>, Arc<str>),
+    SharedRoute(Arc<str>, Arc<str>),
     /// The mirror does not serve this path.
     #[error(
         "the mirror does not serve {0:?}; another route takes it, or it names a host that allow_hosts lacks"
@@ -48,13 +48,13 @@ pub enum TransferError {
     NotServed(String),
     /// The cache is too small.
     #[error("{0}")]
-    NoRoom(String),
+    NoSpace(String),
     /// The cache refuses a response.
     #[error("the cache cannot store {0:?}: {1}")]
     Cache(String, CacheError),
     /// A stored file cannot be read for verification. Holds the file's name and the cause.
     #[error("the stored copy of {0:?} cannot be checked: {1}")]
-    Unchecked(String, String),
+    Unverifiable(String, String),
     /// An imported file was evicted or purged before the import finished.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
@@ -82,13 +82,13 @@ impl TransferError {
             Self::NoMirror(_)
             | Self::NoRoute(..)
             | Self::NoIndex(..)
-            | Self::OtherHost(..)
-            | Self::Shared(..)
+            | Self::HostMismatch(..)
+            | Self::SharedRoute(..)
             | Self::NotServed(_)
             | Self::NoEarlierFiles(_)
             | Self::Unreadable(_) => StatusCode::CONFLICT,
-            Self::NoRoom(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
-            Self::Cache(..) | Self::Unchecked(..) | Self::Interrupted => {
+            Self::NoSpace(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
+            Self::Cache(..) | Self::Unverifiable(..) | Self::Interrupted => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Self::Member(_, status, _) => *status,

@@ -22,7 +22,7 @@ impl BodyHasher {
                 hasher.update(bytes);
             }
         });
-        Self { background: background.in_long_batches(), remaining: len }
+        Self { background: background.with_large_batches(), remaining: len }
     }
 
     /// Hashes the next bytes. Fails if they exceed the body's length.
@@ -35,7 +35,7 @@ impl BodyHasher {
     /// Returns the hashers after the last byte. Fails if bytes are missing.
     pub async fn finish(mut self) -> Result<Vec<Hasher>, TransferError> {
         if self.remaining > 0 {
-            return Err(BundleError::Cut.into());
+            return Err(BundleError::Truncated.into());
         }
         self.background.finish().await.map_err(|_| TransferError::Interrupted)
     }

@@ -35,15 +35,15 @@ use crate::route::MirrorRouting;
 use crate::upstream::{OriginClient, RequestBody, no_body};
 
 /// The header in a member's `PUT` that carries a [`HolderCall`] for an import or an export.
-pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
-/// A header that is sent along with [`BUNDLE_CALL`]. A member that does not support such calls then rejects the `PUT`, instead of
+pub const BUNDLE_CALL_HEADER: HeaderName = HeaderName::from_static("straightway-bundle");
+/// A header that is sent along with [`BUNDLE_CALL_HEADER`]. A member that does not support such calls then rejects the `PUT`, instead of
 /// forwarding it to the origin.
 const NO_FORWARD_HEADER: (&str, &str) = ("straightway-command", "own");
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// Stores and reads the responses of one import or export, on the members that hold them.
 #[derive(Debug)]
-pub struct ResponseHolders {
+pub struct HolderClient {
     pub(super) mirrors: Arc<MirrorService>,
     /// Chooses the members that store imported files. If `None`, each file goes to the member that owns its cache key.
     pub placement: Option<Box<dyn ImportPlacement>>,
@@ -52,7 +52,7 @@ pub struct ResponseHolders {
     client: std::sync::OnceLock<OriginClient>,
 }
 
-impl ResponseHolders {
+impl HolderClient {
     pub(crate) fn new(mirrors: &Arc<MirrorService>) -> Self {
         Self { mirrors: mirrors.clone(), placement: None, client: std::sync::OnceLock::new() }
     }
@@ -82,11 +82,11 @@ impl ResponseHolders {
     pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
         let members = self.mirrors.origins.members.as_ref();
         let owner = members.and_then(|members| members.owner_id(&request.owner_key()));
-        owner.map_or(Holder::Here, Holder::Member)
+        owner.map_or(Holder::Local, Holder::Member)
     }
 
     /// Marks the mutable responses (such as branches and tags) and 404s under the key prefix `root` as stale on all members.
-    pub fn outdate_pointers<'a>(&'a self, root: &'a str) -> BoxFuture<'a, ()> {
+    pub fn mark_mutable_stale<'a>(&'a self, root: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(self.mirrors.cache.mark_mutable_stale(root))
     }
 
@@ -128,7 +128,7 @@ impl ResponseHolders {
     /// Returns this node and all other reachable members.
     pub fn all(&self) -> Vec<Holder> {
         let members = self.mirrors.origins.members.iter();
-        members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Here]).collect()
+        members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Local]).collect()
     }
 
     /// Stores a response. When this returns, it survives a crash of the process.
@@ -216,16 +216,16 @@ impl ResponseHolders {
         ));
         *outgoing.body_mut() = body;
         let request_headers = outgoing.headers_mut();
-        request_headers.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
+        request_headers.insert(BUNDLE_CALL_HEADER, call.ok_or(TransferError::Interrupted)?);
         request_headers.insert(NO_FORWARD_HEADER.0, HeaderValue::from_static(NO_FORWARD_HEADER.1));
-        let client = self.client.get_or_init(|| origins.client_for(request).another());
+        let client = self.client.get_or_init(|| origins.client_for(request).for_another_thread());
         let client = members.authenticate_to(client, member, request_headers);
         let response = client
             .send(&member_route, outgoing)
             .await
             .map_err(|error| member_error(error.to_string()))?;
         let (head, body) = response.into_parts();
-        if !head.headers.contains_key(BUNDLE_CALL) {
+        if !head.headers.contains_key(BUNDLE_CALL_HEADER) {
             let status = head.status;
             return Err(member_error(format!(
                 "it answers {status}; give all members this version and the same mirrors"
@@ -253,17 +253,17 @@ impl ResponseHolders {
     }
 }
 
-/// Handles another member's import or export request, whose operation is in the [`BUNDLE_CALL`] header.
-pub(crate) async fn answer_member(
+/// Handles another member's import or export request, whose operation is in the [`BUNDLE_CALL_HEADER`] header.
+pub(crate) async fn handle_member_call(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
     body: RequestBody,
 ) -> ProxyResponse {
-    let body = body.into_data_stream().map_err(|_| BundleError::Cut.into()).boxed();
+    let body = body.into_data_stream().map_err(|_| BundleError::Truncated.into()).boxed();
     let mut head = Response::new(());
     let outcome = match parse_member_call(mirrors, request) {
         Some((step_request, call)) => {
-            head.headers_mut().insert(BUNDLE_CALL, HeaderValue::from_static("1"));
+            head.headers_mut().insert(BUNDLE_CALL_HEADER, HeaderValue::from_static("1"));
             run(mirrors, &step_request, &call, body)
                 .await
                 .map_err(|error| (error.status(), error.to_string()))
@@ -294,7 +294,7 @@ fn parse_member_call(
 ) -> Option<(ProxyRequest, HolderCall)> {
     let headers = &member_request.headers;
     let path = member_request.original.path_and_query.clone();
-    let call = headers.get(BUNDLE_CALL).filter(|_| member_request.client.is_member)?;
+    let call = headers.get(BUNDLE_CALL_HEADER).filter(|_| member_request.client.is_member)?;
     let accept = headers.get(ACCEPT)?.to_str().ok()?;
     let MirrorRouting::Cached(mut located) =
         member_request.route.locate(&path.clone().into(), accept)

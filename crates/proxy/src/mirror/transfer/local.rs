@@ -6,9 +6,9 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_cache::CacheError;
 use straightway_caching::{ResponseHead, Storable, Stored};
-use straightway_mirrors::{Class, Digest};
+use straightway_mirrors::{Digest, FreshnessClass};
 
-use super::call::{FoundBody, HolderCall, WantedFile};
+use super::call::{ExpectedFile, FoundBody, HolderCall};
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
 use crate::body::delivery::stream::Delivery;
@@ -16,9 +16,9 @@ use crate::key::{KeyForm, ResponseKey};
 use crate::logged::LoggedResult as _;
 use crate::mirror::fields;
 use crate::mirror::service::MirrorService;
-use crate::reason::too_large::size_to_hold;
+use crate::reason::too_large::recommended_cache_size;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST_HEADER, IMPORTED_HEADER, MirrorStep};
+use crate::request::mirrored::{DIGEST_HEADER, IMPORTED_HEADER, MirrorStep, SharedBodyId};
 use crate::store::attributes::SliceLayout;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
@@ -42,7 +42,7 @@ pub(super) async fn run(
     let found_entry = match call {
         HolderCall::Store { fields: headers, len, digests } => {
             let digests: Vec<_> = digests.iter().filter_map(|digest| digest.parse().ok()).collect();
-            return Box::pin(store_here(mirrors, request, (headers, &digests), (*len, body)))
+            return Box::pin(store_locally(mirrors, request, (headers, &digests), (*len, body)))
                 .await
                 .map(|()| None);
         }
@@ -72,7 +72,7 @@ pub(super) async fn run(
             let store = if *marks_used { counting_store } else { &store };
             let entry =
                 store.reopen(request.key()).await.ok_or_log("a file cannot be opened").flatten();
-            let Some(entry) = entry.filter(|entry| matches_wanted_file(entry, file.as_ref()))
+            let Some(entry) = entry.filter(|entry| matches_expected_file(entry, file.as_ref()))
             else {
                 return Ok(None);
             };
@@ -80,7 +80,7 @@ pub(super) async fn run(
         }
         HolderCall::Read => {
             let entry = store.reopen(request.key()).await.ok_or_log("a file cannot be opened");
-            entry.flatten().filter(|entry| matches_wanted_file(entry, None))
+            entry.flatten().filter(|entry| matches_expected_file(entry, None))
         }
         HolderCall::ReadAny { file, skip } => {
             find_any_variant(mirrors, request, file.as_ref(), *skip).await
@@ -124,13 +124,13 @@ fn prepare_striped_read(
     subrequest.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
         subrequest.mirror_request.as_mut()?.step =
-            MirrorStep::Body(BodyName::from_headers(body.head.headers())?);
+            MirrorStep::Body(SharedBodyId::from_headers(body.head.headers())?);
         subrequest.target.key = body.head_key.to_string();
     }
     (subrequest.key() == &*body.head_key).then(|| (Arc::new(subrequest), body))
 }
 
-fn matches_wanted_file(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
+fn matches_expected_file(entry: &StoredResponse, file: Option<&ExpectedFile>) -> bool {
     let has_digest = |expected_digest: &String| {
         entry.head.headers().get(DIGEST_HEADER).is_some_and(|digest| digest == expected_digest)
     };
@@ -144,14 +144,14 @@ fn matches_wanted_file(entry: &StoredResponse, file: Option<&WantedFile>) -> boo
 async fn find_any_variant(
     mirrors: &MirrorService,
     request: &ProxyRequest,
-    file: Option<&WantedFile>,
+    file: Option<&ExpectedFile>,
     mut skip: usize,
 ) -> Option<StoredResponse> {
     let store = mirrors.store.uncounted();
     let url = &request.mirror_request.as_ref()?.located.target.key;
     let open_if_complete = async |key: &str| {
         let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
-        (matches_wanted_file(&entry, file) && is_complete(mirrors, request, &entry).await)
+        (matches_expected_file(&entry, file) && is_complete(mirrors, request, &entry).await)
             .then_some(entry)
     };
     let last_seen_key = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
@@ -182,7 +182,7 @@ async fn find_any_variant(
     None
 }
 
-async fn store_here(
+async fn store_locally(
     mirrors: &MirrorService,
     request: &ProxyRequest,
     (header_lines, digests): (&[(String, String)], &[Digest]),
@@ -218,7 +218,8 @@ fn head_of(
     }
     let policy = request.policy();
     let status = StatusCode::OK;
-    let is_immutable = request.is_for_shared_body() || mirror_request.class() == Class::Immutable;
+    let is_immutable =
+        request.is_for_shared_body() || mirror_request.class() == FreshnessClass::Immutable;
     let lifetime =
         if is_immutable { IMMUTABLE_LIFETIME } else { policy.default_lifetime.unwrap_or_default() };
     fields::set_lifetime(&mut headers, policy, status, Some(lifetime));
@@ -248,7 +249,7 @@ fn check_capacity(
         let suggested_size = if total_bytes < 1 << 29 {
             format!("{}MiB", mib(2 * total_bytes))
         } else {
-            size_to_hold(total_bytes)
+            recommended_cache_size(total_bytes)
         };
         let kept_note = if kept_bytes > 0 {
             format!(" beside {} MiB that are kept", mib(kept_bytes))
@@ -269,5 +270,5 @@ fn check_capacity(
     } else {
         return Ok(());
     };
-    Err(TransferError::NoRoom(message))
+    Err(TransferError::NoSpace(message))
 }

@@ -13,11 +13,11 @@ mod striped;
 #[cfg(test)]
 mod tests;
 
-pub use call::{FoundBody, HolderCall, WantedFile};
+pub use call::{ExpectedFile, FoundBody, HolderCall};
 pub use error::{TransferError, TransferStream};
 pub use hashing::BodyHasher;
-pub(crate) use holder::answer_member;
-pub use holder::{BUNDLE_CALL, ResponseHolders, collect};
+pub(crate) use holder::handle_member_call;
+pub use holder::{BUNDLE_CALL_HEADER, HolderClient, collect};
 pub use placement::{Holder, ImportPlacement};
-pub use site::{BundleOperator, MirrorSite, ResponseForm, file_fields};
+pub use site::{BundleOperator, EntrySelector, TransferMirror, file_headers};
 pub use striped::FileShare;

@@ -6,7 +6,7 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// This node.
-    Here,
+    Local,
     /// The other member with this ID.
     Member(u64),
 }

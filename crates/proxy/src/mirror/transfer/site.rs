@@ -1,17 +1,17 @@
-//! [`MirrorSite`]: selects the mirror for an import or export, and builds the cache requests for its files.
+//! [`TransferMirror`]: selects the mirror for an import or export, and builds the cache requests for its files.
 use std::sync::Arc;
 
 use http::header::{ACCEPT_RANGES, ETAG};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use straightway_mirrors::record::{RecordKind, RecordedFile};
-use straightway_mirrors::{Digest, Form};
+use straightway_mirrors::{Digest, StorageForm};
 
 use super::error::TransferError;
 use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{
-    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, set_header,
+    DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, set_header,
 };
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
@@ -29,7 +29,7 @@ pub struct BundleOperator {
 
 /// The mirror that an import writes to, or an export reads from.
 #[derive(Debug)]
-pub struct MirrorSite {
+pub struct TransferMirror {
     mirrors: Arc<MirrorService>,
     routes: Arc<Routes>,
     /// An anonymous request that serves as the template for each file's cache request.
@@ -38,7 +38,7 @@ pub struct MirrorSite {
 
 /// Selects one of the cache entries that a mirror may have for a path.
 #[derive(Debug, Clone)]
-pub enum ResponseForm {
+pub enum EntrySelector {
     /// The public name entry (a bodiless response that points to a shared body), which gives all clients access to the file.
     Name,
     /// Any response with a body, regardless of the credentials that fetched it.
@@ -47,14 +47,14 @@ pub enum ResponseForm {
     Bytes(Digest, u64),
 }
 
-impl ResponseForm {
+impl EntrySelector {
     /// Selects the body with the digest and size of `file`.
     pub fn of(file: &RecordedFile) -> Self {
         Self::Bytes(file.digest.clone(), file.size)
     }
 }
 
-impl MirrorSite {
+impl TransferMirror {
     /// Finds the mirror for an import or export.
     ///
     /// Uses `operator.route` if it is set. Otherwise considers the mirrors of `kind` that serve `operator.host`, and picks the mirror at
@@ -82,7 +82,7 @@ impl MirrorSite {
                 host = route_host;
             }
             if !is_reachable(route, host) {
-                return Err(TransferError::OtherHost(name.clone(), host.to_owned()));
+                return Err(TransferError::HostMismatch(name.clone(), host.to_owned()));
             }
             route
         } else {
@@ -125,19 +125,19 @@ impl MirrorSite {
     }
 
     /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.
-    pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
+    pub fn require_unshared(&self, request: &ProxyRequest) -> Result<(), TransferError> {
         let located = request.mirror_request.as_ref().map(|mirror_request| &mirror_request.located);
         // A file from a host other than the origin is never shared, because its cache key includes the route.
         let Some(located) = located.filter(|located| located.external_url.is_none()) else {
             return Ok(());
         };
         self.routes.other_route_serving(self.route(), &located.target.key).map_or(Ok(()), |other| {
-            Err(TransferError::Shared(self.route().name().clone(), other.name().clone()))
+            Err(TransferError::SharedRoute(self.route().name().clone(), other.name().clone()))
         })
     }
 
     /// Builds the cache request for `path`, which is relative to the mirror's route.
-    pub fn request(&self, path: &str, form: &ResponseForm) -> Result<ProxyRequest, TransferError> {
+    pub fn request(&self, path: &str, form: &EntrySelector) -> Result<ProxyRequest, TransferError> {
         self.try_request(path, form, "").ok_or_else(|| TransferError::NotServed(path.to_owned()))
     }
 
@@ -146,12 +146,12 @@ impl MirrorSite {
     pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
         let linked_site = link.and_then(|link| self.with_host_of_link(link));
         let site = linked_site.as_ref().unwrap_or(self);
-        let default_request = site.try_request(path, &ResponseForm::Any, "");
+        let default_request = site.try_request(path, &EntrySelector::Any, "");
         let alternate_request = default_request.as_ref().and_then(|default_request| {
             let accept = default_request.mirror_request.as_ref()?.located.resource.accept;
             site.try_request(
                 path,
-                &ResponseForm::Any,
+                &EntrySelector::Any,
                 default_request.preset()?.other_form(accept)?,
             )
         });
@@ -178,7 +178,7 @@ impl MirrorSite {
         Some(Self { mirrors: self.mirrors.clone(), routes: self.routes.clone(), template_request })
     }
 
-    fn try_request(&self, path: &str, form: &ResponseForm, accept: &str) -> Option<ProxyRequest> {
+    fn try_request(&self, path: &str, form: &EntrySelector, accept: &str) -> Option<ProxyRequest> {
         let route = &self.template_request.route;
         let (host, _) = self.template_request.client_url();
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
@@ -190,12 +190,19 @@ impl MirrorSite {
         };
         let step = match (form, located.resource.form) {
             _ if !is_chosen_route(&self.routes, route, host, node_path.path()) => return None,
-            (ResponseForm::Any, _) | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
-            (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
-            (ResponseForm::Bytes(digest, len), Form::Blob) => {
+            (EntrySelector::Any, _) | (EntrySelector::Bytes(..), StorageForm::File) => {
+                MirrorStep::Whole
+            }
+            (EntrySelector::Name, StorageForm::Blob) => MirrorStep::Name,
+            (EntrySelector::Bytes(digest, len), StorageForm::Blob) => {
                 let etag = etag_of(digest)?;
                 let digest = Some(digest.clone());
-                MirrorStep::Body(BodyName { etag, digest, len: Some(*len), versioned_path: None })
+                MirrorStep::Body(SharedBodyId {
+                    etag,
+                    digest,
+                    len: Some(*len),
+                    versioned_path: None,
+                })
             }
             _ => return None,
         };
@@ -226,7 +233,7 @@ fn is_chosen_route(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) 
 }
 
 /// Builds the headers that a mirror stores with a file: its `ETag`, digest, length and `Accept-Ranges`.
-pub fn file_fields(digest: &Digest, len: u64) -> HeaderMap {
+pub fn file_headers(digest: &Digest, len: u64) -> HeaderMap {
     let mut headers = HeaderMap::from_iter([
         (ACCEPT_RANGES, HeaderValue::from_static("bytes")),
         (LENGTH_HEADER, len.into()),

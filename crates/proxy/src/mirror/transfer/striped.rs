@@ -10,7 +10,7 @@ use straightway_mirrors::bundle::BundleError;
 use super::call::HolderCall;
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
-use super::holder::ResponseHolders;
+use super::holder::HolderClient;
 use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
@@ -31,7 +31,7 @@ pub struct FileShare {
     pub object_len: u64,
 }
 
-impl ResponseHolders {
+impl HolderClient {
     /// Estimates how much of a file of `len` bytes [`Self::store`] would put on each member.
     pub fn shares(&self, request: &ProxyRequest, len: u64) -> BTreeMap<Holder, FileShare> {
         let head_holder = self.head_holder(request, len);
@@ -76,7 +76,7 @@ impl ResponseHolders {
             || self.placement_holders(request, 0..len).is_some_and(|holders| holders.is_empty());
         bodies.origins.members.is_some()
             && len > 4 * bodies.store.slice_len()
-            && (len > bodies.store.largest_possible() / STRIPE_THRESHOLD_DIVISOR || is_spread())
+            && (len > bodies.store.max_storable_bytes() / STRIPE_THRESHOLD_DIVISOR || is_spread())
     }
 
     /// Stores a file in slices across the members. The response heads are stored last, so that clients cannot read any slice before the
@@ -103,7 +103,7 @@ impl ResponseHolders {
             let mut chunks = Vec::new();
             while !remaining.is_empty() {
                 if buffered.is_empty() {
-                    buffered = body.try_next().await?.ok_or(BundleError::Cut)?;
+                    buffered = body.try_next().await?.ok_or(BundleError::Truncated)?;
                 }
                 let chunk = buffered.split_to(
                     buffered

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use straightway_mirrors::{IndexMember, Preset};
+use straightway_mirrors::{IndexedFile, Preset};
 use tokio::time::timeout;
 
 use super::{INDEX_TIMEOUT, collect, internal_request};
@@ -57,7 +57,7 @@ impl MirrorService {
             .await
             .ok_or_log("a new index cannot be opened")?;
         let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
-        let listed_files: Arc<[IndexMember]> = preset.members(&page.path, &document).into();
+        let listed_files: Arc<[IndexedFile]> = preset.members(&page.path, &document).into();
         drop(document);
         let key = (route_and_credentials(client_request), &page.path);
         let previous_files = self
@@ -69,13 +69,13 @@ impl MirrorService {
         self.index_versions.members.insert(key, listed_files.clone());
         let mut paths = Vec::new();
         for file in listed_files.iter() {
-            if self.may_hold(client_request, &file.path) {
+            if self.may_have_cached(client_request, &file.path) {
                 paths.push(file.path.clone());
             }
             if let Some(old_file) =
                 previous_files.iter().find(|old_file| old_file.path == file.path)
                 && old_file != file
-                && self.may_hold(client_request, &old_file.by_hash)
+                && self.may_have_cached(client_request, &old_file.by_hash)
             {
                 paths.push(file.by_hash.clone());
             }
@@ -102,7 +102,7 @@ impl MirrorService {
     }
 
     /// Whether this node may have `path` cached, either publicly or for the client's credentials.
-    fn may_hold(&self, client_request: &ProxyRequest, path: &str) -> bool {
+    fn may_have_cached(&self, client_request: &ProxyRequest, path: &str) -> bool {
         let uri =
             format!("{}{path}", client_request.route.settings.path).parse().unwrap_or_default();
         let MirrorRouting::Cached(located) = client_request.route.locate(&uri, "") else {
@@ -116,7 +116,7 @@ impl MirrorService {
             let located = Arc::clone(&located);
             let mirror_request =
                 MirrorRequest { located, step, credentials, index_entry: Arc::default() };
-            self.store.may_hold(&keys::key(self, client_request, &mirror_request))
+            self.store.may_contain(&keys::key(self, client_request, &mirror_request))
         })
     }
 }

@@ -6,22 +6,26 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, Method, StatusCode};
-use straightway_mirrors::{Form, Resource, Rewriter};
+use straightway_mirrors::{Resource, Rewriter, StorageForm};
 
-use super::{Answer, MirrorVisit};
+use super::{Answer, MirrorHandler};
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::mirror::document::{link_map, rewrite_body};
 use crate::mirror::reader::NodePath;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
-use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
+use crate::request::{ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
 use crate::route::LocatedResource;
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Whether the `warm` command is asking to cache the document with its original links, so that it can later be served under any host
     /// name.
     pub(super) fn warms_for_any_host(&self) -> bool {
-        matches!(self.mirror_request.form(), Form::Document(Some(_)))
-            && self.client_request.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
+        matches!(self.mirror_request.form(), StorageForm::Document(Some(_)))
+            && self
+                .client_request
+                .headers
+                .get(WARM_HEADER)
+                .is_some_and(|value| value == WARM_FOR_ANY_HOST)
     }
 
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
@@ -85,9 +89,10 @@ pub(super) fn unrewritten_request(
 ) -> Option<MirrorRequest> {
     let preset = request.preset()?;
     let located = &*mirror_request.located;
-    located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
+    located.resource.rewrite().filter(|rewrite| rewrite.emits_absolute_urls())?;
     let accept = preset.other_form(preset.classify(&located.place.path, "")?.accept)?;
-    let resource = Resource { accept, form: Form::Document(None), ..located.resource.clone() };
+    let resource =
+        Resource { accept, form: StorageForm::Document(None), ..located.resource.clone() };
     Some(MirrorRequest {
         located: Arc::new(LocatedResource { resource, ..located.clone() }),
         ..mirror_request.clone()

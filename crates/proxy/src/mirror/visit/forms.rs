@@ -5,7 +5,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::Resource;
 
-use super::MirrorVisit;
+use super::MirrorHandler;
 use super::any_host::unrewritten_request;
 use super::response::local_response;
 use super::substitutes::is_valid_for_all_clients;
@@ -21,12 +21,12 @@ use crate::route::LocatedResource;
 /// Response extension that marks a document served in a different format than the client requested. Holds the `Accept` value of the served
 /// format.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
+pub(in crate::mirror) struct OtherFormat(pub(in crate::mirror) &'static str);
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
-    pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
-        let other_request = request_for_other_form(self.client_request, &self.mirror_request)?;
+    pub(super) async fn stored_in_other_format(&self) -> Option<ProxyResponse> {
+        let other_request = request_for_other_format(self.client_request, &self.mirror_request)?;
         let path = NodePath { located: other_request.located.clone(), ..self.node_path() };
         for reader in self.reader().with_anonymous_fallback() {
             // Omit the client's conditional headers, because they refer to the format that the client requested.
@@ -43,9 +43,9 @@ impl MirrorVisit<'_> {
     }
 
     /// Requests the document in its alternative `Accept` format, after the service has rejected the requested format.
-    pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
-        let mirror_request = request_for_other_form(self.client_request, &self.mirror_request)?;
-        let other_visit = MirrorVisit { mirror_request, source: self.source.clone(), ..*self };
+    pub(super) async fn run_in_other_format(&self) -> Option<ProxyResponse> {
+        let mirror_request = request_for_other_format(self.client_request, &self.mirror_request)?;
+        let other_visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
         let response = other_visit
             .run()
             .await
@@ -110,7 +110,7 @@ impl MirrorVisit<'_> {
         for name in [ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
         }
-        response.head.extensions_mut().insert(OtherForm(mirror_request.located.resource.accept));
+        response.head.extensions_mut().insert(OtherFormat(mirror_request.located.resource.accept));
         Some(response)
     }
 }
@@ -118,23 +118,23 @@ impl MirrorVisit<'_> {
 impl MirrorService {
     /// Invalidates a document's other cached formats after the service has refused `request`. These formats are fallbacks for outages, so
     /// the refused client could otherwise read the document again during the next outage.
-    pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
+    pub(in crate::mirror) async fn invalidate_other_formats(&self, request: &ProxyRequest) {
         let Some(mirror_request) = request.mirror_request.as_deref() else { return };
         for other_request in [
-            request_for_other_form(request, mirror_request),
+            request_for_other_format(request, mirror_request),
             unrewritten_request(request, mirror_request),
         ]
         .into_iter()
         .flatten()
         {
             self.cache
-                .invalidate_stale(&keys::key(self, request, &other_request), request.is_personal())
+                .invalidate_stale(&keys::key(self, request, &other_request), request.is_private())
                 .await;
         }
     }
 }
 
-fn request_for_other_form(
+fn request_for_other_format(
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
 ) -> Option<MirrorRequest> {

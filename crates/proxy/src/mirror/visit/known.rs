@@ -9,17 +9,17 @@ use bytes::Bytes;
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
-use straightway_mirrors::{Form, HubQuestion, HubRequest, Place};
+use straightway_mirrors::{HubQuery, HubRequest, StorageForm, UpstreamLocation};
 
-use super::MirrorVisit;
+use super::MirrorHandler;
 use super::response::{as_client, grants_access, join_name_and_body, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::former;
-use crate::mirror::reader::{NodePath, OwnReader};
+use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, MirrorStep, parse_header};
+use crate::request::mirrored::{MirrorStep, SharedBodyId, parse_header};
 
 /// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
 /// repository.
@@ -27,19 +27,19 @@ const MAX_TRIES: usize = 32;
 
 /// Response extension that marks a response generated from a stored file list or artifact record.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::mirror) struct FromList;
+pub(in crate::mirror) struct GeneratedFromList;
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Answers the request from stored file lists, or from the same file in another revision. Returns `None` if the cache has too little
     /// information.
     pub(super) async fn answer_from_known_files(&self) -> Option<ProxyResponse> {
         let hub_request = self.hub_request();
         match self.mirror_request.form() {
-            Form::Document(_) => Some(to_stale_response(
+            StorageForm::Document(_) => Some(to_stale_response(
                 self.client_request,
                 self.reader().answer_from_list(&hub_request?).await?,
             )),
-            Form::File | Form::Blob => {
+            StorageForm::File | StorageForm::Blob => {
                 Box::pin(self.known_file(hub_request, self.node_path())).await
             }
         }
@@ -65,7 +65,7 @@ impl MirrorVisit<'_> {
             .await?;
         match &commit_request.question {
             _ if last_commit == Some(&commit_request.revision) => None,
-            HubQuestion::File(file) => {
+            HubQuery::File(file) => {
                 let path = format!(
                     "{}{}/{file}",
                     commit_request.repository.files_path(),
@@ -83,7 +83,7 @@ impl MirrorVisit<'_> {
     /// Finds a cached substitute for the requested document during an outage. First tries the document's other `Accept` formats. Then tries
     /// the copy that the `warm` command stored for use under any host name.
     pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
-        match Box::pin(self.stored_in_other_form()).await {
+        match Box::pin(self.stored_in_other_format()).await {
             None => Box::pin(self.stored_for_any_host()).await,
             stored => stored,
         }
@@ -114,7 +114,7 @@ impl MirrorVisit<'_> {
     }
 
     pub(super) fn mark_as_substitute(&self, mut response: ProxyResponse) -> ProxyResponse {
-        response.override_result(Served::Stale, Reason::OriginError);
+        response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
         // Replace `Cache-Control`, because the substitute's lifetime belongs to another URL.
         let directives = if self.mirror_request.credentials.is_some() {
             "private, no-cache"
@@ -125,10 +125,10 @@ impl MirrorVisit<'_> {
         response
     }
 
-    pub(super) fn reader(&self) -> OwnReader<'_> {
+    pub(super) fn reader(&self) -> MirrorReader<'_> {
         let host = self.mirror_request.host();
         let credentials = self.mirror_request.credentials.as_ref();
-        OwnReader {
+        MirrorReader {
             mirrors: self.mirrors,
             client_request: self.client_request,
             host,
@@ -146,7 +146,7 @@ impl MirrorVisit<'_> {
     /// Builds a cache request whose response will be sent to the client. The request therefore uses the client's HTTP method.
     pub(super) fn request_for_client(
         &self,
-        reader: OwnReader<'_>,
+        reader: MirrorReader<'_>,
         path: &NodePath,
         step: MirrorStep,
         headers: HeaderMap,
@@ -161,7 +161,7 @@ impl MirrorVisit<'_> {
         let preset = self.client_request.preset()?;
         let place = &self.mirror_request.located.place;
         let bound = preset.bound_path(&as_client(self.client_request, ""));
-        let bound = bound.map(|path| Place { path, ..place.clone() });
+        let bound = bound.map(|path| UpstreamLocation { path, ..place.clone() });
         bound
             .and_then(|bound| HubRequest::of(preset, &bound))
             .or_else(|| HubRequest::of(preset, place))
@@ -286,7 +286,7 @@ impl MirrorVisit<'_> {
         commit: Option<&str>,
         stored_files: &[String],
     ) -> Vec<NodePath> {
-        let HubQuestion::File(file) = &hub_request.question else { return Vec::new() };
+        let HubQuery::File(file) = &hub_request.question else { return Vec::new() };
         let revisions = stored_files.iter().filter_map(|rest| Some(rest.split_once('/')?.0));
         let other_revisions: BTreeSet<_> = revisions
             .filter(|revision| Some(*revision) != commit && *revision != HubRequest::MAIN)
@@ -307,13 +307,13 @@ impl MirrorVisit<'_> {
         paths: &[NodePath],
     ) -> Option<ProxyResponse> {
         let reader = self.reader();
-        let request = |reader: OwnReader<'_>, path, step: MirrorStep| {
+        let request = |reader: MirrorReader<'_>, path, step: MirrorStep| {
             let headers = self.range_and_conditions(&step);
             self.request_for_client(reader, path, step, headers)
         };
         let is_usable =
             |body: &ProxyResponse| matches!(body.head.status().as_u16(), 200 | 206 | 304 | 416);
-        let Some(name) = BodyName::from_headers(name_entry.head.headers()) else {
+        let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
             let whole_request = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
             return reader.get_stored_for(whole_request).await.filter(is_usable);
         };
@@ -343,10 +343,11 @@ pub(in crate::mirror) fn to_stale_response(
     generated_response: Response<impl Into<Bytes>>,
 ) -> ProxyResponse {
     let (head, body) = generated_response.map(Into::into).into_parts();
-    let result = CacheResult::new(CacheStatus::hit(0), Served::Stale, Reason::OriginError);
+    let result =
+        CacheResult::new(CacheStatus::hit(0), ProxyCacheOutcome::Stale, Reason::OriginError);
     let mut response =
         ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);
-    response.head.extensions_mut().insert(FromList);
+    response.head.extensions_mut().insert(GeneratedFromList);
     if !body.is_empty() {
         set_body(request, &mut response, body);
     }

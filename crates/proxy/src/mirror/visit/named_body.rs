@@ -4,18 +4,18 @@ use std::sync::Arc;
 use http::header::{CONTENT_LENGTH, IF_MATCH, LOCATION};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::Forward;
-use straightway_mirrors::Form;
+use straightway_mirrors::StorageForm;
 
 use super::response::{as_client, grants_access, join_name_and_body};
-use super::{Answer, MirrorVisit};
+use super::{Answer, MirrorHandler};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
-use crate::mirror::hot::AnswerBasis;
+use crate::mirror::hot::ResponseDependencies;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, LENGTH_HEADER, MirrorStep};
+use crate::request::mirrored::{LENGTH_HEADER, MirrorStep, SharedBodyId};
 use crate::upstream::{OriginError, StatusClass};
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a
     /// response that has only headers, and refers to a shared body that is stored separately.
     pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> Answer {
@@ -38,12 +38,12 @@ impl MirrorVisit<'_> {
                 if len.is_none() {
                     let body = Box::pin(self.stored_body_of(headers)).await;
                     len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
-                    AnswerBasis::prevent_reuse(&mut name_entry);
+                    ResponseDependencies::prevent_reuse(&mut name_entry);
                 }
                 name_entry.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(name_entry);
             }
-            let Some(name) = BodyName::from_headers(name_entry.head.headers()) else {
+            let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
                 return self.fetch_unshared().await;
             };
             if !self.satisfies_if_match(&name) {
@@ -51,8 +51,8 @@ impl MirrorVisit<'_> {
                 return Ok(name_entry);
             }
             let request = self.request_for_body(name, name_entry.head.headers());
-            if matches!(self.mirror_request.form(), Form::File)
-                && !self.mirrors.store.may_hold(request.key())
+            if matches!(self.mirror_request.form(), StorageForm::File)
+                && !self.mirrors.store.may_contain(request.key())
                 && let Some(public_body) =
                     Box::pin(self.public_body(&request, name_entry.head.headers())).await
             {
@@ -78,13 +78,17 @@ impl MirrorVisit<'_> {
     /// that it can be shared. This is the fallback for when the origin's headers do not identify the body.
     async fn fetch_unshared(&self) -> Answer {
         let (_, mut response) = self.get_or_stale(MirrorStep::Whole, None).await?;
-        AnswerBasis::prevent_reuse(&mut response);
+        ResponseDependencies::prevent_reuse(&mut response);
         Ok(response)
     }
 
     /// Builds the request for the body that `name` identifies. It targets that exact version even if the branch has moved, because the
     /// client may already have seen the version in a `HEAD` response.
-    fn request_for_body(&self, mut name: BodyName, name_headers: &HeaderMap) -> Arc<ProxyRequest> {
+    fn request_for_body(
+        &self,
+        mut name: SharedBodyId,
+        name_headers: &HeaderMap,
+    ) -> Arc<ProxyRequest> {
         let located = &self.mirror_request.located;
         let preset = self.client_request.preset();
         name.versioned_path = preset
@@ -112,7 +116,7 @@ impl MirrorVisit<'_> {
         Some(response)
     }
 
-    pub(super) fn satisfies_if_match(&self, name: &BodyName) -> bool {
+    pub(super) fn satisfies_if_match(&self, name: &SharedBodyId) -> bool {
         let lines = self.client_request.headers.get_all(IF_MATCH);
         let mut etags =
             lines.iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).peekable();

@@ -8,17 +8,17 @@ use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
-use super::MirrorVisit;
+use super::MirrorHandler;
 use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, parse_header,
+    DIGEST_HEADER, LENGTH_HEADER, MirrorRequest, MirrorStep, SharedBodyId, parse_header,
 };
 use crate::route::LocatedResource;
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Looks up the entry that maps this file's URL to a shared body for clients without credentials. The entry is a bodiless response, and
     /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
@@ -62,7 +62,8 @@ impl MirrorVisit<'_> {
     /// identify that body.
     async fn has_body(&self, name_entry: &Response<()>) -> bool {
         let is_found = name_entry.status() == StatusCode::OK;
-        let Some(name) = BodyName::from_headers(name_entry.headers()).filter(|_| is_found) else {
+        let Some(name) = SharedBodyId::from_headers(name_entry.headers()).filter(|_| is_found)
+        else {
             return false;
         };
         let reader = self.reader();

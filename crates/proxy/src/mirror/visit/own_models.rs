@@ -8,17 +8,19 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CACHE_CONTROL};
 use http::{HeaderValue, Response};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_answer};
-use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset, file_of_raw};
+use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_response};
+use straightway_mirrors::{
+    ArtifactName, HubQuery, HubRequest, Preset, UpstreamLocation, raw_to_resolve_path,
+};
 use tokio::time::timeout;
 
-use super::{Answer, MirrorVisit, as_client, finish, local_response, locate};
+use super::{Answer, MirrorHandler, as_client, finish, local_response, locate};
 use crate::cache::response::ProxyResponse;
-use crate::mirror::hot::AnswerBasis;
+use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::lfs::read_all;
 use crate::mirror::pulls::Pull;
 use crate::mirror::query::is_query;
-use crate::mirror::reader::OwnReader;
+use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
@@ -39,9 +41,9 @@ const MUTABLE_CACHE_CONTROL: HeaderValue = HeaderValue::from_static("no-cache");
 /// A client's request for a model that was imported from a local folder.
 struct OwnModelVisit<'a> {
     /// An anonymous reader. The client's credentials are ignored, because only the hub could check them.
-    reader: OwnReader<'a>,
+    reader: MirrorReader<'a>,
     preset: &'static dyn Preset,
-    place: Place,
+    place: UpstreamLocation,
 }
 
 impl MirrorService {
@@ -71,20 +73,25 @@ impl MirrorService {
     ) -> BoxFuture<'a, Answer> {
         let body = body.map(|body| read_all(body, MAX_QUERY_BYTES));
         Box::pin(async move {
-            let preset = client.preset().ok_or(OriginError::OwnModel)?;
+            let preset = client.preset().ok_or(OriginError::ImportedModel)?;
             let client_view = as_client(client, "");
             // Treat `raw/` paths as ordinary file requests, because an imported folder has no Git LFS pointer files.
-            let file = preset.bound_path(&client_view).or_else(|| file_of_raw(client_view.path));
+            let file =
+                preset.bound_path(&client_view).or_else(|| raw_to_resolve_path(client_view.path));
             let path = spelling::path(file.as_deref().unwrap_or(client_view.path)).into_owned();
             let query = client.original.path_and_query.query().map(str::to_owned);
-            let reader = OwnReader {
+            let reader = MirrorReader {
                 mirrors: self,
                 client_request: client,
                 host: None,
                 credentials: None,
                 source: &source,
             };
-            let visit = OwnModelVisit { reader, preset, place: Place { host: None, path, query } };
+            let visit = OwnModelVisit {
+                reader,
+                preset,
+                place: UpstreamLocation { host: None, path, query },
+            };
             let mut hub_request = HubRequest::of(preset, &visit.place);
             if let Some(body) = body {
                 if !is_query(client) {
@@ -97,7 +104,7 @@ impl MirrorService {
             }
             match hub_request {
                 Some(hub_request) => visit.answer(&hub_request).await,
-                None if HubRequest::of_auth_check(preset, client_view.path).is_some() => {
+                None if HubRequest::from_auth_check(preset, client_view.path).is_some() => {
                     Ok(visit.respond(HubRequest::access_granted()))
                 }
                 None => Ok(visit.respond(preset.absence(client_view.path, ONLY_FILES_MESSAGE))),
@@ -110,8 +117,9 @@ impl OwnModelVisit<'_> {
     async fn answer(&self, hub_request: &HubRequest) -> Answer {
         let records = RecordReader::load_for_model(self.reader, &hub_request.repository).await;
         // If the records cannot be read, fail instead of returning a 404, because clients cache a 404.
-        let records =
-            records.filter(|records| !records.all().is_empty()).ok_or(OriginError::OwnModel)?;
+        let records = records
+            .filter(|records| !records.all().is_empty())
+            .ok_or(OriginError::ImportedModel)?;
         let Some(model) = find_version(records.all(), &hub_request.revision) else {
             let mut not_found = self.preset.absence(&self.place.path, NO_REVISION_MESSAGE);
             not_found
@@ -119,7 +127,7 @@ impl OwnModelVisit<'_> {
                 .insert("x-error-code", HeaderValue::from_static("RevisionNotFound"));
             return Ok(self.respond(not_found));
         };
-        if let HubQuestion::File(name) = &hub_request.question {
+        if let HubQuery::File(name) = &hub_request.question {
             let name = percent_decode_str(name).decode_utf8_lossy();
             if let Some(file) = model.files.iter().find(|file| file.name == name) {
                 let mut response = self.stored_file(&model.path_of(file)).await?;
@@ -130,17 +138,17 @@ impl OwnModelVisit<'_> {
             }
         }
         // Check that this route can read the model's files. Routes to the same service share their records, but may not share the files.
-        records.version(&model.version).await.ok_or(OriginError::OwnModel)?;
-        Ok(self.respond(hub_answer(
+        records.version(&model.version).await.ok_or(OriginError::ImportedModel)?;
+        Ok(self.respond(hub_response(
             model,
             hub_request,
-            self.reader.client_request.route.xet_from(),
+            self.reader.client_request.route.xet_threshold(),
         )))
     }
 
     /// Serves the cached file at `path`, relative to the mirror's route. Applies the client's range and conditional headers.
     async fn stored_file(&self, path: &str) -> Answer {
-        let OwnReader { mirrors, client_request: client, source, .. } = self.reader;
+        let MirrorReader { mirrors, client_request: client, source, .. } = self.reader;
         let uri = format!("{}{}", client.route.settings.path, spelling::path(path)).parse();
         let mut headers = client.headers.clone();
         headers.remove(AUTHORIZATION);
@@ -148,15 +156,15 @@ impl OwnModelVisit<'_> {
             client.route.clone(),
             client.client_url().0,
             client.method.clone(),
-            uri.map_err(|_| OriginError::OwnModel)?,
+            uri.map_err(|_| OriginError::ImportedModel)?,
             headers,
             client.client.clone(),
         );
         let MirrorRouting::Cached(located) = locate(&file_request) else {
-            return Err(OriginError::OwnModel.into());
+            return Err(OriginError::ImportedModel.into());
         };
         let (visit, _) =
-            MirrorVisit::new(mirrors, &file_request, self.preset, *located, source.clone());
+            MirrorHandler::new(mirrors, &file_request, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
         let pull = Pull::from_response(client, self.preset, &self.place, &response.head);
         visit.count_pull(pull.as_ref());
@@ -175,9 +183,9 @@ impl OwnModelVisit<'_> {
 /// Lets this thread reuse `response` for a short time, and marks it as *derived* (generated by the node). The node never asks the origin
 /// for the rest of a derived body, so stored files get this mark too.
 fn mark_as_derived(mut response: ProxyResponse, pull: Option<Pull>) -> ProxyResponse {
-    AnswerBasis::prevent_reuse(&mut response);
-    AnswerBasis::mark_derived(&mut response);
-    AnswerBasis::attach(&mut response, pull);
+    ResponseDependencies::prevent_reuse(&mut response);
+    ResponseDependencies::mark_derived(&mut response);
+    ResponseDependencies::attach(&mut response, pull);
     response
 }
 

@@ -16,12 +16,12 @@ use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VAR
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::{
-    PackagePage, PageEdit, RecordReason, RecordedFile, StoredRecord,
+    PackagePage, PageMergeMode, RecordReason, RecordedFile, StoredRecord,
 };
-use straightway_mirrors::{Form, Resource, Rewrite};
+use straightway_mirrors::{Resource, Rewrite, StorageForm};
 use tokio::task::spawn_blocking;
 
-use super::MirrorVisit;
+use super::MirrorHandler;
 use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
@@ -30,7 +30,7 @@ use crate::mirror::reader::NodePath;
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, set_header};
 use crate::route::{LocatedResource, MirrorRouting};
@@ -47,7 +47,7 @@ struct AddedRecords {
     lists_all_files: bool,
 }
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Builds a package's index page from the last page that upstream sent and from this node's artifact records. Returns `None` if the
     /// upstream page needs no changes, or if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
@@ -94,8 +94,9 @@ impl MirrorVisit<'_> {
                 .await
                 .ok_or_log("a page cannot be read")?;
             let mut page = self.parse_page(page, bytes).await?;
-            let outcome =
-                self.add_records(&mut page, &records, kept_records, PageEdit::Complete).await;
+            let outcome = self
+                .add_records(&mut page, &records, kept_records, PageMergeMode::AddMissing)
+                .await;
             if !outcome.is_changed {
                 complete_pages.insert(&key, outcome.lists_all_files);
                 return None;
@@ -109,7 +110,7 @@ impl MirrorVisit<'_> {
                 .get_or_compute(&key, reuse_policy, build_page)
                 .await??,
         );
-        response.override_result(Served::Stale, Reason::OwnAnswer);
+        response.override_result(ProxyCacheOutcome::Stale, Reason::OwnAnswer);
         Some(response)
     }
 
@@ -153,7 +154,7 @@ impl MirrorVisit<'_> {
             is_changed |= self.remove_uncached_links(&mut page, records).await;
         }
         is_changed |= self
-            .add_records(&mut page, records, visible_records, PageEdit::Overrule)
+            .add_records(&mut page, records, visible_records, PageMergeMode::Override)
             .await
             .is_changed;
         self.render_page(Some(page).filter(|_| is_changed)?).await
@@ -175,7 +176,7 @@ impl MirrorVisit<'_> {
         let mut request = self.client_request.subrequest(Method::GET, HeaderMap::new());
         request.client.takes_mapped = false;
         request.client.former_links = former_links;
-        let visit = MirrorVisit {
+        let visit = MirrorHandler {
             client_request: &request,
             mirror_request: self.mirror_request.clone(),
             source: self.source.clone(),
@@ -194,9 +195,10 @@ impl MirrorVisit<'_> {
     async fn imported_document(&self) -> Option<Vec<u8>> {
         let reader = self.reader().anonymous();
         let located = &self.mirror_request.located;
-        located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
+        located.resource.rewrite().filter(|rewrite| rewrite.emits_absolute_urls())?;
         let path = reader.locate(&located.place.path)?;
-        let resource = Resource { form: Form::Document(None), ..path.located.resource.clone() };
+        let resource =
+            Resource { form: StorageForm::Document(None), ..path.located.resource.clone() };
         let located = Arc::new(LocatedResource { resource, ..(*path.located).clone() });
         let response = reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await?;
         read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
@@ -208,7 +210,7 @@ impl MirrorVisit<'_> {
         page: &mut Page,
         records: &RecordReader<'_>,
         mut records_to_add: Vec<&StoredRecord>,
-        edit: PageEdit,
+        edit: PageMergeMode,
     ) -> AddedRecords {
         records_to_add.retain(|record| page.lists(&record.artifact));
         let base = self.link_base();
@@ -216,7 +218,7 @@ impl MirrorVisit<'_> {
         let mut links = Vec::new();
         for record in records_to_add {
             for file in &record.artifact.files {
-                for path in record.artifact.places_of(file) {
+                for path in record.artifact.candidate_paths(file) {
                     links.push(format!("{base}{path}"));
                     candidates.push((record, file, path));
                 }
@@ -269,7 +271,7 @@ impl MirrorVisit<'_> {
             if path.starts_with(&route.settings.path)
                 && let Ok(uri) = path.parse()
                 && let MirrorRouting::Cached(located) = route.locate(&uri, "")
-                && located.resource.form == Form::File
+                && located.resource.form == StorageForm::File
             {
                 // Check two more keys. A signed link is stored without its query, and earlier releases stored a file under the client's
                 // unnormalized URL.
@@ -297,7 +299,7 @@ impl MirrorVisit<'_> {
     /// The URL prefix of links to this mirror's files.
     fn link_base(&self) -> String {
         let has_absolute_links =
-            self.mirror_request.resource().rewrite().is_some_and(Rewrite::names_node);
+            self.mirror_request.resource().rewrite().is_some_and(Rewrite::emits_absolute_urls);
         let node_url =
             if has_absolute_links { self.client_request.node_url() } else { String::new() };
         node_url + self.client_request.route_path()

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_RANGE, IF_RANGE, LOCATION, RANGE};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_caching::range::{Decision, decide};
-use straightway_mirrors::{HubRequest, Preset, file_of_raw, raw_pointer};
+use straightway_mirrors::{HubRequest, Preset, raw_pointer, raw_to_resolve_path};
 
 use super::response::{as_client, finish, local_response, set_body};
 use super::{
@@ -17,8 +17,8 @@ use super::{
     indicates_outage, is_found, locate,
 };
 use crate::cache::response::ProxyResponse;
-use crate::mirror::hot::AnswerBasis;
-use crate::mirror::reader::OwnReader;
+use crate::mirror::hot::ResponseDependencies;
+use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
@@ -32,14 +32,14 @@ const UNVERIFIED_USER_NAME: &str = "(unverified)";
 const NO_LOGIN_MESSAGE: &str = "the request has no token; log in first";
 
 /// A client's `GET` or `HEAD` of a path that the mirror does not cache.
-pub(super) struct PassedVisit<'a> {
+pub(super) struct BypassHandler<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) client: &'a Arc<ProxyRequest>,
     pub(super) preset: &'static dyn Preset,
     pub(super) source: StepSource,
 }
 
-impl PassedVisit<'_> {
+impl BypassHandler<'_> {
     /// Forwards the request to the upstream service. If the service fails, the node tries to answer `whoami`, `ping`, `auth-check` and
     /// `raw/` requests itself.
     pub(super) async fn answer(&self) -> Answer {
@@ -67,12 +67,12 @@ impl PassedVisit<'_> {
                 .forward_or_substitute(async { Some(self.respond(pong)) }.boxed(), indicates_outage)
                 .await;
         }
-        if let Some(request) = HubRequest::of_auth_check(self.preset, path) {
+        if let Some(request) = HubRequest::from_auth_check(self.preset, path) {
             return self
                 .forward_or_substitute(self.auth_check(&request).boxed(), indicates_outage)
                 .await;
         }
-        match file_of_raw(path).filter(|_| self.preset.is_hub()) {
+        match raw_to_resolve_path(path).filter(|_| self.preset.is_hub()) {
             // Try the fallback after a refusal too. The file may still be readable with the route's credentials, or because the node keeps
             // a copy.
             Some(file) => {
@@ -116,7 +116,7 @@ impl PassedVisit<'_> {
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
         }
-        let reader = OwnReader {
+        let reader = MirrorReader {
             mirrors: self.mirrors,
             client_request: self.client,
             host: None,
@@ -183,7 +183,7 @@ impl PassedVisit<'_> {
         }
         let mut response =
             self.mirrors.get(&request, self.preset, self.source.clone()).await.ok()?;
-        AnswerBasis::prevent_reuse(&mut response);
+        ResponseDependencies::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);
         }

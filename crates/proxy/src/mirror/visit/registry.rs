@@ -5,19 +5,19 @@ use http::{HeaderMap, Response};
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 
-use super::MirrorVisit;
+use super::MirrorHandler;
 use super::known::to_stale_response;
 use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::recorded::RecordReader;
-use crate::request::mirrored::{BodyName, DIGEST_HEADER, MirrorStep, parse_header};
+use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, SharedBodyId, parse_header};
 
 /// Maximum size of a cached tag list, referrers list or manifest that is read into memory.
 const MAX_LIST_BYTES: usize = 4 << 20;
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Answers a request for an image's tag, tag list or referrers without contacting the registry, using the node's records of the image's
     /// stored versions. `last` holds the headers of the registry's last response. Returns `None` if the records add nothing to that
     /// response.
@@ -117,7 +117,7 @@ async fn read_manifest(records: &RecordReader<'_>, reference: &str) -> Option<Ve
     let reader = records.reader;
     let path = records.locate(&manifest_path(records, reference))?;
     let name_entry = reader.get_stored_or_public(&path, MirrorStep::Name).await?.head;
-    let step = MirrorStep::Body(BodyName::from_headers(name_entry.headers())?);
+    let step = MirrorStep::Body(SharedBodyId::from_headers(name_entry.headers())?);
     let body = reader
         .get_stored(&path, step)
         .await

@@ -7,11 +7,11 @@ use straightway_mirrors::{Client, Preset, announce_xet};
 
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::fields::{is_multipart, map_links};
-use crate::mirror::hot::AnswerBasis;
+use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::keys::select_headers;
 use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
-use crate::reason::served::Served;
+use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
     DIGEST_HEADER, FORMER_VERSION_HEADER, IMPORTED_HEADER, LENGTH_HEADER, VERIFIED_HEADER,
@@ -34,7 +34,7 @@ pub(super) fn join_name_and_body(
     mut name_entry: ProxyResponse,
     mut body: ProxyResponse,
 ) -> ProxyResponse {
-    AnswerBasis::link_name_to_body(&mut name_entry, &mut body);
+    ResponseDependencies::link_name_to_body(&mut name_entry, &mut body);
     let status = body.head.status();
     if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
         return body;
@@ -49,19 +49,20 @@ pub(super) fn join_name_and_body(
     }
     // If both came from the cache, report the name entry's cache status, because that entry's freshness decides how long the client may use
     // the body.
-    if !name_entry.result.served.waits_for_origin() && body.result.served == Served::Hit {
+    if !name_entry.result.served.waits_for_origin() && body.result.served == ProxyCacheOutcome::Hit
+    {
         body.result = name_entry.result;
     } else {
         headers.extend(select_headers(body.head.headers(), &[CACHE_STATUS.as_str()]));
     }
     *body.head.headers_mut() = headers;
     if name_entry.result.served.waits_for_origin()
-        && body.result.served == Served::Hit
+        && body.result.served == ProxyCacheOutcome::Hit
         && let Some(reason) = name_entry.result.reason
     {
         let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
         body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
-        body.override_result(Served::Revalidated, reason);
+        body.override_result(ProxyCacheOutcome::Revalidated, reason);
     }
     body
 }
@@ -120,7 +121,7 @@ pub(super) fn finish(
         });
     }
     let client = as_client(request, &node_url);
-    if let Some(xet_threshold) = request.route.xet_from() {
+    if let Some(xet_threshold) = request.route.xet_threshold() {
         announce_xet(&client, &mut response.head, xet_threshold);
     }
     let has_body = !matches!(response.body, ProxyBody::Empty);

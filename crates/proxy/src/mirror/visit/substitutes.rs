@@ -10,13 +10,13 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::record::image::subject_of_tag;
-use straightway_mirrors::{Class, Form, HubRequest, Preset};
+use straightway_mirrors::{FreshnessClass, HubRequest, Preset, StorageForm};
 
-use super::known::FromList;
-use super::{Answer, MirrorVisit, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
+use super::known::GeneratedFromList;
+use super::{Answer, MirrorHandler, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
-use crate::mirror::hot::AnswerBasis;
+use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
 use crate::origin::peers::Peers;
@@ -35,7 +35,7 @@ pub(in crate::mirror) const SUBSTITUTE_DELAY: Duration =
 const SUBSTITUTES: [Substitute; 8] = [
     Substitute::Record,
     Substitute::OtherRevision,
-    Substitute::OtherForm,
+    Substitute::OtherFormat,
     Substitute::Public,
     Substitute::Alternative,
     Substitute::Alias,
@@ -51,7 +51,7 @@ enum Substitute {
     OtherRevision,
     /// The requested document in another `Accept` format. Failing that, the copy that the `warm` command stored, whose links are not
     /// rewritten for a particular host name.
-    OtherForm,
+    OtherFormat,
     /// The response that an anonymous client would get. Some clients, such as dockerd, send their Docker Hub credentials to every mirror,
     /// so the service may refuse them even for public content.
     Public,
@@ -68,7 +68,7 @@ enum Substitute {
 }
 
 /// The reason why a request may need a fallback response.
-enum Shortfall {
+enum SubstituteReason {
     /// The service is failing or unresponsive, or the node is offline, and no cached response exists.
     Outage,
     /// The service is failing or the node is offline, but a cached response exists. Holds its status and headers.
@@ -81,10 +81,10 @@ enum Shortfall {
     /// The service refuses the client.
     Refused,
     /// The service returned a package page, which may omit versions that the node keeps. Holds the page's headers.
-    Answered(HeaderMap),
+    PackagePage(HeaderMap),
 }
 
-impl MirrorVisit<'_> {
+impl MirrorHandler<'_> {
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> Answer {
         let mut response_future = pin!(self.run());
@@ -106,7 +106,7 @@ impl MirrorVisit<'_> {
     fn may_differ_from_service(&self) -> bool {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
-        self.mirror_request.class() == Class::Revalidate
+        self.mirror_request.class() == FreshnessClass::Revalidate
             && (self.client_request.is_offline()
                 || self.client_request.preset().is_some_and(Preset::has_index_pages)
                     && has_records())
@@ -127,33 +127,37 @@ impl MirrorVisit<'_> {
             tokio::select! {
                 biased;
                 result = response_future => result,
-                Some(substitute) = self.find_substitute(&Shortfall::Outage) => {
+                Some(substitute) = self.find_substitute(&SubstituteReason::Outage) => {
                     self.continue_in_background();
                     return Ok(substitute);
                 }
             }
         };
-        for shortfall in self.shortfalls(&result) {
+        for shortfall in self.substitute_reasons(&result) {
             if let Some(mut response) = self.find_substitute(&shortfall).await {
-                if let (Shortfall::Answered(_), Ok(page)) = (&shortfall, &result) {
-                    AnswerBasis::mark_derived_from(page, &mut response);
+                if let (SubstituteReason::PackagePage(_), Ok(page)) = (&shortfall, &result) {
+                    ResponseDependencies::mark_derived_from(page, &mut response);
                 }
                 return Ok(response);
             }
             // Do not reuse this response, because the next request may find a fallback.
-            if !matches!(&shortfall, Shortfall::Answered(headers) if self.lists_kept_files(headers).await)
+            if !matches!(&shortfall, SubstituteReason::PackagePage(headers) if self.lists_kept_files(headers).await)
                 && let Ok(response) = &mut result
             {
-                AnswerBasis::prevent_reuse(response);
+                ResponseDependencies::prevent_reuse(response);
             }
         }
         result
     }
 
     /// Returns the reasons why `result` may need a fallback, in the order in which to handle them. Empty if it can be sent as it is.
-    fn shortfalls(&self, result: &Answer) -> Vec<Shortfall> {
+    fn substitute_reasons(&self, result: &Answer) -> Vec<SubstituteReason> {
         let Ok(response) = result else {
-            return vec![if is_refusal(result) { Shortfall::Refused } else { Shortfall::Outage }];
+            return vec![if is_refusal(result) {
+                SubstituteReason::Refused
+            } else {
+                SubstituteReason::Outage
+            }];
         };
         let status = response.head.status();
         let headers = response.head.headers();
@@ -163,51 +167,56 @@ impl MirrorVisit<'_> {
             () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
                 None
             }
-            () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
+            () if status == StatusCode::NOT_ACCEPTABLE => Some(SubstituteReason::NotAcceptable),
             () if is_refusal(result)
                 && (self.mirror_request.credentials.is_some() || !indicates_outage(response)) =>
             {
-                Some(Shortfall::Refused)
+                Some(SubstituteReason::Refused)
             }
-            () if indicates_outage(response) => Some(Shortfall::Outage),
+            () if indicates_outage(response) => Some(SubstituteReason::Outage),
             () if response.result.reason == Some(Reason::OriginError)
                 || is_offline && status.is_client_error() =>
             {
-                Some(Shortfall::Stale(status, headers.clone()))
+                Some(SubstituteReason::Stale(status, headers.clone()))
             }
             () if !self.may_differ_from_service() => None,
-            () if is_offline => Some(Shortfall::Stale(status, headers.clone())),
-            () => {
-                matches!(status.as_u16(), 200 | 304).then(|| Shortfall::Answered(headers.clone()))
-            }
+            () if is_offline => Some(SubstituteReason::Stale(status, headers.clone())),
+            () => matches!(status.as_u16(), 200 | 304)
+                .then(|| SubstituteReason::PackagePage(headers.clone())),
         };
         // It is not a withdrawal if the hub still serves the repository and only reports that the file does not exist.
         let is_withdrawn = status.is_client_error()
             && !HubRequest::is_absent(status, headers)
             && self.mirrors.store.has_keeps()
             && is_withdrawal(&self.request(self.first_steps().0, None), status);
-        is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(shortfall).collect()
+        is_withdrawn
+            .then_some(SubstituteReason::Withdrawn(status))
+            .into_iter()
+            .chain(shortfall)
+            .collect()
     }
 
     /// Tries the fallbacks in order, and returns the first response.
     fn find_substitute<'b>(
         &'b self,
-        shortfall: &'b Shortfall,
+        shortfall: &'b SubstituteReason,
     ) -> BoxFuture<'b, Option<ProxyResponse>> {
         Box::pin(async move {
             match shortfall {
-                Shortfall::Withdrawn(_) if !self.is_kept().boxed().await => return None,
-                Shortfall::Refused => self.forget_name().await,
+                SubstituteReason::Withdrawn(_) if !self.is_kept().boxed().await => return None,
+                SubstituteReason::Refused => self.remove_name_entry().await,
                 _ => {}
             }
             for substitute in SUBSTITUTES {
                 let Some(attempt) = self.try_substitute(substitute, shortfall) else { continue };
                 let fallback = attempt.await.filter(|response| match shortfall {
-                    Shortfall::Withdrawn(status) => self.may_serve_withdrawn(response, *status),
+                    SubstituteReason::Withdrawn(status) => {
+                        self.may_serve_withdrawn(response, *status)
+                    }
                     _ => true,
                 });
                 if let Some(mut fallback) = fallback {
-                    AnswerBasis::prevent_reuse(&mut fallback);
+                    ResponseDependencies::prevent_reuse(&mut fallback);
                     return Some(fallback);
                 }
             }
@@ -219,9 +228,9 @@ impl MirrorVisit<'_> {
     fn try_substitute<'b>(
         &'b self,
         substitute: Substitute,
-        shortfall: &'b Shortfall,
+        shortfall: &'b SubstituteReason,
     ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
-        use Shortfall::{Answered, NotAcceptable, Outage, Refused, Stale, Withdrawn};
+        use SubstituteReason::{NotAcceptable, Outage, PackagePage, Refused, Stale, Withdrawn};
         let mark = |fallback: Option<_>| fallback.map(|response| self.mark_as_substitute(response));
         Some(match (substitute, shortfall) {
             (Substitute::Record, Outage | Withdrawn(_)) => {
@@ -231,17 +240,17 @@ impl MirrorVisit<'_> {
                 .answer_from_records(Some(last_headers).filter(|_| status.as_u16() < 400))
                 .map(mark)
                 .boxed(),
-            (Substitute::Record, Answered(headers)) => self.with_kept_versions(headers).boxed(),
+            (Substitute::Record, PackagePage(headers)) => self.with_kept_versions(headers).boxed(),
             (Substitute::OtherRevision, Outage | Withdrawn(_)) => {
                 self.answer_from_known_files().map(mark).boxed()
             }
             (Substitute::OtherRevision, Stale(_, last_headers)) => {
                 self.file_in_newer_commit(last_headers).map(mark).boxed()
             }
-            (Substitute::OtherForm, Outage | Withdrawn(_)) => {
+            (Substitute::OtherFormat, Outage | Withdrawn(_)) => {
                 self.stored_elsewhere().map(mark).boxed()
             }
-            (Substitute::OtherForm, NotAcceptable) => self.run_in_other_form().boxed(),
+            (Substitute::OtherFormat, NotAcceptable) => self.run_in_other_format().boxed(),
             (Substitute::Public, Withdrawn(_)) => self.stored_for_anonymous().boxed(),
             (Substitute::Public, Refused) => self.answer_anonymously().boxed(),
             (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
@@ -268,7 +277,7 @@ impl MirrorVisit<'_> {
             (ArtifactShape::Model, _) if records.all().is_empty() => None,
             (ArtifactShape::Model, _) => self.recorded_model(last_headers).boxed().await,
             (ArtifactShape::Image, _) => self.recorded_image(&records, last_headers).boxed().await,
-            (ArtifactShape::Package, Form::Document(_)) => {
+            (ArtifactShape::Package, StorageForm::Document(_)) => {
                 self.recorded_page(&records).boxed().await
             }
             (ArtifactShape::Package, _) => {
@@ -295,7 +304,8 @@ impl MirrorVisit<'_> {
             index_entry: Arc::default(),
             ..self.mirror_request.clone()
         };
-        let anonymous_visit = MirrorVisit { mirror_request, source: self.source.clone(), ..*self };
+        let anonymous_visit =
+            MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
         anonymous_visit.answer().await.ok().filter(is_valid_for_all_clients)
     }
 
@@ -315,7 +325,7 @@ impl MirrorVisit<'_> {
             let page = records.kind.rules().page(name, &located.place.path)?;
             let may_be_unreachable = members.is_some_and(Peers::has_unreachable_member)
                 && records.all().iter().any(|record| page.lists(&record.artifact));
-            matches!(located.resource.form, Form::Document(_)) && !may_be_unreachable
+            matches!(located.resource.form, StorageForm::Document(_)) && !may_be_unreachable
         };
         // Send a 404 only if this node knows what is stored. It cannot know that without a serve lease, or while its disk is stalled.
         let may_serve =
@@ -362,19 +372,19 @@ impl MirrorVisit<'_> {
         }
         // Do not answer a file request from the file list alone, because a gated model shows its list to clients that may not read its
         // files.
-        let is_file = !matches!(self.mirror_request.form(), Form::Document(_));
-        let may_serve = !is_file || response.head.extensions().get::<FromList>().is_none();
+        let is_file = !matches!(self.mirror_request.form(), StorageForm::Document(_));
+        let may_serve = !is_file || response.head.extensions().get::<GeneratedFromList>().is_none();
         if may_serve && !matches!(self.source, StepSource::DryRun(_)) {
-            self.mirrors.cache.note_withdrawn(&self.request(self.first_steps().0, None), status);
+            self.mirrors.cache.warn_withdrawn(&self.request(self.first_steps().0, None), status);
         }
         may_serve
     }
 
     /// Removes the cache entry that maps the file's URL to its stored body for anonymous clients. Called after the service has refused the
     /// file, so that the node does not serve the file during the next outage.
-    async fn forget_name(&self) {
-        let is_anonymous_file =
-            self.mirror_request.form() == Form::File && self.mirror_request.credentials.is_none();
+    async fn remove_name_entry(&self) {
+        let is_anonymous_file = self.mirror_request.form() == StorageForm::File
+            && self.mirror_request.credentials.is_none();
         if is_anonymous_file && !matches!(self.source, StepSource::DryRun(_)) {
             let name_request = self.request(MirrorStep::Name, None);
             let store = &self.mirrors.store;

@@ -1,11 +1,11 @@
-//! [`FileCheck`]: verifies that the byte ranges (*terms*) of a Xet download add up to a file with the expected digest.
+//! [`XetFileVerifier`]: verifies that the byte ranges (*terms*) of a Xet download add up to a file with the expected digest.
 //!
 //! Clients check no hash, and a single range cannot be checked against the digest. So a background task reads the whole file with digest
 //! verification, and records a checksum for each term. A term's last bytes are sent only if it matches its checksum. The final term's
 //! checksum is recorded only after the whole file is verified. This works for any source of the bytes, even if they are not stored.
 //!
 //! In a cluster, one member reads the file, and another takes over if that member fails. Before completing a term, a member saves its
-//! checksums ([`TermLedger`]) and merges them with those of all reachable members. The checksums thus survive a failure or restart, so a
+//! checksums ([`XetChecksumList`]) and merges them with those of all reachable members. The checksums thus survive a failure or restart, so a
 //! later read that returns different bytes cannot complete the download.
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
-use straightway_mirrors::TermLayout;
+use straightway_mirrors::XetTermLayout;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ledger::{LedgerPage, ReaderClaim, SavedLedger, TermLedger};
-use super::loss::LedgerLoss;
+use super::ledger::{ChecksumSyncPage, ReaderBid, SavedChecksumList, XetChecksumList};
+use super::loss::ChecksumLossTracker;
 use super::saved::{SaveState, SaveStep, WriterState};
 use super::tokens::TokenId;
 use crate::body::delivery::stream::Delivery;
@@ -54,55 +54,55 @@ const SEARCH_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Verifies one version of a file for Xet downloads, and holds a checksum for each term (a byte range of the file). Once verified, the
 /// checksums serve all later downloads without rereading the file.
 #[derive(Debug)]
-pub(super) struct FileCheck {
+pub(super) struct XetFileVerifier {
     /// Identifies the version of the file, in the same way on all members.
     file_id: String,
-    layout: TermLayout,
+    layout: XetTermLayout,
     bodies: Arc<BodyService>,
-    state: watch::Sender<CheckState>,
+    state: watch::Sender<VerifierState>,
 }
 
 /// The reason why the checksums of a Xet download's earlier byte ranges are unavailable. The download cannot continue without those
 /// checksums.
-pub(super) enum MissingLedger {
+pub(super) enum MissingChecksums {
     Lost,
     /// The checksums may be on a member that is not responding.
     Unreachable,
 }
 
 #[derive(Debug)]
-struct CheckState {
-    ledger: TermLedger,
+struct VerifierState {
+    ledger: XetChecksumList,
     save_state: SaveState,
-    loss: LedgerLoss,
-    /// The verification attempt (`TermLedger::round`) for which a [`ReadingTask`] is running, if any.
+    loss: ChecksumLossTracker,
+    /// The verification attempt (`XetChecksumList::round`) for which a [`XetVerificationTask`] is running, if any.
     task_round: Option<u64>,
 }
 
 /// The background task for one verification attempt. It reads the file and computes the checksums, unless another member is doing so.
-struct ReadingTask {
-    check: Arc<FileCheck>,
+struct XetVerificationTask {
+    check: Arc<XetFileVerifier>,
     round: u64,
 }
 
-impl FileCheck {
+impl XetFileVerifier {
     /// Creates the verifier for a file, and restores its saved checksums, if any. `lost_ms` is the latest time at which this node may have
     /// lost checksums for the file.
     pub(super) fn new(
         file_id: String,
-        layout: TermLayout,
+        layout: XetTermLayout,
         bodies: Arc<BodyService>,
         lost_ms: u64,
     ) -> Self {
         let ledger_files = bodies.store.xet_ledgers.as_ref();
         let content =
             ledger_files.and_then(|ledger_files| ledger_files.take(&saved_name(&file_id, layout)));
-        let saved: SavedLedger =
+        let saved: SavedChecksumList =
             content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let writer = if ledger_files.is_some() { WriterState::Idle } else { WriterState::Off };
-        let ledger = TermLedger::restore(&saved);
-        let loss = LedgerLoss::new(lost_ms, &ledger);
-        let state = CheckState {
+        let ledger = XetChecksumList::restore(&saved);
+        let loss = ChecksumLossTracker::new(lost_ms, &ledger);
+        let state = VerifierState {
             ledger,
             save_state: SaveState::new(saved, writer),
             loss,
@@ -115,13 +115,13 @@ impl FileCheck {
     /// the first byte, pass its token as `starting_token`. That token may then request later parts of the file.
     ///
     /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
-    pub(super) async fn issue_ledger_id(
+    pub(super) async fn issue_checksum_list_id(
         self: &Arc<Self>,
         starting_token: Option<TokenId>,
     ) -> Option<u64> {
         self.sync_with_members().await;
         let new_id = getrandom::u64().ok()?;
-        let has_changed = self.state.send_if_modified(|CheckState { ledger, .. }| {
+        let has_changed = self.state.send_if_modified(|VerifierState { ledger, .. }| {
             let is_new_token = starting_token.is_some_and(|token| ledger.tokens.insert(token));
             let is_new_id = ledger.ids.is_empty() && ledger.ids.insert(new_id);
             is_new_token || is_new_id
@@ -131,29 +131,29 @@ impl FileCheck {
         }
         let ledger_id = self.state.borrow().ledger.ids.first().copied()?;
         self.save(ledger_id, 0).await;
-        self.has_ledger_id(ledger_id).then_some(ledger_id)
+        self.has_checksum_list_id(ledger_id).then_some(ledger_id)
     }
 
     /// Whether `ledger_id` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
     /// `false`, the download must fail.
-    pub(super) fn has_ledger_id(&self, ledger_id: u64) -> bool {
+    pub(super) fn has_checksum_list_id(&self, ledger_id: u64) -> bool {
         self.state.borrow().ledger.ids.contains(&ledger_id)
     }
 
     /// Checks whether `ledger_id` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
     /// result is unknown because a member does not respond.
-    pub(super) async fn find_ledger_id(self: &Arc<Self>, ledger_id: u64) -> Option<bool> {
+    pub(super) async fn find_checksum_list_id(self: &Arc<Self>, ledger_id: u64) -> Option<bool> {
         let started_at = Instant::now();
-        while !self.has_ledger_id(ledger_id)
+        while !self.has_checksum_list_id(ledger_id)
             && !self.sync_with_members().await
-            && !self.has_ledger_id(ledger_id)
+            && !self.has_checksum_list_id(ledger_id)
         {
             if started_at.elapsed() >= SEARCH_TIMEOUT {
                 return None;
             }
             sleep(SEARCH_RETRY_DELAY).await;
         }
-        Some(self.has_ledger_id(ledger_id))
+        Some(self.has_checksum_list_id(ledger_id))
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -162,12 +162,15 @@ impl FileCheck {
 
     /// Checks that the download with `token` was checksummed from its first byte, and so may continue in mid-file. Returns the number of
     /// the current verification attempt. Retries for up to `SEARCH_TIMEOUT`, because the download's first request may still be in flight.
-    pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
+    pub(super) async fn round_for(
+        self: &Arc<Self>,
+        token: TokenId,
+    ) -> Result<u64, MissingChecksums> {
         let started_at = Instant::now();
         loop {
             let all_responded = self.sync_with_members().await;
             let mut round = None;
-            self.state.send_modify(|CheckState { ledger, loss, .. }| {
+            self.state.send_modify(|VerifierState { ledger, loss, .. }| {
                 loss.observe(ledger, now_ms());
                 round = ledger.tokens.contains(token).then_some(ledger.round);
             });
@@ -176,9 +179,9 @@ impl FileCheck {
             }
             if started_at.elapsed() >= SEARCH_TIMEOUT {
                 return Err(if all_responded {
-                    MissingLedger::Lost
+                    MissingChecksums::Lost
                 } else {
-                    MissingLedger::Unreachable
+                    MissingChecksums::Unreachable
                 });
             }
             sleep(SEARCH_RETRY_DELAY).await;
@@ -200,7 +203,7 @@ impl FileCheck {
             return;
         }
         let mut new_round = None;
-        self.state.send_modify(|CheckState { ledger, task_round: task, .. }| {
+        self.state.send_modify(|VerifierState { ledger, task_round: task, .. }| {
             // Ignore a late request from a failed download. It would fetch the wrong bytes again, and so make the next download fail too.
             if !ledger.ids.contains(&ledger_id) {
                 return;
@@ -209,7 +212,7 @@ impl FileCheck {
             new_round = (task.replace(ledger.round) != Some(ledger.round)).then_some(ledger.round);
         });
         if let Some(round) = new_round {
-            let task = ReadingTask { check: self.clone(), round };
+            let task = XetVerificationTask { check: self.clone(), round };
             self.bodies.background.spawn(task.run(open_file, is_digest_mismatch));
         }
         self.sync_with_members().await;
@@ -222,7 +225,7 @@ impl FileCheck {
         ledger_id: u64,
         term: u64,
     ) -> Option<u64> {
-        let is_decided = |CheckState { ledger, task_round: task, .. }: &CheckState| {
+        let is_decided = |VerifierState { ledger, task_round: task, .. }: &VerifierState| {
             term < ledger.checksum_count()
                 || *task != Some(ledger.round)
                 || !ledger.ids.contains(&ledger_id)
@@ -233,7 +236,7 @@ impl FileCheck {
             self.save(ledger_id, term + 1).await;
         }
         self.sync_with_members().await;
-        checksum.filter(|_| self.has_ledger_id(ledger_id))
+        checksum.filter(|_| self.has_checksum_list_id(ledger_id))
     }
 
     /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
@@ -243,9 +246,9 @@ impl FileCheck {
     }
 
     /// Merges the checksums that another member has sent, and returns this member's reply.
-    pub(super) fn answer(self: &Arc<Self>, page: &LedgerPage) -> LedgerPage {
+    pub(super) fn merge_and_reply(self: &Arc<Self>, page: &ChecksumSyncPage) -> ChecksumSyncPage {
         self.state.send_modify(|state| state.ledger.merge(page));
-        self.on_ledger_change();
+        self.on_checksums_change();
         self.state.borrow().ledger.next_page(Some(page))
     }
 
@@ -266,12 +269,12 @@ impl FileCheck {
             self.state
                 .send_if_modified(|state| state.ledger.reactivate_ids(&other_members, &replies));
         }
-        self.on_ledger_change();
+        self.on_checksums_change();
         all_responded
     }
 
     /// Exchanges checksums with `member` until both sides agree. Returns the member's last message.
-    async fn sync_with_member(&self, member: u64) -> Result<LedgerPage, MemberError> {
+    async fn sync_with_member(&self, member: u64) -> Result<ChecksumSyncPage, MemberError> {
         let members = self.bodies.origins.members.as_ref().ok_or(MemberError::NoMember)?;
         let mut last_reply = None;
         for _ in 0..MAX_SYNC_CALLS {
@@ -282,7 +285,7 @@ impl FileCheck {
                 .call_member(member, ProxyCall::XetLedger(payload))
                 .await
                 .ok_or(MemberError::Unanswered)?;
-            let reply: LedgerPage = serde_json::from_value(reply)?;
+            let reply: ChecksumSyncPage = serde_json::from_value(reply)?;
             self.state.send_modify(|state| state.ledger.merge(&reply));
             if self.state.borrow().ledger.is_synced(&sent_page, &reply) {
                 return Ok(reply);
@@ -314,7 +317,7 @@ impl FileCheck {
         }
     }
 
-    fn on_ledger_change(self: &Arc<Self>) {
+    fn on_checksums_change(self: &Arc<Self>) {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         self.write_if_due();
     }
@@ -363,11 +366,11 @@ impl FileCheck {
 }
 
 /// Returns the file name for a file's saved checksums. `file_id` is hashed because it may come from another member.
-fn saved_name(file_id: &str, layout: TermLayout) -> String {
+fn saved_name(file_id: &str, layout: XetTermLayout) -> String {
     hash([0; 16], &[file_id.as_bytes(), &layout.file_bytes().to_le_bytes()])
 }
 
-impl ReadingTask {
+impl XetVerificationTask {
     async fn run(
         self,
         open_file: BoxFuture<'static, Option<Delivery>>,
@@ -377,7 +380,7 @@ impl ReadingTask {
             && let Some(body) = open_file.await
             && self.read(body).await.is_err_and(|error| is_digest_mismatch(&error))
         {
-            self.update_ledger(TermLedger::invalidate);
+            self.update_checksums(XetChecksumList::invalidate);
             self.check.sync_with_members().await;
         }
     }
@@ -405,13 +408,13 @@ impl ReadingTask {
 
     /// Tries to become the one member that reads and verifies the file. Returns `true` on success.
     async fn claim(&self) -> bool {
-        let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
-        self.update_ledger(|ledger| ledger.claim = claim);
+        let claim = ReaderBid::Candidate(getrandom::u64().unwrap_or_default());
+        self.update_checksums(|ledger| ledger.claim = claim);
         self.check.sync_with_members().await;
         let mut has_won = false;
-        self.update_ledger(|ledger| {
+        self.update_checksums(|ledger| {
             has_won = ledger.claim == claim && !self.is_over(ledger);
-            ledger.claim = if has_won { ReaderClaim::Reading } else { ReaderClaim::None };
+            ledger.claim = if has_won { ReaderBid::Reading } else { ReaderBid::None };
         });
         has_won
     }
@@ -440,7 +443,7 @@ impl ReadingTask {
             if is_last && (!buffer.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.update_ledger(|ledger| ledger.record_checksum(term, checksum.finalize()));
+            self.update_checksums(|ledger| ledger.record_checksum(term, checksum.finalize()));
             self.check.sync_with_members().await;
         }
         Ok(())
@@ -450,7 +453,7 @@ impl ReadingTask {
     async fn wait_until(
         &self,
         max_wait: Duration,
-        condition: impl Fn(&TermLedger) -> bool,
+        condition: impl Fn(&XetChecksumList) -> bool,
     ) -> bool {
         let mut state_rx = self.check.state.subscribe();
         let wait_future =
@@ -458,13 +461,13 @@ impl ReadingTask {
         matches!(timeout(max_wait, wait_future).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
     }
 
-    fn is_over(&self, ledger: &TermLedger) -> bool {
+    fn is_over(&self, ledger: &XetChecksumList) -> bool {
         ledger.round != self.round || ledger.checksum_count() >= self.check.layout.count()
     }
 
     /// Applies `change` to the ledger (the file's list of range checksums). Does nothing if a newer verification attempt has replaced this
     /// task's attempt.
-    fn update_ledger(&self, change: impl FnOnce(&mut TermLedger)) {
+    fn update_checksums(&self, change: impl FnOnce(&mut XetChecksumList)) {
         self.check.state.send_modify(|state| {
             if state.ledger.round == self.round {
                 change(&mut state.ledger);
@@ -473,9 +476,9 @@ impl ReadingTask {
     }
 }
 
-impl Drop for ReadingTask {
+impl Drop for XetVerificationTask {
     fn drop(&mut self) {
-        self.update_ledger(|state| state.claim = ReaderClaim::None);
+        self.update_checksums(|state| state.claim = ReaderBid::None);
         self.check.state.send_modify(|state| {
             state.task_round.take_if(|round| *round == self.round);
         });

@@ -1,12 +1,12 @@
-//! [`TicketHolder`]: translates Xet requests into ordinary mirror requests.
+//! [`XetMirrorClient`]: translates Xet requests into ordinary mirror requests.
 use std::ops::Range;
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG, IF_MATCH, LOCATION, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use straightway_mirrors::{ListSearch, XetFile, XetRevision};
+use straightway_mirrors::{ListingScanner, XetFile, XetRevision};
 
-use super::ticket::TicketLogin;
+use super::ticket::TicketCredentials;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
@@ -16,9 +16,9 @@ use crate::mirror::keys::select_headers;
 use crate::mirror::lists::read_to_vec;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
-use crate::ranges::range_field;
+use crate::ranges::range_header;
 use crate::reason::Reason;
-use crate::request::mirrored::COMPARED_HEADER;
+use crate::request::mirrored::REQUESTER_VERIFIES_HEADER;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::upstream::{OriginError, advisory_headers};
 
@@ -29,32 +29,34 @@ const FORWARDED_ERROR_HEADERS: [&str; 3] = ["www-authenticate", "x-error-code", 
 
 /// Why a Xet request fails.
 #[derive(Debug)]
-pub(super) enum XetRefusal {
+pub(super) enum XetError {
     /// The node refuses the request, with this status and reason.
-    Own(StatusCode, &'static str),
+    Refused(StatusCode, &'static str),
     /// The mirror answered with an error. Holds its status, the headers to pass to the client, and the reason.
-    OfMirror(StatusCode, HeaderMap, &'static str),
+    Mirror(StatusCode, HeaderMap, &'static str),
     Failed(ProxyError),
 }
 
-impl XetRefusal {
+impl XetError {
     pub(super) const UNKNOWN_FILE: Self =
-        Self::Own(StatusCode::NOT_FOUND, "the token opens no file with this hash");
-    const UNREADABLE_LIST: Self =
-        Self::Own(StatusCode::BAD_GATEWAY, "a page of the hub's list is too long, or broke off");
+        Self::Refused(StatusCode::NOT_FOUND, "the token opens no file with this hash");
+    const UNREADABLE_LIST: Self = Self::Refused(
+        StatusCode::BAD_GATEWAY,
+        "a page of the hub's list is too long, or broke off",
+    );
 }
 
-impl From<ProxyError> for XetRefusal {
+impl From<ProxyError> for XetError {
     fn from(error: ProxyError) -> Self {
         Self::Failed(error)
     }
 }
 
 /// Makes mirror requests with the credentials embedded in a client's Xet token.
-pub(super) struct TicketHolder<'a> {
+pub(super) struct XetMirrorClient<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) request: &'a ProxyRequest,
-    pub(super) login: TicketLogin,
+    pub(super) login: TicketCredentials,
 }
 
 /// A stream of a file's bytes, with its start offset.
@@ -65,12 +67,12 @@ pub(super) struct FilePart {
     pub(super) result: CacheResult,
 }
 
-impl TicketHolder<'_> {
+impl XetMirrorClient<'_> {
     /// Fetches the metadata of the file at `target`, relative to the mirror's route. Fails if the client may not read the file.
-    pub(super) async fn fetch_metadata(&self, target: &str) -> Result<XetFile, XetRefusal> {
+    pub(super) async fn fetch_metadata(&self, target: &str) -> Result<XetFile, XetError> {
         let response = self.send_request(Method::HEAD, target, HeaderMap::new()).await?;
         let path = target.split('?').next().unwrap_or(target);
-        XetFile::of(path, response.head.headers()).ok_or(XetRefusal::UNKNOWN_FILE)
+        XetFile::of(path, response.head.headers()).ok_or(XetError::UNKNOWN_FILE)
     }
 
     /// Finds the large file with the Xet hash `hash` in `revision`. If `hash` is `None`, returns the first large file on the first page of
@@ -79,7 +81,7 @@ impl TicketHolder<'_> {
         &self,
         revision: &XetRevision,
         hash: Option<&str>,
-    ) -> Result<XetFile, XetRefusal> {
+    ) -> Result<XetFile, XetError> {
         let XetRevision { repository, name } = revision;
         let mut next_page = Some(repository.list_path(name));
         for _ in 0..if hash.is_some() { MAX_PAGES } else { 1 } {
@@ -88,17 +90,17 @@ impl TicketHolder<'_> {
             next_page = repository
                 .next_page(name, response.head.headers())
                 .filter(|next_page| *next_page != target);
-            let page = read_to_vec(response, ListSearch::MAX_PAGE_BYTES).await;
-            let page = page.map_err(|_| XetRefusal::UNREADABLE_LIST)?;
+            let page = read_to_vec(response, ListingScanner::MAX_PAGE_BYTES).await;
+            let page = page.map_err(|_| XetError::UNREADABLE_LIST)?;
             if let Some((path, sha256)) = revision.find(&page, hash) {
                 // Check that the file still has the listed hash, because the branch may have moved since its file list was cached.
                 let file =
                     Some(self.fetch_metadata(&path).await?).filter(|file| file.has_hash(&sha256));
-                return file.ok_or(XetRefusal::UNKNOWN_FILE);
+                return file.ok_or(XetError::UNKNOWN_FILE);
             }
             tokio::task::yield_now().await;
         }
-        Err(XetRefusal::UNKNOWN_FILE)
+        Err(XetError::UNKNOWN_FILE)
     }
 
     /// Starts reading the file version whose `ETag` is `etag`. If `range` is `None`, the body is verified and ends with an error on a
@@ -108,10 +110,11 @@ impl TicketHolder<'_> {
         target: &str,
         etag: &str,
         range: Option<&Range<u64>>,
-    ) -> Result<FilePart, XetRefusal> {
-        let mut headers = HeaderMap::from_iter([(COMPARED_HEADER, HeaderValue::from_static("1"))]);
+    ) -> Result<FilePart, XetError> {
+        let mut headers =
+            HeaderMap::from_iter([(REQUESTER_VERIFIES_HEADER, HeaderValue::from_static("1"))]);
         headers.extend(etag.try_into().ok().map(|etag| (IF_MATCH, etag)));
-        headers.extend(range.map(|range| (RANGE, range_field(range))));
+        headers.extend(range.map(|range| (RANGE, range_header(range))));
         let ProxyResponse { head, body, result } =
             self.send_request(Method::GET, target, headers).await?;
         let content_range = content_range_of(head.status(), head.headers());
@@ -134,7 +137,7 @@ impl TicketHolder<'_> {
         method: Method,
         target: &str,
         mut headers: HeaderMap,
-    ) -> Result<ProxyResponse, XetRefusal> {
+    ) -> Result<ProxyResponse, XetError> {
         let route = &self.request.route;
         let (host, _) = self.request.client_url();
         let sensitive_value = |text: &Option<String>| {
@@ -155,12 +158,12 @@ impl TicketHolder<'_> {
         let headers = &headers;
         let client = &client;
         let get = move |uri: Option<Uri>| async move {
-            let (uri, preset) = uri.zip(self.request.preset()).ok_or(XetRefusal::UNKNOWN_FILE)?;
+            let (uri, preset) = uri.zip(self.request.preset()).ok_or(XetError::UNKNOWN_FILE)?;
             let method = method.clone();
             let headers = headers.clone();
             let client = client.clone();
             let request = ProxyRequest::new(route.clone(), host, method, uri, headers, client);
-            Ok::<_, XetRefusal>(
+            Ok::<_, XetError>(
                 self.mirrors.get(&Arc::new(request), preset, StepSource::Cache).await?,
             )
         };
@@ -185,7 +188,7 @@ impl TicketHolder<'_> {
                 } else {
                     "the hub refuses the file"
                 };
-                Err(XetRefusal::OfMirror(status, headers, message))
+                Err(XetError::Mirror(status, headers, message))
             }
         }
     }

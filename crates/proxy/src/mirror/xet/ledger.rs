@@ -1,4 +1,4 @@
-//! [`TermLedger`]: the checksums of a file's byte ranges (*terms*) in Xet downloads, and how members merge them. No I/O.
+//! [`XetChecksumList`]: the checksums of a file's byte ranges (*terms*) in Xet downloads, and how members merge them. No I/O.
 //!
 //! Each download URL contains a random ledger ID. A ledger adopts another ledger's IDs only together with all of its checksums, so a client
 //! cannot finish under a ledger that is unaware of its earlier terms. Conflicting checksums or a wrong digest start a new round, which
@@ -10,28 +10,28 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::tokens::CoveredTokens;
+use super::tokens::ResumableTokens;
 
-/// Maximum number of checksums per [`LedgerPage`], so that its JSON fits into one call between members.
+/// Maximum number of checksums per [`ChecksumSyncPage`], so that its JSON fits into one call between members.
 const MAX_SUMS_PER_PAGE: usize = 2048;
 /// Maximum number of IDs for one ledger (the file's list of range checksums). A ledger has several IDs only if several members created it
 /// concurrently.
-const MAX_LEDGER_IDS: usize = 64;
+const MAX_CHECKSUM_LIST_IDS: usize = 64;
 
 /// One member's checksums of a file's terms, and the downloads that rely on them. Unrelated to the ledger of artifacts.
 #[derive(Debug, Default)]
-pub(super) struct TermLedger {
+pub(super) struct XetChecksumList {
     /// Increases each time the checksums are discarded as wrong. In a merge, the higher round replaces the lower one.
     pub(super) round: u64,
     /// The active ledger IDs. A download may continue only if its URL has one of them.
     pub(super) ids: BTreeSet<u64>,
     /// The tokens whose downloads have been checksummed from the first byte, and may therefore request terms in mid-file.
-    pub(super) tokens: CoveredTokens,
+    pub(super) tokens: ResumableTokens,
     /// The ledger IDs restored from disk. Downloads cannot use them until the other members confirm them, because the saved ledger may lack
     /// the checksums of ranges that those members sent.
     dormant_ids: BTreeSet<u64>,
     /// The download tokens restored from disk. They are accepted once an ID in `dormant_ids` is active again.
-    dormant_tokens: CoveredTokens,
+    dormant_tokens: ResumableTokens,
     /// The IDs of the other members when the restored ledger was saved.
     former_members: Vec<u64>,
     /// One checksum per term (a byte range of the file). Each is mixed with the previous entry, so if two chains agree on one entry, they
@@ -41,13 +41,13 @@ pub(super) struct TermLedger {
     pub(super) max_requested_term: u64,
     /// This member's bid in the election of the member that reads and verifies the file. If another member bids higher, this bid is
     /// withdrawn.
-    pub(super) claim: ReaderClaim,
+    pub(super) claim: ReaderBid,
 }
 
 /// A member's bid in the election of the one member that reads and verifies a file. The highest bid wins. Two readers would be harmless,
 /// but wasteful.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum ReaderClaim {
+pub(super) enum ReaderBid {
     /// The member has made no bid, or has withdrawn it.
     #[default]
     None,
@@ -57,9 +57,9 @@ pub(super) enum ReaderClaim {
     Reading,
 }
 
-/// A message for synchronizing a [`TermLedger`] between members. It carries the ledger's state and one batch of its checksums.
+/// A message for synchronizing a [`XetChecksumList`] between members. It carries the ledger's state and one batch of its checksums.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct LedgerPage {
+pub(super) struct ChecksumSyncPage {
     /// The sender's round. A receiver in a later round ignores the page.
     round: u64,
     /// The sender's active ledger IDs. The receiver adopts them only from the last page, when it has all of the sender's checksums.
@@ -69,7 +69,7 @@ pub(super) struct LedgerPage {
     dormant: BTreeSet<u64>,
     /// The download tokens that the sender accepts. They are adopted together with `numbers`.
     #[serde(default)]
-    tokens: CoveredTokens,
+    tokens: ResumableTokens,
     /// The total number of checksums that the sender has.
     known: usize,
     /// The index of the term with which `chain` begins.
@@ -79,34 +79,34 @@ pub(super) struct LedgerPage {
     /// The index of the highest term that a client has requested, as far as the sender knows.
     wanted: u64,
     /// The sender's bid to read and verify the file.
-    claim: ReaderClaim,
+    claim: ReaderBid,
 }
 
-/// The on-disk form of a [`TermLedger`], which lets downloads continue after a restart.
+/// The on-disk form of a [`XetChecksumList`], which lets downloads continue after a restart.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct SavedLedger {
+pub(super) struct SavedChecksumList {
     /// The round to which the saved IDs and checksums belong.
     pub(super) round: u64,
     /// The ledger IDs that were active. They are restored as dormant.
     pub(super) numbers: BTreeSet<u64>,
     /// The download tokens that were accepted. They are restored as dormant.
     #[serde(default)]
-    pub(super) tokens: CoveredTokens,
+    pub(super) tokens: ResumableTokens,
     /// The IDs of the other members that were reachable when this state was saved.
     pub(super) members: Vec<u64>,
     /// The chained checksums, one per term from the start of the file.
     chain: Vec<u64>,
 }
 
-impl SavedLedger {
+impl SavedChecksumList {
     /// Whether the saved state includes `ledger_id` and at least `term_count` checksums.
     pub(super) fn covers(&self, ledger_id: u64, term_count: u64) -> bool {
         self.numbers.contains(&ledger_id) && term_count <= self.chain.len() as u64
     }
 }
 
-impl TermLedger {
-    pub(super) fn restore(saved: &SavedLedger) -> Self {
+impl XetChecksumList {
+    pub(super) fn restore(saved: &SavedChecksumList) -> Self {
         Self {
             round: saved.round,
             dormant_ids: saved.numbers.clone(),
@@ -117,8 +117,8 @@ impl TermLedger {
         }
     }
 
-    pub(super) fn to_saved(&self, members: Vec<u64>) -> SavedLedger {
-        SavedLedger {
+    pub(super) fn to_saved(&self, members: Vec<u64>) -> SavedChecksumList {
+        SavedChecksumList {
             round: self.round,
             numbers: self.ids.clone(),
             tokens: self.tokens.clone(),
@@ -130,7 +130,7 @@ impl TermLedger {
     /// Lets downloads use the ledger IDs from before a restart again, and returns whether any ID was reactivated. All members from before
     /// the restart must be in `members`. An ID is then reactivated if every other member has also restored it from disk. `replies` holds
     /// each member's final synchronization message, which lists its restored IDs.
-    pub(super) fn reactivate_ids(&mut self, members: &[u64], replies: &[LedgerPage]) -> bool {
+    pub(super) fn reactivate_ids(&mut self, members: &[u64], replies: &[ChecksumSyncPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;
         }
@@ -138,7 +138,7 @@ impl TermLedger {
         let is_common =
             |ledger_id: &u64| replies.iter().all(|page| page.dormant.contains(ledger_id));
         let common_ids = self.dormant_ids.iter().copied().filter(is_common);
-        self.ids.extend(common_ids.take(MAX_LEDGER_IDS.saturating_sub(previous_count)));
+        self.ids.extend(common_ids.take(MAX_CHECKSUM_LIST_IDS.saturating_sub(previous_count)));
         self.ids.len() > previous_count
     }
 
@@ -176,7 +176,7 @@ impl TermLedger {
 
     /// Builds the next synchronization message for a member whose last message was `last_page`. If `last_page` is `None`, assumes that the
     /// member lacks at most the newest checksum.
-    pub(super) fn next_page(&self, last_page: Option<&LedgerPage>) -> LedgerPage {
+    pub(super) fn next_page(&self, last_page: Option<&ChecksumSyncPage>) -> ChecksumSyncPage {
         let Self { round, max_requested_term: wanted, claim, .. } = self;
         let checksum_count = self.chain.len();
         let common_count = match last_page {
@@ -187,7 +187,7 @@ impl TermLedger {
         let start_index = common_count.saturating_sub(1);
         let ids = self.ids.clone();
         let chain = self.chain.iter().skip(start_index).take(MAX_SUMS_PER_PAGE).copied().collect();
-        LedgerPage {
+        ChecksumSyncPage {
             round: *round,
             numbers: ids,
             dormant: self.dormant_ids.clone(),
@@ -200,7 +200,7 @@ impl TermLedger {
         }
     }
 
-    pub(super) fn merge(&mut self, page: &LedgerPage) {
+    pub(super) fn merge(&mut self, page: &ChecksumSyncPage) {
         if page.round < self.round {
             return;
         }
@@ -209,7 +209,7 @@ impl TermLedger {
         }
         self.max_requested_term = self.max_requested_term.max(page.wanted);
         if page.claim > self.claim {
-            self.claim = ReaderClaim::None;
+            self.claim = ReaderBid::None;
         }
         let overlap =
             self.chain.get(page.from..).filter(|links| page.from == 0 || !links.is_empty());
@@ -221,19 +221,19 @@ impl TermLedger {
         self.chain.extend(new_links);
         if page.is_last() {
             self.tokens.merge(&page.tokens);
-            self.ids = self.ids.union(&page.numbers).take(MAX_LEDGER_IDS).copied().collect();
+            self.ids = self.ids.union(&page.numbers).take(MAX_CHECKSUM_LIST_IDS).copied().collect();
         }
     }
 
     /// Whether synchronization with another member is complete, so that each side has all of the other's checksums. Call it after merging
     /// `reply`, the reply to `sent_page`.
-    pub(super) fn is_synced(&self, sent_page: &LedgerPage, reply: &LedgerPage) -> bool {
+    pub(super) fn is_synced(&self, sent_page: &ChecksumSyncPage, reply: &ChecksumSyncPage) -> bool {
         reply.known >= sent_page.known
             && [sent_page, reply].iter().all(|page| page.round == self.round && page.is_last())
     }
 }
 
-impl LedgerPage {
+impl ChecksumSyncPage {
     fn is_last(&self) -> bool {
         self.from.saturating_add(self.chain.len()) == self.known
     }
@@ -249,15 +249,15 @@ mod tests {
     use super::*;
 
     /// Only its first checksum depends on `first`.
-    fn ledger(number: u64, first: u64, terms: u64) -> TermLedger {
-        let mut ledger = TermLedger { ids: [number].into(), ..TermLedger::default() };
+    fn ledger(number: u64, first: u64, terms: u64) -> XetChecksumList {
+        let mut ledger = XetChecksumList { ids: [number].into(), ..XetChecksumList::default() };
         (0..terms)
             .for_each(|term| ledger.record_checksum(term, if term == 0 { first } else { !term }));
         ledger
     }
 
     /// Returns the number of calls.
-    fn exchange(local: &mut TermLedger, other: &mut TermLedger) -> usize {
+    fn exchange(local: &mut XetChecksumList, other: &mut XetChecksumList) -> usize {
         let mut last = None;
         let calls = (1..9).find(|_| {
             let sent = local.next_page(last.as_ref());
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_number_is_not_learned_without_all_its_checksums() {
-        let mut local = TermLedger::default();
+        let mut local = XetChecksumList::default();
         let other = ledger(1, 7, 5000);
         for last in [None, Some(local.next_page(None))] {
             local.merge(&other.next_page(last.as_ref()));
@@ -325,13 +325,13 @@ mod tests {
     #[test]
     fn a_saved_number_wakes_only_with_the_saved_checksums_of_all_members() {
         let restored =
-            |first, terms| TermLedger::restore(&ledger(1, first, terms).to_saved(vec![2]));
+            |first, terms| XetChecksumList::restore(&ledger(1, first, terms).to_saved(vec![2]));
         for (mut other, member, wakes) in [
             (restored(7, 9), 2, true),
             (ledger(1, 7, 9), 3, true),
             (restored(7, 9), 3, false),
             (restored(8, 9), 2, false),
-            (TermLedger::default(), 2, false),
+            (XetChecksumList::default(), 2, false),
         ] {
             let mut here = restored(7, 3);
             assert!(here.ids.is_empty());
@@ -346,18 +346,18 @@ mod tests {
     fn the_page_of_an_earlier_version_is_read() {
         let text =
             r#"{"round":0,"numbers":[1],"known":0,"from":0,"chain":[],"wanted":0,"claim":"None"}"#;
-        assert!(serde_json::from_str::<LedgerPage>(text).unwrap().dormant.is_empty());
+        assert!(serde_json::from_str::<ChecksumSyncPage>(text).unwrap().dormant.is_empty());
     }
 
     #[test]
     fn only_the_higher_claim_stays() {
-        use ReaderClaim::{Candidate, None, Reading};
+        use ReaderBid::{Candidate, None, Reading};
         for (claims, expected) in [
             ([Candidate(2), Candidate(1)], [Candidate(2), None]),
             ([Candidate(2), Reading], [None, Reading]),
         ] {
             let [mut local, mut other] =
-                claims.map(|claim| TermLedger { claim, ..ledger(1, 7, 0) });
+                claims.map(|claim| XetChecksumList { claim, ..ledger(1, 7, 0) });
             exchange(&mut local, &mut other);
             assert_eq!([local.claim, other.claim], expected);
         }

@@ -1,9 +1,9 @@
-//! [`LedgerLoss`]: tracks when this node may last have lost a file's checksums. Tokens issued after that time can safely continue their
+//! [`ChecksumLossTracker`]: tracks when this node may last have lost a file's checksums. Tokens issued after that time can safely continue their
 //! downloads. No I/O.
 //!
 //! Times are in milliseconds since the Unix epoch.
-use super::ledger::TermLedger;
-use super::tokens::CoveredTokens;
+use super::ledger::XetChecksumList;
+use super::tokens::ResumableTokens;
 
 /// The length of the ban on resuming Xet downloads after a file fails verification. A token issued during the ban cannot resume in
 /// mid-file. Otherwise a client that received wrong bytes could renew its token and complete a corrupt file.
@@ -12,7 +12,7 @@ const RESUME_BAN_MS: u64 = 120_000;
 const FILE_SLOTS: usize = 1 << 18;
 
 #[derive(Debug)]
-pub(super) struct LedgerLoss {
+pub(super) struct ChecksumLossTracker {
     lost_ms: u64,
     round: u64,
 }
@@ -25,18 +25,18 @@ pub(super) struct SeenFiles {
     slots: Vec<bool>,
 }
 
-impl LedgerLoss {
-    pub(super) fn new(lost_ms: u64, ledger: &TermLedger) -> Self {
+impl ChecksumLossTracker {
+    pub(super) fn new(lost_ms: u64, ledger: &XetChecksumList) -> Self {
         Self { lost_ms, round: ledger.round }
     }
 
     /// Updates the set of Xet tokens that may resume a download in mid-file. Call this after every change to `ledger`, which holds the
     /// file's checksums. A failed verification discards these checksums, so tokens issued before the failure may no longer resume.
-    pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
+    pub(super) fn observe(&mut self, ledger: &mut XetChecksumList, now_ms: u64) {
         if self.round != ledger.round {
             *self = Self::new(now_ms + RESUME_BAN_MS, ledger);
         }
-        ledger.tokens.merge(&CoveredTokens::after(self.lost_ms));
+        ledger.tokens.merge(&ResumableTokens::after(self.lost_ms));
         ledger.reactivate_tokens();
     }
 }
@@ -48,7 +48,7 @@ impl SeenFiles {
 
     /// Records that a new checksum list was created for the file with this hash. Returns the latest time at which the node may have lost an
     /// earlier list for the file. If the file is already in this set, that time is `now_ms`. Otherwise it is the node's start time.
-    pub(super) fn record_new_ledger(&mut self, hash: u64, now_ms: u64) -> u64 {
+    pub(super) fn record_new_checksum_list(&mut self, hash: u64, now_ms: u64) -> u64 {
         let slot = usize::try_from(hash % FILE_SLOTS as u64).unwrap_or_default();
         if std::mem::replace(&mut self.slots[slot], true) { now_ms } else { self.started_ms }
     }
@@ -65,8 +65,8 @@ mod tests {
 
     #[test]
     fn after_wrong_bytes_an_old_or_renewed_token_has_to_begin_again() {
-        let mut ledger = TermLedger::default();
-        let mut loss = LedgerLoss::new(10, &ledger);
+        let mut ledger = XetChecksumList::default();
+        let mut loss = ChecksumLossTracker::new(10, &ledger);
         loss.observe(&mut ledger, 20);
         assert!(!ledger.tokens.contains(token(9)) && ledger.tokens.contains(token(11)));
         ledger.invalidate();
@@ -79,14 +79,14 @@ mod tests {
 
     #[test]
     fn tokens_outlast_a_restart_only_with_their_number() {
-        let mut before = TermLedger::default();
+        let mut before = XetChecksumList::default();
         before.ids.insert(1);
         before.tokens.insert(token(5));
         for number in [1, 2] {
-            let mut ledger = TermLedger::restore(&before.to_saved(Vec::new()));
+            let mut ledger = XetChecksumList::restore(&before.to_saved(Vec::new()));
             ledger.ids.insert(number);
-            LedgerLoss::new(10, &ledger).observe(&mut ledger, 20);
-            let mut other = TermLedger::default();
+            ChecksumLossTracker::new(10, &ledger).observe(&mut ledger, 20);
+            let mut other = XetChecksumList::default();
             other.merge(&ledger.next_page(None));
             assert_eq!(other.tokens.contains(token(5)), number == 1);
         }
@@ -95,6 +95,6 @@ mod tests {
     #[test]
     fn a_second_ledger_of_a_file_follows_a_loss() {
         let mut seen = SeenFiles::new(10);
-        assert_eq!([1, 2, 1].map(|hash| seen.record_new_ledger(hash, 20)), [10, 10, 20]);
+        assert_eq!([1, 2, 1].map(|hash| seen.record_new_checksum_list(hash, 20)), [10, 10, 20]);
     }
 }

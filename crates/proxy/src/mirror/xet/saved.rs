@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ledger::{SavedLedger, TermLedger};
+use super::ledger::{SavedChecksumList, XetChecksumList};
 use crate::store::ledger_files::WriteOutcome;
 
 /// How often a checksum file that is in use is rewritten, so that the cleanup of old files does not remove it.
@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct SaveState {
     /// The state that was last written to, or loaded from, the checksum file.
-    saved: SavedLedger,
+    saved: SavedChecksumList,
     /// When the file was last written. `None` if this run has not written it.
     written_at: Option<Instant>,
     /// When the last write failed. `None` if it succeeded, or while a retry is running.
@@ -47,7 +47,7 @@ pub(super) enum SaveStep {
 }
 
 impl SaveState {
-    pub(super) fn new(saved: SavedLedger, writer: WriterState) -> Self {
+    pub(super) fn new(saved: SavedChecksumList, writer: WriterState) -> Self {
         Self { saved, written_at: None, failed_at: None, writer }
     }
 
@@ -56,7 +56,7 @@ impl SaveState {
     /// removed, resets `ledger`. Downloads that depend on it then fail.
     pub(super) fn next_step(
         &mut self,
-        ledger: &mut TermLedger,
+        ledger: &mut XetChecksumList,
         ledger_id: u64,
         term_count: u64,
     ) -> SaveStep {
@@ -77,7 +77,7 @@ impl SaveState {
 
     /// Whether the checksum file should be written even though no response is waiting for it. `members` holds the IDs of the other
     /// reachable members.
-    pub(super) fn is_due(&self, ledger: &TermLedger, members: &[u64], now: Instant) -> bool {
+    pub(super) fn is_due(&self, ledger: &XetChecksumList, members: &[u64], now: Instant) -> bool {
         if let Some(failed_at) = self.failed_at {
             return now.duration_since(failed_at) >= RETRY_DELAY;
         }
@@ -97,9 +97,9 @@ impl SaveState {
     /// Starts a write of the checksum file, and returns the content to write. Returns `None` if a write is running or saving is disabled.
     pub(super) fn begin_write(
         &mut self,
-        ledger: &TermLedger,
+        ledger: &XetChecksumList,
         members: Vec<u64>,
-    ) -> Option<SavedLedger> {
+    ) -> Option<SavedChecksumList> {
         let mut content = ledger.to_saved(members);
         if self.writer == WriterState::Idle {
             self.writer = WriterState::Writing;
@@ -122,7 +122,7 @@ impl SaveState {
     /// Records the outcome of writing `content` to the checksum file.
     pub(super) fn finish_write(
         &mut self,
-        content: SavedLedger,
+        content: SavedChecksumList,
         outcome: WriteOutcome,
         now: Instant,
     ) {
@@ -142,8 +142,8 @@ mod tests {
     use super::*;
 
     /// A ledger with the number 1 and two checksums, of which the first one is saved.
-    fn half_saved(now: Instant) -> (TermLedger, SaveState) {
-        let mut ledger = TermLedger::default();
+    fn half_saved(now: Instant) -> (XetChecksumList, SaveState) {
+        let mut ledger = XetChecksumList::default();
         let mut state = SaveState::default();
         ledger.ids.insert(1);
         ledger.record_checksum(0, 7);
@@ -199,7 +199,7 @@ mod tests {
         let now = Instant::now();
         let (mut ledger, state) = half_saved(now);
         assert!(!state.is_due(&ledger, &[2], now));
-        assert!(!state.is_due(&TermLedger::restore(&state.saved), &[], now));
+        assert!(!state.is_due(&XetChecksumList::restore(&state.saved), &[], now));
         assert!(state.is_due(&ledger, &[], now));
         assert!(state.is_due(&ledger, &[2], now + REWRITE_AFTER));
         ledger.invalidate();

@@ -12,13 +12,13 @@ use serde::de::Error as _;
 use serde_json::json;
 use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
-use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
+use straightway_mirrors::{XET_FOLDER, XetRequest, XetRevision, XetTermLayout};
 
-use super::check::{FileCheck, MissingLedger};
-use super::holder::{TicketHolder, XetRefusal};
+use super::check::{MissingChecksums, XetFileVerifier};
+use super::holder::{XetError, XetMirrorClient};
 use super::loss::SeenFiles;
 use super::term::stream_term;
-use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
+use super::ticket::{TicketCredentials, TicketKey, TicketScope, XetTicket};
 use crate::body::delivery::stream::Delivery;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -35,31 +35,31 @@ use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
 
 /// Maximum number of files whose Xet checksums are held in memory. Each byte range of a file costs 8 bytes.
-const MAX_CHECKS: usize = 4096;
+const MAX_VERIFIERS: usize = 4096;
 
-const UNKNOWN_TOKEN: XetRefusal = XetRefusal::Own(
+const UNKNOWN_TOKEN: XetError = XetError::Refused(
     StatusCode::UNAUTHORIZED,
     "the token has expired, or is of another node or cluster; ask for a new one",
 );
 /// The error for an expired or unknown download URL. Its 403 status makes clients request new URLs.
-const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
+const UNKNOWN_URL: XetError = XetError::Refused(
     StatusCode::FORBIDDEN,
     "the URL has expired, or is of another node or cluster; ask for the list of terms again",
 );
-const UNVERIFIED: XetRefusal = XetRefusal::Own(
+const UNVERIFIED: XetError = XetError::Refused(
     StatusCode::GONE,
     "the file does not have its digest, or the checksums of this download are lost; download it again",
 );
-const UNKNOWN_DOWNLOAD: XetRefusal = XetRefusal::Own(
+const UNKNOWN_DOWNLOAD: XetError = XetError::Refused(
     StatusCode::SERVICE_UNAVAILABLE,
     "no member that answers can continue this download; try later, or download the file again",
 );
-const INTERRUPTED: XetRefusal =
-    XetRefusal::Own(StatusCode::BAD_GATEWAY, "the file broke off before it could be verified");
-const TOO_LONG: XetRefusal =
-    XetRefusal::Own(StatusCode::BAD_REQUEST, "the path and the login are too long for a token");
+const INTERRUPTED: XetError =
+    XetError::Refused(StatusCode::BAD_GATEWAY, "the file broke off before it could be verified");
+const TOO_LONG: XetError =
+    XetError::Refused(StatusCode::BAD_REQUEST, "the path and the login are too long for a token");
 
-type Answer = Result<ProxyResponse, XetRefusal>;
+type XetResult = Result<ProxyResponse, XetError>;
 
 /// Serves Xet's download protocol for all mirrors of a hub.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
     /// The checksum verification state of each file, keyed by route, `ETag` and length. The lock ensures that concurrent requests for a new
     /// file create only one entry.
-    checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
+    checks: Mutex<BoundedTable<Arc<XetFileVerifier>, MAX_VERIFIERS>>,
     seen_files: Mutex<SeenFiles>,
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn xet_request<'a>(
     method: &Method,
     uri: &'a Uri,
 ) -> Option<XetRequest<'a>> {
-    route.xet_from().filter(|_| method == Method::GET)?;
+    route.xet_threshold().filter(|_| method == Method::GET)?;
     XetRequest::of(uri.path().strip_prefix(&route.settings.path)?, uri.query())
 }
 
@@ -101,14 +101,14 @@ impl XetService {
 
     /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
     /// member's reply. Fails if `payload` is malformed.
-    pub(crate) fn answer_member(
+    pub(crate) fn handle_member_call(
         &self,
         payload: serde_json::Value,
     ) -> serde_json::Result<serde_json::Value> {
         let (name, len, page) = serde_json::from_value(payload)?;
-        let layout = TermLayout::of(len)
+        let layout = XetTermLayout::of(len)
             .ok_or_else(|| serde_json::Error::custom("no Xet file has this length"))?;
-        serde_json::to_value(self.get_or_create_check(name, layout).answer(&page))
+        serde_json::to_value(self.get_or_create_verifier(name, layout).merge_and_reply(&page))
     }
 
     pub(crate) fn answer<'a>(
@@ -124,7 +124,7 @@ impl XetService {
                     self.revision_token(request, &revision).await
                 }
                 XetRequest::Reconstruction(None) => {
-                    Err(XetRefusal::Own(StatusCode::NOT_FOUND, "the node speaks only /v1/"))
+                    Err(XetError::Refused(StatusCode::NOT_FOUND, "the node speaks only /v1/"))
                 }
                 XetRequest::Reconstruction(Some(hash)) => {
                     self.list_terms(request, ticket, hash).await
@@ -133,9 +133,9 @@ impl XetService {
             };
             let (status, headers, message) = match result {
                 Ok(response) => return Ok(response),
-                Err(XetRefusal::Failed(error)) => return Err(error),
-                Err(XetRefusal::Own(status, message)) => (status, HeaderMap::new(), message),
-                Err(XetRefusal::OfMirror(status, headers, message)) => (status, headers, message),
+                Err(XetError::Failed(error)) => return Err(error),
+                Err(XetError::Refused(status, message)) => (status, HeaderMap::new(), message),
+                Err(XetError::Mirror(status, headers, message)) => (status, headers, message),
             };
             let body = Delivery::from_bytes(json!({ "error": message }).to_string().into());
             let mut response = json_response(request, body);
@@ -145,22 +145,22 @@ impl XetService {
         })
     }
 
-    async fn file_token(&self, request: &ProxyRequest, target: &str) -> Answer {
-        let holder = self.holder(request, login_of(request));
+    async fn file_token(&self, request: &ProxyRequest, target: &str) -> XetResult {
+        let holder = self.mirror_client(request, credentials_of(request));
         let file = holder.fetch_metadata(target).await?;
         self.issue_token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
     }
 
     /// Issues a Xet token for a revision, unless the hub refuses the client's credentials. Each file download has its own access check.
     /// This earlier check exists because clients show a useful error only when the token request fails.
-    async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
-        let holder = self.holder(request, login_of(request));
+    async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> XetResult {
+        let holder = self.mirror_client(request, credentials_of(request));
         // Check access with an actual file, because a gated repository shows its file list to all clients.
         match holder.find(revision, None).await {
-            Err(XetRefusal::OfMirror(status, headers, message))
+            Err(XetError::Mirror(status, headers, message))
                 if matches!(status.as_u16(), 401..=404) =>
             {
-                Err(XetRefusal::OfMirror(status, headers, message))
+                Err(XetError::Mirror(status, headers, message))
             }
             _ => {
                 let path = request.uri.path().strip_prefix(&request.route.settings.path);
@@ -173,7 +173,7 @@ impl XetService {
         }
     }
 
-    fn issue_token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
+    fn issue_token(&self, request: &ProxyRequest, ticket: &XetTicket) -> XetResult {
         let token = self.seal(&request.route, ticket)?;
         let expires_at = ticket.expires;
         let url = format!("{}{XET_FOLDER}", mirror_url(request));
@@ -194,14 +194,14 @@ impl XetService {
         request: &ProxyRequest,
         ticket: Option<XetTicket>,
         hash: &str,
-    ) -> Answer {
+    ) -> XetResult {
         let XetTicket { target, scope, login, id, .. } =
             ticket.filter(|ticket| !ticket.has_expired()).ok_or(UNKNOWN_TOKEN)?;
-        let holder = self.holder(request, login);
+        let holder = self.mirror_client(request, login);
         let file = match (scope, XetRevision::of(&target)) {
             (TicketScope::File, _) => Some(holder.fetch_metadata(&target).await?)
                 .filter(|file| file.has_hash(hash))
-                .ok_or(XetRefusal::UNKNOWN_FILE)?,
+                .ok_or(XetError::UNKNOWN_FILE)?,
             (TicketScope::Revision, Some(revision)) => holder.find(&revision, Some(hash)).await?,
             _ => return Err(UNKNOWN_TOKEN),
         };
@@ -211,19 +211,19 @@ impl XetService {
             Decision::Whole | Decision::Multi(_) => 0..len,
             Decision::Unsatisfiable => {
                 let message = "the range begins behind the end of the file";
-                return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, message));
+                return Err(XetError::Refused(StatusCode::RANGE_NOT_SATISFIABLE, message));
             }
         };
-        let check = self.get_or_create_check(file_id(&request.route, &file.tag), file.layout);
+        let check = self.get_or_create_verifier(file_id(&request.route, &file.tag), file.layout);
         let ledger_id = match id.filter(|_| range.start > 0) {
             Some(id) => {
                 let round = check.round_for(id).await.map_err(|reason| match reason {
-                    MissingLedger::Lost => UNVERIFIED,
-                    MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
+                    MissingChecksums::Lost => UNVERIFIED,
+                    MissingChecksums::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
-                check.issue_ledger_id(None).await.filter(|_| check.round() == round)
+                check.issue_checksum_list_id(None).await.filter(|_| check.round() == round)
             }
-            None => check.issue_ledger_id(id).await,
+            None => check.issue_checksum_list_id(id).await,
         };
         let check = ledger_id.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
@@ -239,23 +239,23 @@ impl XetService {
         request: &Arc<ProxyRequest>,
         ticket: Option<XetTicket>,
         term: u64,
-    ) -> Answer {
+    ) -> XetResult {
         let ticket = ticket.ok_or(UNKNOWN_URL)?;
         let TicketScope::Terms { tag, len, check: ledger_id } = &ticket.scope else {
             return Err(UNKNOWN_URL);
         };
         let layout =
-            TermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
-        let check = self.get_or_create_check(file_id(&request.route, tag), layout);
+            XetTermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
+        let check = self.get_or_create_verifier(file_id(&request.route, tag), layout);
         // Check the ledger ID before the expiry. An expiry error makes the client request new URLs, with which it could finish the download
         // against different checksums.
-        if !check.find_ledger_id(*ledger_id).await.ok_or(UNKNOWN_DOWNLOAD)? {
+        if !check.find_checksum_list_id(*ledger_id).await.ok_or(UNKNOWN_DOWNLOAD)? {
             return Err(UNVERIFIED);
         }
         if ticket.has_expired() {
             return Err(UNKNOWN_URL);
         }
-        let holder = self.holder(request, ticket.login);
+        let holder = self.mirror_client(request, ticket.login);
         // Request the range before the whole file. Otherwise the whole file would be fetched in a single response, and the requests for
         // later ranges would overtake it.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
@@ -266,7 +266,7 @@ impl XetService {
             let target = ticket.target;
             let login = holder.login;
             async move {
-                let holder = TicketHolder { mirrors: &mirrors, request: &request, login };
+                let holder = XetMirrorClient { mirrors: &mirrors, request: &request, login };
                 holder.read(&target, &tag, None).await.ok().map(|part| part.body)
             }
         };
@@ -279,7 +279,11 @@ impl XetService {
             )
             .await;
         if term + 1 == layout.count() && check.wait_for_checksum(*ledger_id, term).await.is_none() {
-            return Err(if check.has_ledger_id(*ledger_id) { INTERRUPTED } else { UNVERIFIED });
+            return Err(if check.has_checksum_list_id(*ledger_id) {
+                INTERRUPTED
+            } else {
+                UNVERIFIED
+            });
         }
         let result = part.result;
         let len = layout.framed_bytes(term);
@@ -293,17 +297,17 @@ impl XetService {
         Ok(response)
     }
 
-    fn get_or_create_check(&self, name: String, layout: TermLayout) -> Arc<FileCheck> {
+    fn get_or_create_verifier(&self, name: String, layout: XetTermLayout) -> Arc<XetFileVerifier> {
         let key = (name, layout.file_bytes());
         let checks = self.checks.lock();
         if let Some((check, _)) = checks.get(&key) {
             return check;
         }
-        let check = Arc::new(FileCheck::new(
+        let check = Arc::new(XetFileVerifier::new(
             key.0.clone(),
             layout,
             self.mirrors.bodies.clone(),
-            self.seen_files.lock().record_new_ledger(checks.hash_of(&key), now_ms()),
+            self.seen_files.lock().record_new_checksum_list(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
         check
@@ -321,8 +325,12 @@ impl XetService {
         }
     }
 
-    fn holder<'a>(&'a self, request: &'a ProxyRequest, login: TicketLogin) -> TicketHolder<'a> {
-        TicketHolder { mirrors: &self.mirrors, request, login }
+    fn mirror_client<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        login: TicketCredentials,
+    ) -> XetMirrorClient<'a> {
+        XetMirrorClient { mirrors: &self.mirrors, request, login }
     }
 
     /// Decrypts the Xet token from the request's `Authorization` header or URL. Returns `None` if it is missing or invalid.
@@ -341,7 +349,7 @@ impl XetService {
         self.keys(route).find_map(|key| key.open(text))
     }
 
-    fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetRefusal> {
+    fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetError> {
         self.keys(route).next().and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
     }
 
@@ -369,11 +377,11 @@ fn mirror_url(request: &ProxyRequest) -> String {
     format!("{}{}", request.public_url(), request.route.settings.path)
 }
 
-fn login_of(request: &ProxyRequest) -> TicketLogin {
+fn credentials_of(request: &ProxyRequest) -> TicketCredentials {
     let to_text = |value: Option<&HeaderValue>| Some(value?.to_str().ok()?.to_owned());
     let hub_credentials = request.headers.get(AUTHORIZATION);
     let node_token = request.client.token.as_ref();
-    TicketLogin { at_hub: to_text(hub_credentials), at_node: to_text(node_token) }
+    TicketCredentials { at_hub: to_text(hub_credentials), at_node: to_text(node_token) }
 }
 
 /// Evaluates the request's `Range` header against a body of `len` bytes.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crc_fast::Digest;
 use futures_util::stream;
-use straightway_mirrors::{TermLayout, XET_CHUNK_BYTES, chunk_header};
+use straightway_mirrors::{XET_CHUNK_BYTES, XetTermLayout, chunk_header};
 
-use super::check::{FileCheck, read_up_to};
+use super::check::{XetFileVerifier, read_up_to};
 use super::holder::FilePart;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
@@ -22,7 +22,7 @@ struct TermReader {
     /// The offset in the file at which the current chunk ends.
     chunk_end: u64,
     checksum: Digest,
-    check: Arc<FileCheck>,
+    check: Arc<XetFileVerifier>,
     ledger_id: u64,
     term: u64,
 }
@@ -31,9 +31,9 @@ struct TermReader {
 /// instead of sending its last bytes. `ledger_id` is the ID of the download's checksum list.
 pub(super) fn stream_term(
     part: FilePart,
-    layout: TermLayout,
+    layout: XetTermLayout,
     term: u64,
-    check: Arc<FileCheck>,
+    check: Arc<XetFileVerifier>,
     ledger_id: u64,
 ) -> Delivery {
     let remaining = layout.bytes(term);

@@ -21,7 +21,7 @@ pub(super) struct XetTicket {
     /// The path and query, relative to the mirror's route, against which access is checked.
     pub(super) target: String,
     pub(super) scope: TicketScope,
-    pub(super) login: TicketLogin,
+    pub(super) login: TicketCredentials,
     /// When the ticket expires, in seconds since the Unix epoch.
     pub(super) expires: u64,
     /// The token's ID, which links the requests of one download. `None` in tickets issued by earlier releases.
@@ -41,7 +41,7 @@ pub(super) enum TicketScope {
 
 /// The client's `Authorization` values, for the hub and for the node.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TicketLogin {
+pub(super) struct TicketCredentials {
     pub(super) at_hub: Option<String>,
     pub(super) at_node: Option<String>,
 }
@@ -50,7 +50,7 @@ pub(super) struct TicketLogin {
 pub(super) struct TicketKey(LessSafeKey);
 
 impl XetTicket {
-    pub(super) fn new(target: String, scope: TicketScope, login: TicketLogin) -> Self {
+    pub(super) fn new(target: String, scope: TicketScope, login: TicketCredentials) -> Self {
         let issued_ms = now_ms();
         Self {
             target,
@@ -109,7 +109,7 @@ mod tests {
             target in ".{0,40}",
             (at, other) in (any::<prop::sample::Index>(), "[ -~]"),
         ) {
-            let login = TicketLogin { at_hub: Some("Bearer hf_secret".into()), at_node: None };
+            let login = TicketCredentials { at_hub: Some("Bearer hf_secret".into()), at_node: None };
             let ticket = XetTicket::new(target.clone(), TicketScope::File, login);
             let text = key(1, "/a/").seal(&ticket).expect("a text");
             prop_assert!(key(1, "/a/").open(&text) == Some(ticket));
@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_ticket_expires() {
-        let mut ticket = XetTicket::new(String::new(), TicketScope::File, TicketLogin::default());
+        let mut ticket =
+            XetTicket::new(String::new(), TicketScope::File, TicketCredentials::default());
         assert!(!ticket.has_expired());
         ticket.expires -= LIFETIME_SECONDS;
         assert!(ticket.has_expired());

@@ -1,4 +1,4 @@
-//! [`CoveredTokens`]: the tokens whose downloads have been checksummed from the first byte. No I/O.
+//! [`ResumableTokens`]: the tokens whose downloads have been checksummed from the first byte. No I/O.
 //!
 //! Clients request a large file's byte ranges in several batches, and only the token links these requests. So only a covered token may
 //! request a batch that starts in mid-file.
@@ -16,7 +16,7 @@ const RANDOM_BITS: u32 = 22;
 pub(super) struct TokenId(u64);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CoveredTokens {
+pub(super) struct ResumableTokens {
     /// The set contains all tokens issued after this time, in Unix milliseconds.
     after_ms: Option<u64>,
     /// The tokens in the set in addition to those issued after `after_ms`. Each was added when its download started at the file's first
@@ -30,7 +30,7 @@ impl TokenId {
     }
 }
 
-impl CoveredTokens {
+impl ResumableTokens {
     pub(super) fn after(time_ms: u64) -> Self {
         Self { after_ms: Some(time_ms), earlier: BTreeSet::new() }
     }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn tokens_of_one_millisecond_do_not_cover_each_other() {
-        let mut tokens = CoveredTokens::after(10);
+        let mut tokens = ResumableTokens::after(10);
         tokens.insert(TokenId::new(10, 1));
         let covered = [1, 2, u32::MAX].map(|random| tokens.contains(TokenId::new(10, random)));
         assert_eq!(covered, [true, false, false]);

@@ -38,19 +38,19 @@ const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
     prefetch_units: Arc<Semaphore>,
-    backlog_bytes: Level,
-    backlog_bodies: Level,
+    backlog_bytes: BacklogGauge,
+    backlog_bodies: BacklogGauge,
     max_wait: Duration,
     timed_out_at: Mutex<Option<Instant>>,
 }
 
 /// A guard that counts one body in the disk write backlog until dropped.
-pub(crate) struct WriteBacklog<'a> {
+pub(crate) struct WriteBacklogGuard<'a> {
     budget: &'a MemoryBudget,
     bytes: u64,
 }
 
-impl Drop for WriteBacklog<'_> {
+impl Drop for WriteBacklogGuard<'_> {
     fn drop(&mut self) {
         self.budget.backlog_bytes.subtract(self.bytes);
         self.budget.backlog_bodies.subtract(1);
@@ -59,13 +59,13 @@ impl Drop for WriteBacklog<'_> {
 
 /// A counter of pending disk writes, in bytes or bodies. New responses wait while it exceeds `limit`.
 #[derive(Debug)]
-struct Level {
+struct BacklogGauge {
     amount: AtomicU64,
     limit: u64,
     below_limit: Notify,
 }
 
-impl Level {
+impl BacklogGauge {
     fn new(limit: u64) -> Self {
         Self { amount: AtomicU64::new(0), limit, below_limit: Notify::new() }
     }
@@ -85,13 +85,13 @@ impl Level {
         }
     }
 
-    fn is_high(&self) -> bool {
+    fn is_over_limit(&self) -> bool {
         self.amount.load(Ordering::SeqCst) > self.limit
     }
 
-    async fn wait_if_high(&self) {
+    async fn wait_if_over_limit(&self) {
         let below_limit = self.below_limit.notified();
-        if self.is_high() {
+        if self.is_over_limit() {
             below_limit.await;
         }
     }
@@ -102,8 +102,8 @@ impl Default for MemoryBudget {
         Self {
             units: Arc::new(Semaphore::new(TOTAL_UNITS)),
             prefetch_units: Arc::new(Semaphore::new(PREFETCH_UNITS)),
-            backlog_bytes: Level::new(MAX_BACKLOG_BYTES),
-            backlog_bodies: Level::new(MAX_BACKLOG_BODIES),
+            backlog_bytes: BacklogGauge::new(MAX_BACKLOG_BYTES),
+            backlog_bodies: BacklogGauge::new(MAX_BACKLOG_BODIES),
             max_wait: RESERVE_TIMEOUT,
             timed_out_at: Mutex::default(),
         }
@@ -116,14 +116,17 @@ impl MemoryBudget {
     pub(crate) async fn reserve(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // The byte limit applies only to long responses. Short ones take little disk time, and should not wait behind long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
-        let backlog = if is_long && self.backlog_bytes.is_high() {
+        let backlog = if is_long && self.backlog_bytes.is_over_limit() {
             &self.backlog_bytes
         } else {
             &self.backlog_bodies
         };
-        if backlog.is_high() && self.may_wait() {
+        if backlog.is_over_limit() && self.may_wait() {
             // Wait less for the backlog than for memory. After this timeout the response can still be stored, and merely uses more memory.
-            drop(Box::pin(tokio::time::timeout(self.max_wait / 4, backlog.wait_if_high())).await);
+            drop(
+                Box::pin(tokio::time::timeout(self.max_wait / 4, backlog.wait_if_over_limit()))
+                    .await,
+            );
         }
         let units = units_for(len);
         match self.try_reserve(units) {
@@ -146,16 +149,16 @@ impl MemoryBudget {
     }
 
     /// Adds a received body of `len` bytes to the disk write backlog until the guard is dropped. Shutdown waits for the backlog to drain.
-    pub(crate) fn add_to_backlog(&self, len: u64) -> WriteBacklog<'_> {
+    pub(crate) fn add_to_backlog(&self, len: u64) -> WriteBacklogGuard<'_> {
         // Count at most 1 MiB, because the earlier parts of a long body are already on disk.
         let bytes = len.min(1 << 20);
         self.backlog_bytes.add(bytes);
         self.backlog_bodies.add(1);
-        WriteBacklog { budget: self, bytes }
+        WriteBacklogGuard { budget: self, bytes }
     }
 
     /// Waits until the disk write backlog is empty. Also waits up to [`LAST_BYTES_WAIT`] for bodies that are still arriving.
-    pub(crate) async fn wait_for_stores(&self) {
+    pub(crate) async fn wait_for_pending_writes(&self) {
         let started_at = tokio::time::Instant::now();
         while self.backlog_bodies.amount.load(Ordering::SeqCst) > 0
             || self.units.available_permits() < TOTAL_UNITS
@@ -238,7 +241,7 @@ mod tests {
     async fn a_stop_waits_for_the_backlog_and_for_responses_before_it() {
         let budget = MemoryBudget::default();
         let is_finished =
-            || futures_util::FutureExt::now_or_never(budget.wait_for_stores()).is_some();
+            || futures_util::FutureExt::now_or_never(budget.wait_for_pending_writes()).is_some();
         let memory = budget.reserve(Some(1)).await;
         assert!(!is_finished());
         let backlog = budget.add_to_backlog(1);

@@ -17,12 +17,12 @@ pub(crate) enum UrlHint {
     /// member is responsible for the URL, because that member may have a stale copy to serve.
     ErrorForPass { with_credentials: bool },
     /// The origin mishandled a range chosen by the node, so clients' `Range` headers are forwarded unchanged.
-    KeepRange,
+    ForwardClientRange,
     /// A range request returned a different version of the file. The next download therefore uses a single response on one member, instead
     /// of range requests from several members.
     NoStripes,
     /// The origin returned an error for a conditional request, so the node adds no conditional headers of its own.
-    NoConditions,
+    NoConditionalRequests,
     /// The origin rejects `HEAD` requests but accepts `GET`.
     NoHead,
     /// A body failed its digest check, so a client may hold a corrupt partial download.
@@ -77,10 +77,10 @@ mod tests {
         let hints = UrlHints::default();
         hints.insert("file", UrlHint::WrongDigest);
         for number in 0..=MAX_HINTS {
-            hints.insert(&number.to_string(), UrlHint::KeepRange);
+            hints.insert(&number.to_string(), UrlHint::ForwardClientRange);
         }
-        let kept =
-            (0..=MAX_HINTS).filter(|number| hints.has(&number.to_string(), UrlHint::KeepRange));
+        let kept = (0..=MAX_HINTS)
+            .filter(|number| hints.has(&number.to_string(), UrlHint::ForwardClientRange));
         assert_eq!(kept.count(), MAX_HINTS);
         assert!(hints.has("file", UrlHint::WrongDigest));
     }

@@ -35,7 +35,7 @@ pub(crate) enum FetchState {
 
 /// A request to the origin that several clients can share.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightFetch {
     /// The client request that started this fetch.
     pub(crate) leader_request: Arc<ProxyRequest>,
     /// The time just before the origin request was sent. `None` if the fetch was registered only after its response had arrived.
@@ -44,7 +44,7 @@ pub(crate) struct InFlight {
     purge_mark: Arc<PurgeMark>,
 }
 
-impl InFlight {
+impl InFlightFetch {
     /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
     /// then.
     pub(crate) async fn wait_for_response(&self) -> FetchState {
@@ -72,7 +72,7 @@ impl InFlight {
     /// Returns the response body if it is currently being written to the cache.
     pub(crate) fn arriving_body(&self) -> Option<Arc<SharedBody>> {
         match &*self.state.borrow() {
-            FetchState::Arriving(body) if !body.has_store_ended() => Some(body.clone()),
+            FetchState::Arriving(body) if !body.has_cache_write_ended() => Some(body.clone()),
             _ => None,
         }
     }
@@ -81,7 +81,7 @@ impl InFlight {
 /// The in-flight origin requests, indexed by cache key.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable {
-    flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlight>>>>,
+    flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlightFetch>>>>,
     /// The number of purges and invalidations so far. Only changed while `flights` is locked.
     purge_count: AtomicU64,
 }
@@ -91,7 +91,7 @@ pub(crate) enum CollapseRole {
     /// This client sends the request.
     Leader(LeaderGuard),
     /// Another client has sent the request.
-    Follower(Arc<InFlight>),
+    Follower(Arc<InFlightFetch>),
     /// A purge has happened since the client's cache lookup, so the lookup must be repeated.
     Outdated,
 }
@@ -110,7 +110,7 @@ impl InFlightTable {
         key: &str,
         request: &Arc<ProxyRequest>,
         purge_count: Option<u64>,
-        can_join: impl Fn(&InFlight) -> bool,
+        can_join: impl Fn(&InFlightFetch) -> bool,
     ) -> CollapseRole {
         self.join_or_lead_at(Some(Instant::now()), key, request, purge_count, can_join)
     }
@@ -123,7 +123,7 @@ impl InFlightTable {
         key: &str,
         request: &Arc<ProxyRequest>,
         purge_count: Option<u64>,
-        can_join: impl Fn(&InFlight) -> bool,
+        can_join: impl Fn(&InFlightFetch) -> bool,
     ) -> CollapseRole {
         let mut flights = self.flights.lock();
         if purge_count.is_some_and(|count| count != self.purge_count()) {
@@ -138,8 +138,12 @@ impl InFlightTable {
         }
         let state = watch::Sender::new(FetchState::Waiting);
         let leader_request = request.clone();
-        let flight =
-            Arc::new(InFlight { leader_request, started_at, state, purge_mark: Arc::default() });
+        let flight = Arc::new(InFlightFetch {
+            leader_request,
+            started_at,
+            state,
+            purge_mark: Arc::default(),
+        });
         flights.push(flight.clone());
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
@@ -153,7 +157,7 @@ impl InFlightTable {
     ) -> Option<Arc<SharedBody>> {
         let flights = self.flights.lock();
         let mut bodies = flights.get(key)?.iter().rev().filter_map(|flight| flight.arriving_body());
-        bodies.find(|body| !body.is_outdated() && accepts_head(&body.head))
+        bodies.find(|body| !body.is_purged() && accepts_head(&body.head))
     }
 
     pub(crate) fn contains(&self, key: &str) -> bool {
@@ -183,7 +187,7 @@ impl InFlightTable {
 pub(crate) struct LeaderGuard {
     table: Arc<InFlightTable>,
     key: Arc<str>,
-    pub(crate) flight: Arc<InFlight>,
+    pub(crate) flight: Arc<InFlightFetch>,
 }
 
 impl LeaderGuard {
@@ -191,7 +195,7 @@ impl LeaderGuard {
     /// that started waiting after a tag purge cannot receive the purged response.
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
-        let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };
+        let state = if is_response && self.is_purged() { FetchState::Retry } else { state };
         self.flight.state.send_if_modified(|current_state| {
             *current_state = state;
             // Skip the notification if no client is waiting, which is the usual case. A client that joins later reads the current state
@@ -211,7 +215,7 @@ impl LeaderGuard {
         self.flight.purge_mark.record_tags(&[old_head, new_head]);
     }
 
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub(crate) fn is_purged(&self) -> bool {
         self.flight.purge_mark.is_purged()
     }
 

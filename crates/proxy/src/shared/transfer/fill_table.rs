@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use straightway_arrival::KeptBytes;
+use straightway_arrival::MemoryRetentionGuard;
 use straightway_cache::Object;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
 use super::schedule::{SliceSchedule, SliceState};
-use super::seam::RangeSeam;
+use super::seam::EarlyStopOffset;
 use super::shared_body::SharedBody;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
 use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::SlicedBody;
-use crate::store::transient::TransientBody;
+use crate::store::transient::TransientBodyGuard;
 
 /// Node-wide limit on concurrent requests that prefetch slices.
 const MAX_PREFETCH_REQUESTS: usize = 64;
@@ -32,7 +32,7 @@ const MAX_THROTTLED_ROUTES: usize = 1024;
 pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
     /// Set if the body is too large to cache. Each slice is then removed once all readers have passed it.
-    pub(crate) transient: Option<TransientBody>,
+    pub(crate) transient: Option<TransientBodyGuard>,
     /// Maximum number of slices prefetched ahead of a reader. Also limits how far a reader may run ahead of the digest check.
     pub(crate) prefetch_window: u64,
     /// How many downloaded slices ahead of each reader are pinned, so that they cannot be evicted before they are read.
@@ -55,7 +55,7 @@ pub(crate) struct FillState {
     pub(crate) digest_check: DigestCheck,
     /// True if a slice was downloaded again after it was hashed. The digest result then does not cover the stored slices.
     pub(crate) has_unhashed_slice: bool,
-    pub(crate) seam: RangeSeam,
+    pub(crate) seam: EarlyStopOffset,
 }
 
 /// A slice that is being downloaded, or was downloaded recently.
@@ -63,7 +63,7 @@ pub(crate) struct FillState {
 pub(crate) struct FetchedSlice {
     pub(crate) body: Arc<SharedBody>,
     /// The slice's bytes and their memory permit, if the slice is buffered so that readers need no disk read.
-    pub(crate) buffer: Option<(KeptBytes, OwnedSemaphorePermit)>,
+    pub(crate) buffer: Option<(MemoryRetentionGuard, OwnedSemaphorePermit)>,
     /// A handle that pins the stored slice against eviction, because fetching it again could return a different version of the file.
     pub(crate) pin: Option<Object>,
     /// Whether the attempt to store the slice has ended.
@@ -80,17 +80,17 @@ pub(crate) struct FetchedSlice {
 pub(crate) enum DigestCheck {
     NotBegun,
     /// All slices before this index are hashed.
-    At(u64),
+    HashedUpTo(u64),
     /// The digest matches. Holds the CRC-32C of the whole body, which each reader compares with the bytes it sent.
-    Right(u64),
-    Wrong,
+    Matched(u64),
+    Mismatched,
     /// The check was abandoned, because a slice could not be fetched or read.
-    GivenUp,
+    Abandoned,
 }
 
 impl DigestCheck {
     pub(crate) fn is_over(self) -> bool {
-        !matches!(self, Self::NotBegun | Self::At(_))
+        !matches!(self, Self::NotBegun | Self::HashedUpTo(_))
     }
 }
 
@@ -145,13 +145,13 @@ pub(crate) struct FillTable {
 }
 
 /// A guard that makes readers wait for a [`SliceFill`] that is about to start.
-pub(crate) struct FillAnnouncement<'a> {
+pub(crate) struct PendingFillGuard<'a> {
     table: &'a FillTable,
     body_id: u64,
     _sender: watch::Sender<()>,
 }
 
-impl Drop for FillAnnouncement<'_> {
+impl Drop for PendingFillGuard<'_> {
     fn drop(&mut self) {
         self.table.pending_fills.lock().remove(&self.body_id);
     }
@@ -160,10 +160,10 @@ impl Drop for FillAnnouncement<'_> {
 impl FillTable {
     /// Makes readers wait for the download of the body `body_id`. Call this before storing the response headers, and drop the guard once
     /// the download has started. Otherwise a client could find the headers and request slices that the origin is already sending.
-    pub(crate) fn announce(&self, body_id: u64) -> FillAnnouncement<'_> {
+    pub(crate) fn register_pending(&self, body_id: u64) -> PendingFillGuard<'_> {
         let (sender, receiver) = watch::channel(());
         self.pending_fills.lock().insert(body_id, receiver);
-        FillAnnouncement { table: self, body_id, _sender: sender }
+        PendingFillGuard { table: self, body_id, _sender: sender }
     }
 
     /// Returns the running download of the body `body_id`. If the download is about to start, waits for it.

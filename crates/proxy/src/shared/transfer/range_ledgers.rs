@@ -1,4 +1,4 @@
-//! [`RangeLedgers`]: tracks, for each file, the checksums of blocks sent to clients before verification. Memory is bounded, and a journal
+//! [`RangeTrackers`]: tracks, for each file, the checksums of blocks sent to clients before verification. Memory is bounded, and a journal
 //! preserves the state across restarts.
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,60 +11,64 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, RangeLedger, SUMS_PER_PAGE};
+use super::range_ledger::{
+    BlockChecksums, CHECKSUMS_PER_PAGE, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
+};
 use crate::store::journal_file::JournalFile;
 
 /// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
 const MAX_PAGES: usize = 65_536;
-/// Maximum number of tracked files, each with its own [`RangeLedger`]. A ledger takes less than 1 KiB, excluding its checksums.
-const MAX_LEDGERS: usize = 8192;
-/// [`MAX_PAGES`] and [`MAX_LEDGERS`] are enforced each time this many checksum pages or files have been added.
+/// Maximum number of tracked files, each with its own [`RangeTracker`]. A ledger takes less than 1 KiB, excluding its checksums.
+const MAX_TRACKERS: usize = 8192;
+/// [`MAX_PAGES`] and [`MAX_TRACKERS`] are enforced each time this many checksum pages or files have been added.
 const ADDITIONS_PER_SWEEP: usize = 512;
 /// Journal entries older than this are skipped at startup, because no download is expected to last longer.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
-/// Identifies a file's [`RangeLedger`], as `(hash of the cache key, file length)`.
+/// Identifies a file's [`RangeTracker`], as `(hash of the cache key, file length)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LedgerName(u64, u64);
+pub(crate) struct RangeTrackerId(u64, u64);
 
 #[derive(Debug, Default)]
-pub(crate) struct RangeLedgers {
-    table: Mutex<LedgerTable>,
+pub(crate) struct RangeTrackers {
+    table: Mutex<RangeTrackerTable>,
     journal: OnceLock<Arc<JournalFile>>,
 }
 
 #[derive(Debug, Default)]
-struct LedgerTable {
-    ledgers: BTreeMap<LedgerName, watch::Sender<RangeLedger>>,
+struct RangeTrackerTable {
+    ledgers: BTreeMap<RangeTrackerId, watch::Sender<RangeTracker>>,
     /// An upper bound on the number of checksum pages and files added since the size limits were last enforced.
     added_since_sweep: usize,
 }
 
-impl LedgerName {
+impl RangeTrackerId {
     pub(crate) fn new(key: &str, len: u64) -> Self {
         let hash = Sha256::digest(key);
         Self(hash.first_chunk().copied().map_or(0, u64::from_le_bytes), len)
     }
 }
 
-impl RangeLedgers {
-    /// Restores each file's [`RangeLedger`] from the journal at `path`, and appends later changes to that journal. Does blocking I/O.
+impl RangeTrackers {
+    /// Restores each file's [`RangeTracker`] from the journal at `path`, and appends later changes to that journal. Does blocking I/O.
     pub(crate) fn open_journal(&self, path: PathBuf) {
         let now = Instant::now();
-        let replay = |(name, summary, block_sums): (LedgerName, LedgerNews, BlockSums), age| {
-            let written_at = now.checked_sub(age).unwrap_or(now);
-            self.account_for_sums(&block_sums, written_at);
-            self.get_or_create(name, written_at)
-                .send_modify(|ledger| ledger.replay(&summary, &block_sums, written_at));
-        };
+        let replay =
+            |(name, summary, block_sums): (RangeTrackerId, RangeTrackerSummary, BlockChecksums),
+             age| {
+                let written_at = now.checked_sub(age).unwrap_or(now);
+                self.account_for_checksums(&block_sums, written_at);
+                self.get_or_create(name, written_at)
+                    .send_modify(|ledger| ledger.replay(&summary, &block_sums, written_at));
+            };
         self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
     }
 
     pub(crate) fn get_or_create(
         &self,
-        name: LedgerName,
+        name: RangeTrackerId,
         now: Instant,
-    ) -> watch::Sender<RangeLedger> {
+    ) -> watch::Sender<RangeTracker> {
         let mut table = self.table.lock();
         if let Some(existing) = table.ledgers.get(&name)
             && !existing.borrow().has_refusal_expired(now)
@@ -76,26 +80,27 @@ impl RangeLedgers {
             return existing.clone();
         }
         table.record_growth(1, now);
-        let new_ledger = watch::Sender::new(RangeLedger::new(name.1, now));
+        let new_ledger = watch::Sender::new(RangeTracker::new(name.1, now));
         table.ledgers.insert(name, new_ledger.clone());
         new_ledger
     }
 
     /// Queues a journal entry with the state of `ledger` and any unverified checksums in `block_sums`. Call it whenever checksums are added
-    /// to `ledger` or its [`LedgerStage`] changes.
+    /// to `ledger` or its [`RangeTrackerStage`] changes.
     pub(crate) fn save(
         &self,
-        name: LedgerName,
-        ledger: &watch::Sender<RangeLedger>,
-        block_sums: &BlockSums,
+        name: RangeTrackerId,
+        ledger: &watch::Sender<RangeTracker>,
+        block_sums: &BlockChecksums,
     ) {
         let now = Instant::now();
-        self.account_for_sums(block_sums, now);
+        self.account_for_checksums(block_sums, now);
         let Some(journal) = self.journal.get() else { return };
-        let unverified_sums = if block_sums.are_right { &BlockSums::default() } else { block_sums };
+        let unverified_sums =
+            if block_sums.are_right { &BlockChecksums::default() } else { block_sums };
         // Append while holding the ledger's lock, so that the journal entries are in the same order as the changes.
         ledger.send_if_modified(|ledger| {
-            if let Some(summary) = ledger.news_to_save(!unverified_sums.sums.is_empty(), now) {
+            if let Some(summary) = ledger.summary_to_save(!unverified_sums.sums.is_empty(), now) {
                 journal.append(&(name, summary, unverified_sums));
             }
             false
@@ -109,21 +114,21 @@ impl RangeLedgers {
         }
     }
 
-    fn account_for_sums(&self, block_sums: &BlockSums, now: Instant) {
+    fn account_for_checksums(&self, block_sums: &BlockChecksums, now: Instant) {
         if !block_sums.sums.is_empty() {
             self.table
                 .lock()
-                .record_growth(block_sums.sums.len().div_ceil(SUMS_PER_PAGE.into()) + 1, now);
+                .record_growth(block_sums.sums.len().div_ceil(CHECKSUMS_PER_PAGE.into()) + 1, now);
         }
     }
 }
 
-impl LedgerTable {
+impl RangeTrackerTable {
     fn record_growth(&mut self, count: usize, now: Instant) {
         self.added_since_sweep += count;
         if self.added_since_sweep >= ADDITIONS_PER_SWEEP {
             self.added_since_sweep = 0;
-            self.sweep(MAX_PAGES, MAX_LEDGERS, now);
+            self.sweep(MAX_PAGES, MAX_TRACKERS, now);
         }
     }
 
@@ -137,7 +142,8 @@ impl LedgerTable {
         let mut eviction_order = Vec::new();
         for (name, ledger) in &self.ledgers {
             let ledger = ledger.borrow();
-            let is_unverified = ledger.stage == LedgerStage::Open || ledger.is_refusing();
+            let is_unverified =
+                ledger.stage == RangeTrackerStage::SentUnverified || ledger.is_refusing();
             page_count += ledger.page_count();
             eviction_order.push((is_unverified && !ledger.is_idle(now), ledger.used_at, *name));
         }
@@ -162,32 +168,33 @@ mod tests {
     use crate::clock::now_ms;
     use crate::shared::transfer::range_ledger::{IDLE_AFTER, REFUSAL_PERIOD};
 
-    fn name(number: usize) -> LedgerName {
-        LedgerName(number as u64, u64::MAX)
+    fn name(number: usize) -> RangeTrackerId {
+        RangeTrackerId(number as u64, u64::MAX)
     }
 
-    fn one_sum(block: u64) -> BlockSums {
-        BlockSums { first: block, sums: vec![7], are_right: false }
+    fn one_sum(block: u64) -> BlockChecksums {
+        BlockChecksums { first: block, sums: vec![7], are_right: false }
     }
 
     #[test]
     fn a_running_download_loses_its_checksums_last_and_is_then_refused() {
-        use LedgerStage::{Open, Refusing, Settled, Unused};
+        use RangeTrackerStage::{Refusing, SentUnverified, Unused, Verified};
         let then = Instant::now();
         let now = then + IDLE_AFTER;
         for (max_pages, max_ledgers, expected) in [
-            (9, 9, [Open, Settled, Open, Settled]),
-            (2, 9, [Open, Settled, Unused, Unused]),
-            (1, 9, [Open, Unused, Unused, Unused]),
-            (9, 1, [Open, Unused, Unused, Unused]),
+            (9, 9, [SentUnverified, Verified, SentUnverified, Verified]),
+            (2, 9, [SentUnverified, Verified, Unused, Unused]),
+            (1, 9, [SentUnverified, Unused, Unused, Unused]),
+            (9, 1, [SentUnverified, Unused, Unused, Unused]),
             (0, 9, [Refusing(now + REFUSAL_PERIOD), Unused, Unused, Unused]),
         ] {
-            let ledgers = RangeLedgers::default();
-            let uses = [(Open, now), (Settled, now), (Open, then), (Settled, then)];
+            let ledgers = RangeTrackers::default();
+            let uses =
+                [(SentUnverified, now), (Verified, now), (SentUnverified, then), (Verified, then)];
             for (number, (stage, used_at)) in uses.into_iter().enumerate() {
                 ledgers.get_or_create(name(number), used_at).send_modify(|ledger| {
                     ledger.stage = stage;
-                    ledger.record_sums(&one_sum(0), used_at);
+                    ledger.record_checksums(&one_sum(0), used_at);
                 });
             }
             ledgers.table.lock().sweep(max_pages, max_ledgers, now);
@@ -201,12 +208,12 @@ mod tests {
     #[test]
     fn a_single_ledger_cannot_outgrow_the_limit() {
         let now = Instant::now();
-        let ledgers = RangeLedgers::default();
+        let ledgers = RangeTrackers::default();
         let ledger = ledgers.get_or_create(name(0), now);
         for page in 0..MAX_PAGES + ADDITIONS_PER_SWEEP {
-            let list = one_sum(page as u64 * u64::from(SUMS_PER_PAGE));
+            let list = one_sum(page as u64 * u64::from(CHECKSUMS_PER_PAGE));
             ledgers.save(name(0), &ledger, &list);
-            ledger.send_modify(|ledger| ledger.record_sums(&list, now));
+            ledger.send_modify(|ledger| ledger.record_checksums(&list, now));
         }
         assert!(ledger.borrow().page_count() < MAX_PAGES);
     }
@@ -216,13 +223,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("journal");
         let now = Instant::now();
-        let mut ledger = RangeLedger::new(1, now);
+        let mut ledger = RangeTracker::new(1, now);
         ledger.mark_sending_unverified();
-        let entry = serde_json::to_string(&(name(0), ledger.news(now), one_sum(0))).unwrap();
+        let entry = serde_json::to_string(&(name(0), ledger.summary(now), one_sum(0))).unwrap();
         for (hours, pages) in [(23, 1), (25, 0)] {
             let written_ms = now_ms() - hours * 3_600_000;
             std::fs::write(&path, format!("{written_ms} {entry}")).unwrap();
-            let restarted = RangeLedgers::default();
+            let restarted = RangeTrackers::default();
             restarted.open_journal(path.clone());
             assert_eq!(
                 restarted.get_or_create(name(0), now).borrow().page_count(),
@@ -236,9 +243,9 @@ mod tests {
     fn a_refusal_ends_at_the_same_time_on_all_members() {
         let now = Instant::now();
         let later = now + REFUSAL_PERIOD / 2;
-        let members = [RangeLedgers::default(), RangeLedgers::default()];
+        let members = [RangeTrackers::default(), RangeTrackers::default()];
         members[0].get_or_create(name(0), now).send_modify(|ledger| ledger.refuse(now));
-        let news = members[0].get_or_create(name(0), later).borrow().news(later);
+        let news = members[0].get_or_create(name(0), later).borrow().summary(later);
         members[1].get_or_create(name(0), later).send_modify(|ledger| ledger.merge(&news, later));
         for member in members {
             assert!(member.get_or_create(name(0), later).borrow().is_refusing());
@@ -249,7 +256,7 @@ mod tests {
     #[test]
     fn an_end_that_was_sent_holds_back_other_ranges_until_the_file_is_idle() {
         let now = Instant::now();
-        let ledgers = RangeLedgers::default();
+        let ledgers = RangeTrackers::default();
         ledgers.get_or_create(name(0), now).send_modify(|ledger| {
             assert!(ledger.admit(true));
             ledger.mark_sending_unverified();

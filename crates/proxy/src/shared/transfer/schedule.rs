@@ -13,7 +13,7 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 
 /// A download gives up on range requests after the origin has throttled this many in a row. A throttled request counts only if the download
 /// had no other request running.
-const MAX_REFUSALS: u32 = 3;
+const MAX_THROTTLED_REQUESTS: u32 = 3;
 /// Maximum `Retry-After` to wait for if giving up on range requests would cost little. It costs little if no slice has arrived yet. It also
 /// costs little if the origin is already sending the whole body, and will soon reach the slices that readers need.
 const MAX_RETRY_AFTER_IDLE: Duration = Duration::from_secs(5);
@@ -63,9 +63,9 @@ impl ReaderInterest {
 
 /// What to do next with the origin's whole-body response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum StreamTurn {
+pub(crate) enum StreamAction {
     /// Skip to this slice, and receive it.
-    Take(u64),
+    Receive(u64),
     Wait,
     End,
 }
@@ -84,7 +84,7 @@ pub(crate) enum SliceFailure {
 }
 
 #[derive(Debug)]
-struct Stream {
+struct WholeBodyStream {
     /// The index of the next slice that the whole-body response will deliver, not counting a slice that is already arriving.
     next_slice: u64,
     /// Whether this response stays open, unread, after range requests take over. It is the fallback if ranges are rejected or return
@@ -103,7 +103,7 @@ pub(crate) struct SliceSchedule {
     /// Maximum number of slices that are fetched ahead of a reader.
     prefetch_window: u64,
     limit: ConnectionLimit,
-    stream: Option<Stream>,
+    stream: Option<WholeBodyStream>,
     /// The number of range requests in progress.
     range_requests: usize,
     /// Whether this download has given up on range requests to the origin.
@@ -147,7 +147,7 @@ impl SliceSchedule {
     /// Registers an origin response that carries the whole body.
     pub(crate) fn begin_stream(&mut self) {
         self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
-        self.stream = Some(Stream { next_slice: 0, is_fallback: true });
+        self.stream = Some(WholeBodyStream { next_slice: 0, is_fallback: true });
     }
 
     pub(crate) fn end_stream(&mut self) {
@@ -341,7 +341,8 @@ impl SliceSchedule {
                     stream.is_fallback &= pause > MAX_RETRY_AFTER_IDLE;
                 }
                 self.was_throttled = true;
-                let should_retry = running_requests > 0 || self.throttle_count < MAX_REFUSALS;
+                let should_retry =
+                    running_requests > 0 || self.throttle_count < MAX_THROTTLED_REQUESTS;
                 self.are_ranges_useless |= !should_retry;
                 should_retry
             }
@@ -372,8 +373,10 @@ impl SliceSchedule {
     }
 
     /// Decides whether the whole-body response reads another slice, waits or ends. Marks a chosen slice as arriving.
-    pub(crate) fn next_stream_turn(&mut self) -> StreamTurn {
-        let Some(Stream { next_slice, is_fallback }) = self.stream else { return StreamTurn::End };
+    pub(crate) fn next_stream_action(&mut self) -> StreamAction {
+        let Some(WholeBodyStream { next_slice, is_fallback }) = self.stream else {
+            return StreamAction::End;
+        };
         let is_overtaken = !self.is_streaming();
         let is_incomplete = |index: &u64| self.state(*index) != SliceState::Complete;
         let remaining_ranges = self
@@ -383,7 +386,7 @@ impl SliceSchedule {
         if is_overtaken && !is_fallback && !self.are_ranges_useless
             || !remaining_ranges.flatten().any(|index| is_incomplete(&index))
         {
-            return StreamTurn::End;
+            return StreamAction::End;
         }
         let wanted_slices = self
             .interests
@@ -396,10 +399,10 @@ impl SliceSchedule {
         } else {
             unclaimed_slices.find(|index| *index == next_slice)
         };
-        let Some(index) = chosen_slice else { return StreamTurn::Wait };
+        let Some(index) = chosen_slice else { return StreamAction::Wait };
         self.claim(index);
-        self.stream = Some(Stream { next_slice: index + 1, is_fallback });
-        StreamTurn::Take(index)
+        self.stream = Some(WholeBodyStream { next_slice: index + 1, is_fallback });
+        StreamAction::Receive(index)
     }
 
     /// Whether a whole-body response is open, and no range request has fetched its next slice.

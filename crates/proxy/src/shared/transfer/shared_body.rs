@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use http::header::ETAG;
-use straightway_arrival::{Arrival, KeptBytes, Reader};
+use straightway_arrival::{Arrival, MemoryRetentionGuard, Reader};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 
@@ -49,7 +49,7 @@ impl SharedBody {
         }
     }
 
-    pub(crate) fn own_key(&self) -> &str {
+    pub(crate) fn cache_key(&self) -> &str {
         &self.cache_key
     }
 
@@ -60,12 +60,12 @@ impl SharedBody {
 
     /// Returns the whole body if it is complete and buffered as a single chunk.
     pub(crate) fn whole(&self) -> Option<Bytes> {
-        self.arrival.whole()
+        self.arrival.complete_body()
     }
 
     /// Returns a guard that holds the buffered bytes and all future bytes in memory for a later reader. The buffer is unbounded, so the
     /// caller must limit the body's length.
-    pub(crate) fn retain_bytes(&self) -> KeptBytes {
+    pub(crate) fn retain_bytes(&self) -> MemoryRetentionGuard {
         self.arrival.keep()
     }
 
@@ -84,7 +84,7 @@ impl SharedBody {
     }
 
     /// Whether the attempt to store the body has ended. Later requests then look in the cache.
-    pub(crate) fn has_store_ended(&self) -> bool {
+    pub(crate) fn has_cache_write_ended(&self) -> bool {
         self.arrival.outcome().is_some()
     }
 
@@ -103,7 +103,7 @@ impl SharedBody {
         self.store.favor(&self.cache_key);
     }
 
-    pub(crate) fn is_outdated(&self) -> bool {
+    pub(crate) fn is_purged(&self) -> bool {
         self.purge_mark.is_purged()
     }
 

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::seam::RangeSeam;
+use super::seam::EarlyStopOffset;
 use crate::bounded_table::BoundedTable;
 
 /// The digest check state of about 1,024 recently read striped bodies (bodies spread across members). The table has 2,048 entries, because
@@ -22,7 +22,7 @@ pub(crate) struct CheckProgress {
     /// The lowest non-zero start offset of the range requests that have finished since `whole_readers` was last zero. A client that reads
     /// the whole body may stop there, because it has the rest from those ranges. Its response therefore waits for the digest check at this
     /// offset.
-    pub(crate) seam: RangeSeam,
+    pub(crate) seam: EarlyStopOffset,
     /// The number of digest checks requested so far.
     pub(crate) checks_requested: u64,
     /// How many of the check requests counted in `checks_requested` have been answered. One finished check can answer several requests.
@@ -46,7 +46,7 @@ pub(crate) struct CheckProgress {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum CheckStage {
     #[default]
-    Surveying,
+    PollingMembers,
     /// Waiting to poll the members again, because a slice was missing.
     Pausing,
     /// All slices are stored. The task waits before verifying the body, because another member may do that instead.
@@ -57,7 +57,7 @@ pub(crate) enum CheckStage {
 impl CheckProgress {
     /// Whether a digest check is in progress that could still find the stored slices corrupt.
     pub(crate) fn expects_verdict(&self) -> bool {
-        self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
+        self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::PollingMembers)
     }
 
     /// Whether the digest check can be left to a reader that is hashing the whole body. True while such a reader is active and no verified

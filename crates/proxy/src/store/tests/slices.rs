@@ -242,11 +242,11 @@ async fn stray_slices_stay_if_their_head_has_come_since_they_were_listed() {
     let member = Member::new().await;
     member.send(1, 0..2).await;
     member.send(2, 1..3).await;
-    let strays = member.store.stray_slices(member.request.key()).await;
+    let strays = member.store.find_orphaned_slices(member.request.key()).await;
     assert_eq!(strays.len(), 2);
     member.upload(1).finish().await.unwrap();
     for slices in &strays {
-        member.store.drop_stray_slices(slices).await;
+        member.store.drop_orphaned_slices(slices).await;
     }
     assert!(!member.has_slices_of(2).await);
     assert_eq!(member.sources().await, [1, 1, 0, 0]);

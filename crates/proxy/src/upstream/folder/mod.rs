@@ -25,7 +25,7 @@ use open::{OpenedFile, open};
 ///
 /// If `may_change` is true, files are sent with `no-cache`, so that they are revalidated on every use. Pass `false` if the operator has set
 /// a cache lifetime.
-pub(super) async fn answer(
+pub(super) async fn serve(
     folder: &Path,
     head: &request::Parts,
     may_change: bool,
@@ -93,7 +93,7 @@ fn respond(
             ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..version.len),
             ReadPlan::Single(range) => (StatusCode::PARTIAL_CONTENT, range),
             ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
-            ReadPlan::Failed => (StatusCode::PRECONDITION_FAILED, 0..0),
+            ReadPlan::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, 0..0),
             ReadPlan::Unsatisfiable => (StatusCode::RANGE_NOT_SATISFIABLE, 0..0),
         };
 
@@ -116,7 +116,7 @@ fn respond(
     if status == StatusCode::PARTIAL_CONTENT {
         response_headers.insert(CONTENT_RANGE, content_range(&range, version.len));
     }
-    let media_type = media_type::of_name(&name).unwrap_or("application/octet-stream");
+    let media_type = media_type::from_file_name(&name).unwrap_or("application/octet-stream");
     response_headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response_headers.insert(CONTENT_LENGTH, (range.end - range.start).into());
     response_headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));

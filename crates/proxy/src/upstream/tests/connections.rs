@@ -6,7 +6,9 @@ use http_body_util::BodyExt as _;
 use super::mock::*;
 use crate::route::Route;
 use crate::route::RouteSettings;
-use crate::upstream::{LoginHandshake, OriginBody, OriginClient, OriginError, SignedIn};
+use crate::upstream::{
+    AuthenticatedConnection, ConnectionAuthHandshake, OriginBody, OriginClient, OriginError,
+};
 
 #[test]
 fn clients_and_bodies_may_move_between_threads() {
@@ -63,7 +65,7 @@ async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
     let hasty =
         RouteSettings { response_timeout: Duration::from_millis(1), ..route.settings.clone() };
     let refused = client.send(&Route::new(hasty), get()?).await;
-    assert!(matches!(refused, Err(OriginError::Crowded)), "{refused:?}");
+    assert!(matches!(refused, Err(OriginError::PoolExhausted)), "{refused:?}");
     // The next request gets the first connection that is done. The origin accepts no other.
     let body = bodies.remove(0);
     let (late, first) = tokio::join!(fetch(&client, &route), body.collect());
@@ -75,13 +77,13 @@ async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
 async fn sign_in(
     (client, route): (&OriginClient, &Route),
     credentials: &'static str,
-    handshake: &LoginHandshake,
+    handshake: &ConnectionAuthHandshake,
 ) -> Result<bool> {
     let mut request = get()?;
     request.headers_mut().insert("authorization", credentials.parse()?);
     request.extensions_mut().insert(handshake.clone());
     let response = client.send(route, request).await?;
-    let is_marked = response.extensions().get::<SignedIn>().is_some();
+    let is_marked = response.extensions().get::<AuthenticatedConnection>().is_some();
     read(crate::upstream::BodyReader::new(response.into_body())).await;
     Ok(is_marked)
 }
@@ -96,7 +98,8 @@ async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
             let client = client()?;
             let route = route(vec![origin.address()]);
             let is_marked =
-                sign_in((&client, &route), credentials, &LoginHandshake::default()).await?;
+                sign_in((&client, &route), credentials, &ConnectionAuthHandshake::default())
+                    .await?;
             assert_eq!(is_marked, signs_in, "{credentials}");
             fetch(&client, &route).await?;
             let connections = [origin.next().await?.0, origin.next().await?.0];
@@ -113,8 +116,8 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     let mut origin = MockOrigin::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
-    let first = LoginHandshake::default();
-    let other = LoginHandshake::default();
+    let first = ConnectionAuthHandshake::default();
+    let other = ConnectionAuthHandshake::default();
     for (handshake, connection) in [(&first, 0), (&other, 1), (&first, 0), (&first, 2)] {
         assert!(sign_in((&client, &route), "NTLM a", handshake).await?);
         assert_eq!(origin.next().await?.0, connection);

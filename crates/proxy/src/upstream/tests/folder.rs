@@ -55,7 +55,7 @@ async fn a_file_is_a_response_with_validators() -> Result {
         ] {
             assert_eq!(response.headers()[name], value, "{name}");
         }
-        assert!(response.body().has_certain_end());
+        assert!(response.body().can_detect_truncation());
         let expected = if method == Method::GET { "package" } else { "" };
         assert_eq!(text(response).await?, expected);
     }

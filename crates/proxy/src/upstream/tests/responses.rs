@@ -38,7 +38,7 @@ async fn a_request_that_comes_back_from_the_origin_is_refused() -> Result {
     let mut request = get()?;
     request.headers_mut().insert(VIA, via.parse()?);
     // Another thread's client recognises it as well.
-    let result = client.another().send(&route, request).await;
+    let result = client.for_another_thread().send(&route, request).await;
     assert!(matches!(result, Err(OriginError::Loop)), "{result:?}");
     Ok(())
 }
@@ -60,7 +60,7 @@ async fn the_end_of_a_body_is_certain_if_the_origin_says_so() -> Result {
         let origin =
             MockOrigin::start(vec![vec![answer(format!("HTTP/1.1 200 OK\r\n{response}"))]]).await?;
         let answer = client()?.send(&route(vec![origin.address()]), get()?).await?;
-        assert_eq!(answer.body().has_certain_end(), certain, "{response}");
+        assert_eq!(answer.body().can_detect_truncation(), certain, "{response}");
         assert_eq!(answer.into_body().collect().await?.to_bytes(), body, "{response}");
     }
     Ok(())

@@ -76,7 +76,7 @@ async fn the_end_of_an_encrypted_connection_ends_a_body() -> Result {
     for with_notice in [true, false] {
         let route = encrypted(with_notice).await?;
         let response = trusting()?.send(&route, get()?).await?;
-        assert!(response.body().has_certain_end());
+        assert!(response.body().can_detect_truncation());
         match response.into_body().collect().await {
             Ok(body) => assert!(with_notice && body.to_bytes() == "body"),
             Err(error) => assert!(!with_notice && matches!(error, OriginError::Broken(_))),
@@ -136,7 +136,7 @@ async fn new_authorities_hold_for_a_server_that_was_asked_before() -> Result {
         }
     });
     assert_eq!(fetch(&client, &route).await?, "a");
-    client.prepare(std::slice::from_ref(&route.settings), &tls_config(&[], false)?);
+    client.reconfigure(std::slice::from_ref(&route.settings), &tls_config(&[], false)?);
     let result = client.send(&route, get()?).await;
     assert!(matches!(result, Err(OriginError::Unreachable(_))), "{result:?}");
     Ok(())
@@ -198,7 +198,7 @@ async fn a_member_must_prove_the_certificate_that_it_sends_or_a_trusted_one() ->
         ("behind a proxy", trusting()?, genuine, vec![other, other], true),
     ] {
         let route = showing(shown).await?;
-        let result = fetch(&client.to_member(member(1, answers)), &route).await;
+        let result = fetch(&client.for_member(member(1, answers)), &route).await;
         assert_eq!(result.is_ok(), is_accepted, "{what}: {result:?}");
     }
     Ok(())
@@ -209,11 +209,11 @@ async fn a_pin_is_reused_for_its_member_only() -> Result {
     let client = client()?;
     let route = showing(CERTIFICATE).await?;
     let first = member(1, vec![CERTIFICATE; 2]);
-    let to_first = client.to_member(first.clone());
+    let to_first = client.for_member(first.clone());
     let (one, two) = tokio::join!(fetch(&to_first, &route), fetch(&to_first, &route));
     assert_eq!(one?, two?);
     assert_eq!(first.1.lock().len(), 1, "one question for both connections");
-    assert!(fetch(&client.to_member(member(2, vec![])), &route).await.is_err());
+    assert!(fetch(&client.for_member(member(2, vec![])), &route).await.is_err());
     assert!(fetch(&client, &route).await.is_err(), "an origin at the same address");
     Ok(())
 }

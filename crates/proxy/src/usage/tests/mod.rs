@@ -10,9 +10,9 @@ fn route(path: &str, origin: &str) -> RouteSettings {
 }
 
 /// The survey of objects that take ten bytes each.
-fn survey(routes: &Routes, typed: &str, keys: &[&str]) -> UsageSurvey {
+fn survey(routes: &Routes, typed: &str, keys: &[&str]) -> CacheUsage {
     let mut counting = UsageCounter::new(routes, typed, "node");
-    let ranges = counting.ranges();
+    let ranges = counting.prefixes_to_scan();
     for key in keys.iter().filter(|key| ranges.iter().any(|range| key.starts_with(range))) {
         counting.add(key, 10, &[]);
     }
@@ -78,7 +78,7 @@ fn keys_count_for_their_route_and_next_segment() {
 
 #[test]
 fn a_mirror_has_its_blobs_and_its_files_from_other_servers() {
-    let preset = straightway_mirrors::named("docker");
+    let preset = straightway_mirrors::find_preset("docker");
     let origins = vec!["https://registry".parse().expect("good")];
     let mut mirror = RouteSettings::for_mirror(preset.expect("a preset"), origins).expect("good");
     mirror.allow_hosts = vec!["other.example".parse().expect("good")];
@@ -110,7 +110,7 @@ fn the_largest_of_many_rows_are_kept_and_the_sums_stay() {
         counting.add(&format!("{number}{long}"), if number % 5000 == 7 { 1000 } else { 1 }, &[]);
     }
     let mut survey = counting.finish();
-    survey.shorten(5);
+    survey.retain_largest(5);
     assert_eq!(survey.rows.len(), 5);
     let usage = UsageReport::of(&[survey], 4);
     let sizes: Vec<_> = usage.rows.iter().map(|row| row.amount.bytes).collect();
@@ -124,7 +124,7 @@ fn the_largest_of_many_rows_are_kept_and_the_sums_stay() {
 fn a_blob_counts_once_for_the_first_name_on_any_member() {
     let label =
         |prefix: &str, kind| UsageLabel { prefix: prefix.into(), route: None, kind, path: None };
-    let mut with_blobs = UsageSurvey {
+    let mut with_blobs = CacheUsage {
         labels: vec![label("unused", UsageKind::Route), label("#", UsageKind::Digests)],
         blobs: vec![
             (3, 1, 1, Some(1)),
@@ -132,13 +132,13 @@ fn a_blob_counts_once_for_the_first_name_on_any_member() {
             (2, 10, 1, Some(1)),
             (4, 50, 1, None),
         ],
-        ..UsageSurvey::default()
+        ..CacheUsage::default()
     };
-    with_blobs.shorten(3);
-    let with_names = UsageSurvey {
+    with_blobs.retain_largest(3);
+    let with_names = CacheUsage {
         labels: vec![label("b/", UsageKind::Route), label("a/", UsageKind::Route)],
         names: vec![(1, 100, 0), (1, 100, 1), (9, 5, 0)],
-        ..UsageSurvey::default()
+        ..CacheUsage::default()
     };
     let usage = UsageReport::of(&[with_blobs, with_names], 10);
     let rows: Vec<_> =

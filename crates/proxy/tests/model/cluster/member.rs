@@ -14,7 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use straightway_proxy::{
-    ClientInfo, FROM_MEMBER, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    ClientInfo, MEMBER_AUTH_HEADER, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
 };
 use tokio::net::{TcpListener, TcpStream};
 
@@ -76,7 +76,7 @@ impl Member {
             recorder.note(Situation::LaggingOwner);
         }
         let mut parts = request.into_parts().0;
-        let is_member = parts.headers.remove(FROM_MEMBER).is_some();
+        let is_member = parts.headers.remove(MEMBER_AUTH_HEADER).is_some();
         let field = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
         let client = ClientInfo {
             address: field("x-forwarded-for").and_then(|address| address.parse().ok()),
@@ -86,7 +86,7 @@ impl Member {
         };
         let request =
             ProxyRequest::new(route.clone(), HOST, parts.method, parts.uri, parts.headers, client);
-        let applied = proxy.applied();
+        let applied = proxy.applied_index_header();
         let answer = proxy.get(&Arc::new(request), Extensions::new).await;
         recorder.tick();
         let Ok(ProxyResponse { mut head, body, .. }) = answer else {

@@ -52,7 +52,7 @@ impl Service {
         [service_address, files]: [SocketAddr; 2],
     ) -> Stage {
         let kind = self.mirror.kind;
-        let preset = straightway_mirrors::named(kind.preset()).expect("a preset");
+        let preset = straightway_mirrors::find_preset(kind.preset()).expect("a preset");
         // Runs share their caches, and may get the same port.
         let base = format!("/run-{run}/");
         let root = format!("http://{service_address}{base}");

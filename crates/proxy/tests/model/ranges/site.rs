@@ -29,8 +29,8 @@ use straightway_cache::{IoMode, RawDiskCache};
 use straightway_caching::range::{Decision, decide};
 use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{
-    ClientInfo, FROM_MEMBER, Membership, OriginClient, PeerMember, Proxy, ProxyCall, ProxyError,
-    ProxyRequest, ProxyResponse, PurgeScope, ResponseStore, Routes, tls_config,
+    ClientInfo, MEMBER_AUTH_HEADER, Membership, OriginClient, PeerMember, Proxy, ProxyCall,
+    ProxyError, ProxyRequest, ProxyResponse, PurgeScope, ResponseStore, Routes, tls_config,
 };
 use straightway_testing::random_bytes;
 use tokio::net::TcpListener;
@@ -145,7 +145,7 @@ impl Site {
             disks.push((cache.open().await.expect("a cache"), slices));
         }
         let (hub, url) = listen().await;
-        let preset = straightway_mirrors::named("huggingface").expect("a preset");
+        let preset = straightway_mirrors::find_preset("huggingface").expect("a preset");
         let file = random_bytes(1, LEN);
         let site = Arc::new(Self {
             digest: HEXLOWER.encode(&Sha256::digest(&file)),
@@ -241,7 +241,7 @@ impl Site {
             .flatten()
             .expect("a route")
             .clone();
-        let is_member = parts.headers.remove(FROM_MEMBER).is_some();
+        let is_member = parts.headers.remove(MEMBER_AUTH_HEADER).is_some();
         let client = ClientInfo { is_member, checks_no_digest, ..ClientInfo::default() };
         let request =
             ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, client);
@@ -249,7 +249,7 @@ impl Site {
         let Ok(ProxyResponse { mut head, body, .. }) = answer else {
             return Response::builder().status(504).body(Body::default()).expect("a response");
         };
-        head.headers_mut().extend(proxy.applied());
+        head.headers_mut().extend(proxy.applied_index_header());
         let Some(body) = body.into_delivery() else { return head.map(|()| Body::default()) };
         head.headers_mut().extend(body.content_length().map(|len| (CONTENT_LENGTH, len.into())));
         head.map(|()| StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
@@ -441,7 +441,7 @@ impl Membership for View {
                     pending::<()>().await;
                 }
             }
-            self.0.proxy(member.try_into().ok()?).answer_member(call).await
+            self.0.proxy(member.try_into().ok()?).handle_member_call(call).await
         })
     }
 

@@ -5,14 +5,14 @@ mod version;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 
-use super::messages::{AnswerBody, json_response};
+use super::messages::{AdminBody, json_response};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
-) -> Result<Response<AnswerBody>, Problem> {
+) -> Result<Response<AdminBody>, Problem> {
     let (parts, _) = request.into_parts();
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));

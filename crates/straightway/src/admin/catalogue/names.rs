@@ -11,7 +11,7 @@ use crate::artifacts::lookup::with_inventory;
 use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
-use crate::state::catalogue::NameRow;
+use crate::state::catalogue::CatalogueRow;
 
 /// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
@@ -22,7 +22,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_mins(2);
 /// One page of the response to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct CataloguePage {
-    names: Vec<NameRow>,
+    names: Vec<CatalogueRow>,
     /// The number of matching artifact names, over all pages.
     total: usize,
     /// The number of versions of the matching artifacts, over all pages.
@@ -33,7 +33,7 @@ pub(super) struct CataloguePage {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Order {
+enum SortOrder {
     Name,
     Size,
     Recent,
@@ -44,14 +44,14 @@ enum Order {
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePage, Problem> {
     let mut kind_filter = String::new();
     let mut search = String::new();
-    let mut order = Order::Name;
+    let mut order = SortOrder::Name;
     let mut offset = 0;
     let mut limit = DEFAULT_LIMIT;
     for parameter in parameters(query) {
         match parameter? {
             ("kind", value) => kind_filter = value,
             ("search", value) => search = value.trim().to_lowercase(),
-            ("sort", value) => order = Order::parse(&value)?,
+            ("sort", value) => order = SortOrder::parse(&value)?,
             (name @ "offset", value) => offset = parse_number(name, &value)?,
             (name @ "limit", value) => limit = parse_number(name, &value)?.min(MAX_LIMIT),
             (name, _) => {
@@ -74,7 +74,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
         let rows_by_kind =
             kinds.iter().map(|kind| row_cache.rows(inventory, *kind, &kept_versions));
         let rows_by_kind = rows_by_kind.collect::<Result<Vec<_>, _>>()?;
-        let mut rows: Vec<&NameRow> = Vec::new();
+        let mut rows: Vec<&CatalogueRow> = Vec::new();
         for (kind, kind_rows) in kinds.iter().zip(&rows_by_kind) {
             let matching_rows: Vec<_> =
                 kind_rows.iter().filter(|row| row.matches_search(&search)).collect();
@@ -93,7 +93,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePag
     Ok(CataloguePage { missing_members, ..catalogue })
 }
 
-impl Order {
+impl SortOrder {
     fn parse(name: &str) -> Result<Self, Problem> {
         match name {
             "name" => Ok(Self::Name),
@@ -106,7 +106,7 @@ impl Order {
     }
 
     /// Sorts `rows` by this criterion. The rows must already be in name order, which the stable sort preserves for ties.
-    fn sort(self, rows: &mut [&NameRow]) {
+    fn sort(self, rows: &mut [&CatalogueRow]) {
         match self {
             Self::Name => {}
             Self::Size => rows.sort_by_key(|row| Reverse(row.stored_bytes)),

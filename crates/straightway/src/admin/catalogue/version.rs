@@ -51,7 +51,7 @@ pub(super) async fn answer(
         }
     }
     let url = url_for(node, &host)?;
-    let name = node.artifacts.required_name(&raw_name, false)?;
+    let name = node.artifacts.parse_required_name(&raw_name, false)?;
     let (mut artifacts, _) = node.artifacts.find(&name).await?;
     artifacts.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
     let artifact = artifacts.pop().ok_or_else(|| no_match_error(&name))?;

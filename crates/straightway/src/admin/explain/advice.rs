@@ -1,6 +1,6 @@
 //! Suggests configuration changes that would turn a request into a cache hit.
 use serde::Serialize;
-use straightway_proxy::explain::RequestFinding;
+use straightway_proxy::explain::RequestPrediction;
 use straightway_proxy::route::{FieldChanges, OriginAddress};
 use straightway_proxy::{Reason, Route};
 
@@ -30,7 +30,7 @@ pub(super) struct Advice {
 }
 
 /// Builds the advice from `finding`, the diagnosis of how the cache treats a request. `path` is the path that the client requested.
-pub(super) fn build(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
+pub(super) fn build(finding: &RequestPrediction, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
     if finding.is_evicted() {
         advisor.add_sentence(
@@ -58,7 +58,7 @@ pub(super) fn build(finding: &RequestFinding, route: &Route, path: &str) -> Advi
 }
 
 struct Advisor<'a> {
-    finding: &'a RequestFinding,
+    finding: &'a RequestPrediction,
     route: &'a Route,
     path: &'a str,
     advice: Advice,
@@ -89,7 +89,7 @@ impl Advisor<'_> {
             Reason::CacheOff => self.suggest_setting("cache = true"),
             Reason::PassedOn => {
                 self.add_sentence("No key of a mirror changes that, because such paths are mostly logins, searches and uploads.");
-                if let Some(table) = self.route.narrow_table(self.path) {
+                if let Some(table) = self.route.narrow_route_toml(self.path) {
                     self.add_sentence("If this one is the same for all users, a plain route can cache it. Put this table above all others in \
                               straightway.toml, and run straightway reload.");
                     self.advice.table = Some(table + "ttl = \"10m\"\n");
@@ -149,7 +149,7 @@ impl Advisor<'_> {
     }
 
     fn advise_on_size(&mut self) {
-        let RequestFinding { max_object, largest_possible, ref last, .. } = *self.finding;
+        let RequestPrediction { max_object, largest_possible, ref last, .. } = *self.finding;
         let len = last.as_ref().and_then(|last| last.len);
         if len.is_some_and(|len| len <= max_object) {
             return self.add_sentence("A body that ends only with its connection is stored up to 1 MiB. No setting changes that, so have the origin \
@@ -209,12 +209,12 @@ impl Advisor<'_> {
                 self.add_sentence(format!("The route has {key} already, so add to its entries."));
             }
         }
-        let (table, flag) = match self.route.mirror_table() {
+        let (table, flag) = match self.route.mirror_route_toml() {
             Some(table) => (Some(table), "--mirror"),
-            None => (self.route.narrow_table(self.path), "--origin"),
+            None => (self.route.narrow_route_toml(self.path), "--origin"),
         };
         match table {
-            _ if !self.route.may_be_of_flags() => {}
+            _ if !self.route.may_come_from_flags() => {}
             Some(table) => {
                 let wildcard_warning = if flag == "--origin" { WILDCARD_WARNING } else { "" };
                 self.add_sentence(format!("If the route comes from {flag}, put this table into that file.{wildcard_warning}"));

@@ -9,20 +9,23 @@ use crate::shown::count_with_noun;
 use crate::state::NodeState;
 
 /// The result of looking up an artifact name for `explain`: the artifact's state, and one of its files to explain.
-pub(super) struct NameFinding {
+pub(super) struct ArtifactDiagnosis {
     /// The path or URL of the file to explain.
     pub(super) target: String,
     pub(super) summary: String,
     pub(super) advice: Option<String>,
 }
 
-pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<NameFinding, Problem> {
+pub(super) async fn examine(
+    node: &NodeState,
+    name: &ArtifactName,
+) -> Result<ArtifactDiagnosis, Problem> {
     let (mut artifacts, _) = node.artifacts.find(name).await?;
     let artifact = artifacts.pop().ok_or_else(|| no_match_error(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
         (
             file.missing == Some(MissingReason::Lost),
-            file.fault().is_some(),
+            file.incomplete_reason().is_some(),
             file.missing.is_none(),
             file.len,
         )
@@ -44,7 +47,7 @@ pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<Nam
     let remedy =
         KeptState::from_artifact(&artifact).remedy(name, &artifact.versioned_name().to_string());
     let advice = (!artifact.is_complete()).then(|| format!("To complete it, {remedy}"));
-    Ok(NameFinding {
+    Ok(ArtifactDiagnosis {
         target,
         summary: format!("{} {}.{example}", artifact.versioned_name(), state_of(&artifact)),
         advice,

@@ -11,12 +11,14 @@ use http::header::AUTHORIZATION;
 use http::{Method, Uri};
 use serde::Serialize;
 use straightway_caching::remove_hop_by_hop;
-use straightway_proxy::explain::{OwnerFacts, StoredFacts, UnstoredResponse};
+use straightway_proxy::explain::{OwnerInfo, StoredResponseInfo, UnstoredResponse};
 use straightway_proxy::route::ResolvedKey;
-use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
+use straightway_proxy::{
+    ClientInfo, MEMBER_AUTH_HEADER, Proxy, ProxyCacheOutcome, ProxyRequest, Reason, redacted,
+};
 
 use self::advice::Advice;
-use self::artifact::NameFinding;
+use self::artifact::ArtifactDiagnosis;
 use self::question::{ExplainRequest, host_in};
 use super::query::bad_request;
 use crate::artifacts::lookup::parse_name_unless_key;
@@ -34,13 +36,13 @@ pub(super) struct Explanation {
     /// The name of the route that matches the request. `None` if the request is for an object stored directly on the node.
     route: Option<String>,
     key: String,
-    result: Served,
+    result: ProxyCacheOutcome,
     reason: Option<&'static str>,
     summary: String,
-    stored: Option<StoredFacts>,
+    stored: Option<StoredResponseInfo>,
     varies_by: Vec<String>,
     last: Option<UnstoredResponse>,
-    owner: Option<OwnerFacts>,
+    owner: Option<OwnerInfo>,
     #[serde(flatten)]
     advice: Advice,
 }
@@ -50,7 +52,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation,
     let Some(name) = parse_name_unless_key(node, &request.input, false).await? else {
         return explain_target(node, request).await;
     };
-    let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
+    let ArtifactDiagnosis { target, summary, advice } = artifact::examine(node, &name).await?;
     let mut explanation = explain_target(node, ExplainRequest { input: target, ..request }).await?;
     explanation.summary = format!("{summary} {}", explanation.summary);
     explanation.advice.sentences.splice(..0, advice);
@@ -89,7 +91,7 @@ async fn explain_route(
         None => (if is_client_url { &input } else { &node.url }).starts_with("https:"),
     };
     remove_hop_by_hop(&mut headers);
-    headers.remove(FROM_MEMBER);
+    headers.remove(MEMBER_AUTH_HEADER);
     // Remove `Authorization` if it holds one of the node's tokens, as the data listener does. Such a token is not meant for the origin.
     let token =
         node.tokens.is_any_presented(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
@@ -127,7 +129,7 @@ async fn explain_own_object(node: &NodeState, input: &str) -> Result<Explanation
         key::from_target(&path, None).map_err(|error| bad_request(error.to_string()))?.into_owned()
     };
     let now = now_ms();
-    let stored = node.objects.stat(&key).await?.map(|meta| StoredFacts {
+    let stored = node.objects.stat(&key).await?.map(|meta| StoredResponseInfo {
         status: 200,
         len: Some(meta.len),
         age_s: now.saturating_sub(meta.stored_ms) / 1000,
@@ -144,12 +146,12 @@ async fn explain_own_object(node: &NodeState, input: &str) -> Result<Explanation
         slices: None,
     });
     let (result, summary, sentences) = if stored.is_some() {
-        (Served::Hit, "The node has this object of its own, and serves it.", Vec::new())
+        (ProxyCacheOutcome::Hit, "The node has this object of its own, and serves it.", Vec::new())
     } else {
         let advice = "Store an object with straightway put, or have the node fetch the path: start it with --origin URL or --mirror NAME, \
                       or add a [[route]] whose host and path fit.";
         let summary = "No route leads this path to an origin, and the node has no object of its own with this key.";
-        (Served::Miss, summary, vec![advice.to_owned()])
+        (ProxyCacheOutcome::Miss, summary, vec![advice.to_owned()])
     };
     Ok(Explanation {
         url: redacted(input).into_owned(),

@@ -7,7 +7,7 @@ use crate::admin::query::{bad_request, parameters, unknown_parameter};
 use crate::http::problem::Problem;
 
 /// Maximum number of header fields of the request to explain.
-const MAX_FIELDS: usize = 100;
+const MAX_HEADERS: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct ExplainRequest {
@@ -29,8 +29,8 @@ impl ExplainRequest {
             match name {
                 "url" => input = value,
                 "host" => host = Some(value),
-                "header" if headers.len() >= MAX_FIELDS => {
-                    return Err(bad_request(format!("give at most {MAX_FIELDS} headers")));
+                "header" if headers.len() >= MAX_HEADERS => {
+                    return Err(bad_request(format!("give at most {MAX_HEADERS} headers")));
                 }
                 "header" => {
                     let (name, value) = parse_header_line(&value).map_err(bad_request)?;
@@ -39,7 +39,7 @@ impl ExplainRequest {
                 _ => return Err(unknown_parameter(name, "url, header and host")),
             }
         }
-        if let Some(key) = ResponseKey::of_response(&input) {
+        if let Some(key) = ResponseKey::parse_if_response(&input) {
             if key.form == KeyForm::Blob || key.is_shortened() {
                 return Err(bad_request(
                     "this key does not tell its URL; give the path that clients use",

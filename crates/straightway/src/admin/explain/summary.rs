@@ -1,12 +1,12 @@
 //! Summarizes in a few sentences how the cache would handle a request, and why.
 use std::time::Duration;
 
-use straightway_proxy::explain::{RequestFinding, UnstoredResponse};
-use straightway_proxy::{OriginError, Reason, Served};
+use straightway_proxy::explain::{RequestPrediction, UnstoredResponse};
+use straightway_proxy::{OriginError, ProxyCacheOutcome, Reason};
 
 use crate::config::units::{human_bytes, human_duration};
 
-pub(super) fn build(finding: &RequestFinding) -> String {
+pub(super) fn build(finding: &RequestPrediction) -> String {
     let mut sentences = Vec::new();
     let is_repeated = |last_response: &UnstoredResponse| {
         finding.error.is_some() && last_response.reason == Reason::OriginError
@@ -24,15 +24,15 @@ pub(super) fn build(finding: &RequestFinding) -> String {
         (Some(error), _) => sentences.push(format!("The request fails: {error}.")),
         (None, None) => sentences.push("The response comes from the cache.".to_owned()),
         (None, Some(reason))
-            if finding.served != Served::Stale
+            if finding.served != ProxyCacheOutcome::Stale
                 && last_response.is_some_and(|last_response| last_response.reason == reason) => {}
         (None, Some(reason)) => {
             let outcome = match finding.served {
-                Served::Stale => "The stored response is served stale",
-                Served::Revalidated => {
+                ProxyCacheOutcome::Stale => "The stored response is served stale",
+                ProxyCacheOutcome::Revalidated => {
                     "The origin is asked whether the stored response has changed"
                 }
-                Served::Joined => "The request joins a transfer that is under way",
+                ProxyCacheOutcome::Joined => "The request joins a transfer that is under way",
                 _ if matches!(reason, Reason::OwnAnswer | Reason::OtherMember) => {
                     "The origin is not asked"
                 }

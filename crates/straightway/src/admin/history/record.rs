@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use crate::admin::table::by_route::{FAMILIES, RouteMetric};
+use crate::admin::table::by_route::{ROUTE_METRICS, RouteMetric};
 use crate::admin::table::routes::{RoutingStats, origin_json};
 use crate::counters::{OriginStats, RouteCounts};
 
@@ -50,7 +50,7 @@ impl CounterRecord {
 
 fn increase_json(current: &RouteCounts, earlier: &RouteCounts) -> Value {
     let mut document = Map::new();
-    for RouteMetric { stats, read, .. } in FAMILIES {
+    for RouteMetric { stats, read, .. } in ROUTE_METRICS {
         let pairs = read(current).into_iter().zip(read(earlier));
         let increased_pairs = pairs.filter(|((_, current), (_, earlier))| current > earlier);
         let counts: Value = increased_pairs

@@ -1,14 +1,14 @@
 //! The growth of a node's counters between two moments.
 use crate::admin::table::StatsSnapshot;
 use crate::counters::{
-    LATENCY_BOUNDS_NS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, OriginStats, STATUSES, quantile,
+    LATENCY_BOUNDS_NS, ORIGIN_LATENCY_BOUNDS_US, ORIGIN_STATUSES, OriginStats, STATUSES, quantile,
 };
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 /// A counter whose history is recorded: its name, and a function that reads it from a snapshot.
 type Column = (&'static str, fn(&StatsSnapshot) -> u64);
 
-/// The counters whose history is recorded. In a sample, they are followed by one request counter per cache result ([`Served`]).
+/// The counters whose history is recorded. In a sample, they are followed by one request counter per cache result ([`ProxyCacheOutcome`]).
 const COLUMNS: [Column; 14] = [
     ("requests", |now| now.http.requests_total()),
     ("server_errors", server_errors),
@@ -26,10 +26,10 @@ const COLUMNS: [Column; 14] = [
     ("origin_errors", |now| sum_over_origins(now, |origin| origin.faults.iter().sum())),
 ];
 
-const RESULT_COUNT: usize = Served::ALL.len();
+const RESULT_COUNT: usize = ProxyCacheOutcome::ALL.len();
 const LATENCY_OFFSET: usize = COLUMNS.len() + RESULT_COUNT;
 const ORIGIN_LATENCY_OFFSET: usize = LATENCY_OFFSET + LATENCY_BOUNDS_NS.len() + 1;
-const VALUE_COUNT: usize = ORIGIN_LATENCY_OFFSET + ORIGIN_BOUNDS_US.len() + 1;
+const VALUE_COUNT: usize = ORIGIN_LATENCY_OFFSET + ORIGIN_LATENCY_BOUNDS_US.len() + 1;
 
 fn server_errors(snapshot: &StatsSnapshot) -> u64 {
     let by_status =
@@ -45,7 +45,8 @@ fn server_errors(snapshot: &StatsSnapshot) -> u64 {
 }
 
 fn cached_bytes(snapshot: &StatsSnapshot) -> u64 {
-    let bytes_by_result = Served::ALL.into_iter().zip(snapshot.routes.served.total.sent_bytes);
+    let bytes_by_result =
+        ProxyCacheOutcome::ALL.into_iter().zip(snapshot.routes.served.total.sent_bytes);
     bytes_by_result
         .filter(|(cache_result, _)| cache_result.is_from_cache())
         .map(|(_, bytes)| bytes)
@@ -70,7 +71,7 @@ impl Default for CounterValues {
 impl CounterValues {
     /// Reads the counter values from `snapshot`.
     pub(super) fn from_snapshot(snapshot: &StatsSnapshot) -> Self {
-        let mut origin_latency = [0; ORIGIN_BOUNDS_US.len() + 1];
+        let mut origin_latency = [0; ORIGIN_LATENCY_BOUNDS_US.len() + 1];
         for origin in &snapshot.routes.served.origins {
             for (sum, count) in origin_latency.iter_mut().zip(origin.latency) {
                 *sum += count;
@@ -104,14 +105,17 @@ impl CounterValues {
 
     /// Returns the values as `(name, value)` pairs, with each histogram reduced to quantiles.
     pub(super) fn named_values(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let names = COLUMNS.iter().map(|(name, _)| *name).chain(Served::ALL.map(Served::name));
+        let names = COLUMNS
+            .iter()
+            .map(|(name, _)| *name)
+            .chain(ProxyCacheOutcome::ALL.map(ProxyCacheOutcome::name));
         let latency = &self.0[LATENCY_OFFSET..ORIGIN_LATENCY_OFFSET];
         let origin_latency = &self.0[ORIGIN_LATENCY_OFFSET..];
         let quantiles = [
             ("latency_p50_us", quantile(&LATENCY_BOUNDS_NS, latency, 500) / 1000),
             ("latency_p99_us", quantile(&LATENCY_BOUNDS_NS, latency, 990) / 1000),
-            ("origin_latency_p50_us", quantile(&ORIGIN_BOUNDS_US, origin_latency, 500)),
-            ("origin_latency_p99_us", quantile(&ORIGIN_BOUNDS_US, origin_latency, 990)),
+            ("origin_latency_p50_us", quantile(&ORIGIN_LATENCY_BOUNDS_US, origin_latency, 500)),
+            ("origin_latency_p99_us", quantile(&ORIGIN_LATENCY_BOUNDS_US, origin_latency, 990)),
         ];
         names.zip(self.0).chain(quantiles)
     }
@@ -120,7 +124,7 @@ impl CounterValues {
 #[cfg(test)]
 impl CounterValues {
     /// Creates test values in which only the requests are counted.
-    pub(super) fn counted(requests: u64) -> Self {
+    pub(super) fn with_requests(requests: u64) -> Self {
         let mut counters = Self::default();
         counters.0[0] = requests;
         counters

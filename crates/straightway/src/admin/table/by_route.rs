@@ -6,14 +6,14 @@ use straightway_proxy::{Reason, RouteId, Routes};
 
 use super::stat::{self, Kind, Stat, counts_json};
 use crate::counters::{RouteCounts, ServedStats};
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 /// The `(label value, count)` pairs of one metric.
-type Labelled = Vec<(&'static str, u64)>;
+type LabelledCounts = Vec<(&'static str, u64)>;
 
 /// A snapshot of the statistics for one route name. Routes that share a name are counted together.
 #[derive(Debug)]
-pub(in crate::admin) struct NamedRoute {
+pub(in crate::admin) struct NamedRouteStats {
     id: RouteId,
     pub(in crate::admin) name: Arc<str>,
     is_mirror: bool,
@@ -27,20 +27,32 @@ pub(in crate::admin) struct NamedRoute {
 pub(in crate::admin) struct RouteMetric {
     pub(in crate::admin) stats: &'static [Stat<u64>],
     pub(in crate::admin) label: &'static str,
-    pub(in crate::admin) read: fn(&RouteCounts) -> Labelled,
+    pub(in crate::admin) read: fn(&RouteCounts) -> LabelledCounts,
 }
 
 /// The per-route counters, under `routes.by_route.NAME` in `/api/stats`.
-pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
+pub(in crate::admin) const ROUTE_METRICS: [RouteMetric; 3] = [
     RouteMetric {
         stats: stats! { Counter requests "" "Requests behind one route, by result." |count| *count; },
         label: "result",
-        read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.requests).collect(),
+        read: |counts| {
+            ProxyCacheOutcome::ALL
+                .map(ProxyCacheOutcome::name)
+                .into_iter()
+                .zip(counts.requests)
+                .collect()
+        },
     },
     RouteMetric {
         stats: stats! { Counter sent_bytes "bytes" "Bytes sent to its clients, headers included, by result." |count| *count; },
         label: "result",
-        read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.sent_bytes).collect(),
+        read: |counts| {
+            ProxyCacheOutcome::ALL
+                .map(ProxyCacheOutcome::name)
+                .into_iter()
+                .zip(counts.sent_bytes)
+                .collect()
+        },
     },
     RouteMetric {
         stats: stats! { Counter reasons "" "Its responses that were no fresh hits, by reason." |count| *count; },
@@ -54,8 +66,8 @@ pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
 pub(in crate::admin) fn collect_stats(
     routes: &Routes,
     served_stats: &ServedStats,
-) -> Vec<NamedRoute> {
-    let mut named_routes: Vec<NamedRoute> = Vec::new();
+) -> Vec<NamedRouteStats> {
+    let mut named_routes: Vec<NamedRouteStats> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
         let (id, counts) = served_stats.for_route(route.id());
         let index =
@@ -64,7 +76,7 @@ pub(in crate::admin) fn collect_stats(
             let is_mirror = route.settings.mirror.is_some() && id != RouteId::OTHER;
             let name = routes.name_of(id);
             let is_offline = route.settings.offline;
-            named_routes.push(NamedRoute {
+            named_routes.push(NamedRouteStats {
                 id,
                 name,
                 is_mirror,
@@ -83,12 +95,12 @@ pub(in crate::admin) fn collect_stats(
     named_routes
 }
 
-impl NamedRoute {
+impl NamedRouteStats {
     pub(super) fn to_json(&self) -> Value {
         let kind = if self.is_mirror { "mirror" } else { "route" };
         let mut document =
             json!({ "kind": kind, "offline": self.is_offline, "origins": self.origins });
-        for RouteMetric { stats, read, .. } in FAMILIES {
+        for RouteMetric { stats, read, .. } in ROUTE_METRICS {
             for stat in stats {
                 document[stat.name] = counts_json(&read(&self.counts));
             }
@@ -98,13 +110,13 @@ impl NamedRoute {
 }
 
 /// Counts of the responses that were not fresh cache hits, by reason.
-pub(in crate::admin) fn counts_by_reason(counts: &RouteCounts) -> Labelled {
+pub(in crate::admin) fn counts_by_reason(counts: &RouteCounts) -> LabelledCounts {
     Reason::ALL.map(Reason::name).into_iter().zip(counts.reasons).collect()
 }
 
 /// Appends the statistics of each route to the Markdown table of the documentation.
 pub(super) fn write_doc_rows(out: &mut String) {
-    for RouteMetric { stats, label, .. } in FAMILIES {
+    for RouteMetric { stats, label, .. } in ROUTE_METRICS {
         stat::write_labelled_rows(
             out,
             "by_route",

@@ -5,7 +5,7 @@ use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
 use super::stat::{Kind, Stat};
-use crate::storage::KeepRoom;
+use crate::storage::KeepUsage;
 
 /// Statistics of the cache, under `cache` in `/api/stats`.
 pub const CACHE: &[Stat<CacheStats>] = stats! {
@@ -48,7 +48,7 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
 /// Statistics of the kept files, which are protected from eviction.
 #[derive(Debug)]
 pub(in crate::admin) struct KeepStats {
-    pub(super) keep_space: KeepRoom,
+    pub(super) keep_space: KeepUsage,
     pub(super) losses: Vec<KeepLoss>,
     /// The number of keeps (sets of files protected from eviction) that have too few replicas.
     pub(super) short_keeps: usize,

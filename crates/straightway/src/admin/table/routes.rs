@@ -1,12 +1,12 @@
 //! Statistics of routed requests and of their origins.
 use serde_json::{Map, Value};
 
-use super::by_route::{self, NamedRoute};
+use super::by_route::{self, NamedRouteStats};
 use super::stat::{self, Kind, Stat, counts_json, group_json};
 use crate::counters::{
-    ORIGIN_BOUNDS_US, OriginFault, OriginStats, RouteCounts, ServedStats, quantile,
+    ORIGIN_LATENCY_BOUNDS_US, OriginFault, OriginStats, RouteCounts, ServedStats, quantile,
 };
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 use crate::state::NodeState;
 
 /// Statistics of a node's routes at one moment.
@@ -18,7 +18,7 @@ pub(in crate::admin) struct RoutingStats {
     pub(in crate::admin) hashed_bytes: u64,
     pub(in crate::admin) background_tasks: usize,
     pub(in crate::admin) served: ServedStats,
-    pub(in crate::admin) by_route: Vec<NamedRoute>,
+    pub(in crate::admin) by_route: Vec<NamedRouteStats>,
 }
 
 /// The number of requests and the number of bytes sent for one cache result, such as hit or miss.
@@ -63,7 +63,7 @@ impl RoutingStats {
         let by_route = proxy.map(|proxy| by_route::collect_stats(&proxy.routes.load(), &served));
         Self {
             route_count: node.route_count(),
-            wrong_digests: proxy.map_or(0, |proxy| proxy.wrong_digests()),
+            wrong_digests: proxy.map_or(0, |proxy| proxy.digest_mismatches()),
             hashed_bytes: proxy.map_or(0, |proxy| proxy.hashed_bytes()),
             background_tasks: proxy.map_or(0, |proxy| proxy.background_tasks()),
             served,
@@ -75,7 +75,11 @@ impl RoutingStats {
     pub(in crate::admin) fn results(&self) -> Vec<(String, ResultCounts)> {
         let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());
-        Served::ALL.into_iter().map(|result| result.name().to_owned()).zip(counts).collect()
+        ProxyCacheOutcome::ALL
+            .into_iter()
+            .map(|result| result.name().to_owned())
+            .zip(counts)
+            .collect()
     }
 
     /// Builds the `routes` section of `/api/stats`.
@@ -105,8 +109,10 @@ pub(in crate::admin) fn origin_json(stats: &OriginStats) -> Value {
     document.insert("failing".into(), stats.outage.is_some().into());
     document.insert("errors".into(), counts_json(&errors_by_kind(stats)));
     for (name, thousandths) in [("latency_p50_us", 500), ("latency_p99_us", 990)] {
-        document
-            .insert(name.into(), quantile(&ORIGIN_BOUNDS_US, &stats.latency, thousandths).into());
+        document.insert(
+            name.into(),
+            quantile(&ORIGIN_LATENCY_BOUNDS_US, &stats.latency, thousandths).into(),
+        );
     }
     document.into()
 }

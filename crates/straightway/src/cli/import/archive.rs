@@ -12,7 +12,7 @@ use straightway_mirrors::bundle::{
 use super::source::{BundleSource, SourceError, check_blobs, read_error_for, read_up_to};
 
 /// The offset and the length of each file in an archive.
-type EntryPlaces = BTreeMap<EntryName, (u64, u64)>;
+type EntryLocations = BTreeMap<EntryName, (u64, u64)>;
 
 /// Opens the bundle at `path`. `-` is standard input.
 pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
@@ -81,9 +81,9 @@ fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource
 fn scan(
     read: impl Fn(u64) -> Result<Vec<u8>, SourceError>,
     skip: impl Fn(u64) -> Result<(), SourceError>,
-) -> Result<EntryPlaces, SourceError> {
+) -> Result<EntryLocations, SourceError> {
     let mut entry_reader = EntryReader::default();
-    let mut locations = EntryPlaces::new();
+    let mut locations = EntryLocations::new();
     let mut offset = 0;
     let mut is_docker_archive = false;
     loop {
@@ -114,7 +114,7 @@ fn scan(
 fn open_scanned_file(
     path: &Path,
     file: File,
-    locations: &EntryPlaces,
+    locations: &EntryLocations,
 ) -> Result<BundleSource, SourceError> {
     let read = |name: &EntryName| {
         let read = |&(offset, len): &(u64, u64)| {

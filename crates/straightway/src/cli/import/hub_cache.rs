@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use straightway_mirrors::bundle::ImportMode;
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_path};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_safe_path};
 use straightway_mirrors::{Algorithm, Digest};
 
 use super::card;
@@ -47,7 +47,7 @@ pub(super) fn open(
     }
     for (path, repository) in repositories {
         if !KIND.rules().is_repository(&repository) {
-            scan.leave_out(&path, "its name is not that of a repository");
+            scan.report_omitted(&path, "its name is not that of a repository");
             continue;
         }
         let mut snapshots = list_snapshots(&path, &repository, scan)?;
@@ -70,7 +70,7 @@ pub(super) fn open(
     scan.set_progress_total(all_snapshots.iter().flat_map(|(_, local_files)| local_files));
     let mut models = Vec::new();
     for (mut model, local_files) in all_snapshots {
-        let listed_files = std::mem::replace(&mut model.files, scan.check(&local_files));
+        let listed_files = std::mem::replace(&mut model.files, scan.hash_and_verify(&local_files));
         let entries: BTreeMap<_, _> =
             listed_files.iter().map(|file| (&file.name, &file.entry)).collect();
         for file in &mut model.files {
@@ -163,7 +163,7 @@ fn read_refs(
         let text = read_document(&path).ok().flatten().unwrap_or_default();
         let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
         if !rules.is_version(commit) {
-            scan.leave_out(&path, "it names no commit");
+            scan.report_omitted(&path, "it names no commit");
         } else if rules.is_tag(&name) {
             refs_by_commit.entry(commit.to_owned()).or_default().push(name);
         }
@@ -176,8 +176,8 @@ fn read_file_list(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, Rec
     let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
     let CachedTree { files } = serde_json::from_slice(&read_document(&path).ok()??).ok()?;
     let to_recorded_file = |(name, entry): (String, TreeEntry)| {
-        let digest =
-            parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
+        let digest = parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id))
+            .filter(|_| is_safe_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
         let xet_entry = entry.xet_hash.map(|hash| {
             [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()

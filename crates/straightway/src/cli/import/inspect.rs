@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use straightway_mirrors::bundle::MAX_DOCUMENT_BYTES;
 
 use super::source::{SourceError, read_up_to};
-use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
+use super::weights::{BYTE_ORDER_MARK, StatedLength, read_shard_paths, stated_length};
 
 /// The first bytes of a Git LFS pointer file. Cloning without Git LFS leaves such pointers in place of the large files.
 const LFS_POINTER_START: &[u8] = b"version https://git-lfs.github.com/spec/";
@@ -35,13 +35,13 @@ pub(super) type FileLengths = BTreeMap<String, u64>;
 /// A problem with a model file. The message is printed after the file's name, as in "NAME cannot be read".
 enum Finding {
     /// A fatal problem, such as a missing weight shard. It always fails the import.
-    Fault(String),
+    Fatal(String),
     /// A suspected problem, such as content that does not match the file's extension. It fails the import if an index file lists the file
     /// as a weight shard, and is otherwise a warning.
-    Doubt(String),
+    Suspicious(String),
     /// The file seems truncated. The import fails if an index file lists this file as a weight shard. It also fails if this is a weights
     /// file and its folder has no other valid weights. Otherwise this is only a warning.
-    Cut(String),
+    Truncated(String),
 }
 
 struct Inspection<'a> {
@@ -56,7 +56,7 @@ struct Inspection<'a> {
 pub(super) fn inspect(folder: &Path, files: &FileLengths) -> Result<Vec<String>, SourceError> {
     let file_findings = files.iter().filter_map(|(name, len)| {
         let on_read_error =
-            |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
+            |error: io::Error| Some(Finding::Suspicious(format!("cannot be read ({error})")));
         Some((name.clone(), check_file(folder, name, *len).unwrap_or_else(on_read_error)?))
     });
     let mut inspection =
@@ -82,13 +82,13 @@ impl Inspection<'_> {
             return;
         }
         let file = File::open(self.folder.join(name)).map_err(serde_json::Error::io);
-        let shards: Vec<_> = match file.and_then(shards_in) {
+        let shards: Vec<_> = match file.and_then(read_shard_paths) {
             Ok(shards) => shards.iter().map(|shard| sibling_path(name, shard)).collect(),
             Err(error) => {
                 let reason = format!("is no index in JSON and UTF-8 ({error})");
                 let finding = match extension(stem) {
-                    "safetensors" | "bin" if !error.is_data() => Finding::Fault(reason),
-                    "safetensors" => Finding::Doubt(reason),
+                    "safetensors" | "bin" if !error.is_data() => Finding::Fatal(reason),
+                    "safetensors" => Finding::Suspicious(reason),
                     // Ignore the parse error, because datasets use similar names for other kinds of index.
                     _ => return,
                 };
@@ -101,12 +101,12 @@ impl Inspection<'_> {
         {
             let reason =
                 "has none of its shards, so clients can load only the other weights beside it";
-            self.findings.insert(name.to_owned(), Finding::Doubt(reason.to_owned()));
+            self.findings.insert(name.to_owned(), Finding::Suspicious(reason.to_owned()));
             return;
         }
         for shard in shards.iter().filter(|shard| !self.files.contains_key(*shard)) {
             self.findings
-                .insert(shard.clone(), Finding::Fault(format!("is absent, but {name} names it")));
+                .insert(shard.clone(), Finding::Fatal(format!("is absent, but {name} names it")));
         }
         self.shards.extend(shards);
     }
@@ -134,7 +134,7 @@ impl Inspection<'_> {
                 && !magic.starts_with(PICKLE_START)
             {
                 let reason = "is neither a zip archive nor a pickle".to_owned();
-                self.findings.entry(name.clone()).or_insert(Finding::Fault(reason));
+                self.findings.entry(name.clone()).or_insert(Finding::Fatal(reason));
             }
         }
     }
@@ -147,7 +147,7 @@ impl Inspection<'_> {
         for name in self.files.keys().filter(|name| !is_hidden(name)) {
             if !weight_folders.contains(Path::new(parent(name))) && self.describes_model(name) {
                 let reason = "describes a model, but its folder has no weights".to_owned();
-                self.findings.entry(name.clone()).or_insert(Finding::Doubt(reason));
+                self.findings.entry(name.clone()).or_insert(Finding::Suspicious(reason));
             }
         }
     }
@@ -180,7 +180,7 @@ impl Inspection<'_> {
         for name in
             self.files.keys().filter(|name| !is_hidden(name) && !self.shards.contains(*name))
         {
-            if let Some((series, number)) = Series::parse(name) {
+            if let Some((series, number)) = ShardSeries::parse(name) {
                 shards_by_series.entry(series).or_default().insert(number, name);
             }
         }
@@ -206,17 +206,17 @@ impl Inspection<'_> {
                 Some(_) if is_model => self.findings.extend(
                     missing_numbers
                         .take(MAX_LISTED_FILES)
-                        .map(|number| (series.name(number), Finding::Fault(reason.clone()))),
+                        .map(|number| (series.name(number), Finding::Fatal(reason.clone()))),
                 ),
                 Some(number) => {
-                    self.findings.entry(series.name(number)).or_insert(Finding::Doubt(reason));
+                    self.findings.entry(series.name(number)).or_insert(Finding::Suspicious(reason));
                 }
                 None if is_model => {
                     let reason = format!(
                         "is a shard that no index names; most clients need {}.safetensors.index.json",
                         series.prefix
                     );
-                    self.findings.insert(String::clone(first_shard), Finding::Doubt(reason));
+                    self.findings.insert(String::clone(first_shard), Finding::Suspicious(reason));
                 }
                 None => {}
             }
@@ -231,15 +231,19 @@ impl Inspection<'_> {
         let valid_folders: BTreeSet<_> = valid_weights.map(|name| parent(name)).collect();
         for (name, finding) in self.findings {
             match finding {
-                Finding::Cut(reason)
+                Finding::Truncated(reason)
                     if is_weights(&name) && !valid_folders.contains(parent(&name)) =>
                 {
                     faults.push(format!("{name} {reason}"));
                 }
-                Finding::Doubt(reason) | Finding::Cut(reason) if !self.shards.contains(&name) => {
+                Finding::Suspicious(reason) | Finding::Truncated(reason)
+                    if !self.shards.contains(&name) =>
+                {
                     warnings.push(format!("{name} {reason}"));
                 }
-                Finding::Doubt(reason) | Finding::Cut(reason) | Finding::Fault(reason) => {
+                Finding::Suspicious(reason)
+                | Finding::Truncated(reason)
+                | Finding::Fatal(reason) => {
                     faults.push(format!("{name} {reason}"));
                 }
             }
@@ -257,7 +261,7 @@ impl Inspection<'_> {
 
 /// A series of numbered weight shards, named like `PREFIX-00001-of-TOTAL.SUFFIX`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Series<'a> {
+struct ShardSeries<'a> {
     prefix: &'a str,
     digits: usize,
     shard_count: usize,
@@ -265,7 +269,7 @@ struct Series<'a> {
     suffix: &'a str,
 }
 
-impl<'a> Series<'a> {
+impl<'a> ShardSeries<'a> {
     /// Parses a shard's name into its series and its number. `None` if the name has another form.
     fn parse(name: &'a str) -> Option<(Self, usize)> {
         let (numbered_prefix, suffix) = name.rsplit_once("-of-")?;
@@ -281,9 +285,9 @@ impl<'a> Series<'a> {
 }
 
 fn check_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>> {
-    let fault = |reason: &str| Some(Finding::Fault(reason.to_owned()));
-    let suspect = |reason: &str| Some(Finding::Doubt(reason.to_owned()));
-    let truncated = |reason: &str| Some(Finding::Cut(reason.to_owned()));
+    let fault = |reason: &str| Some(Finding::Fatal(reason.to_owned()));
+    let suspect = |reason: &str| Some(Finding::Suspicious(reason.to_owned()));
+    let truncated = |reason: &str| Some(Finding::Truncated(reason.to_owned()));
     let mut file = File::open(folder.join(name))?;
     let first_bytes = read_up_to(&mut file, MAX_POINTER_BYTES)?;
     let text = first_bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&first_bytes);
@@ -340,7 +344,7 @@ fn is_weights(name: &str) -> bool {
 /// Strips the folder, shard number, variant and extensions from a file name: `unet/model.fp16.safetensors` gives `model`.
 fn model_stem(name: &str) -> &str {
     let name = base_name(name);
-    Series::parse(name)
+    ShardSeries::parse(name)
         .map_or(name, |(series, _)| series.prefix)
         .split('.')
         .next()

@@ -23,14 +23,14 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use straightway_artifacts::warm::KeepTime;
+use straightway_artifacts::warm::KeepDuration;
 use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use self::scan::{FolderScan, ScanReport};
 use self::source::{BundleSource, SourceError};
-use super::bundled::line_of;
+use super::bundled::format_artifact_line;
 use super::failure::Failure;
 use super::global::GlobalOptions;
 use super::listeners;
@@ -180,7 +180,7 @@ impl ImportArgs {
 }
 
 /// Reads the manifests of a bundle.
-pub(super) fn contents_of(
+pub(super) fn read_bundle_contents(
     path: &Path,
 ) -> Result<straightway_mirrors::bundle::BundleContents, Box<dyn std::error::Error + Send + Sync>> {
     Ok(archive::read_contents(path)?)
@@ -189,7 +189,7 @@ pub(super) fn contents_of(
 /// Validates the value of `--keep`. It stays text, because the node parses it again.
 fn validate_keep_time(text: &str) -> Result<String, String> {
     match crate::warm::parse_keep_time(text) {
-        Ok(KeepTime::Millis(_) | KeepTime::Forever) => Ok(text.to_owned()),
+        Ok(KeepDuration::Millis(_) | KeepDuration::Forever) => Ok(text.to_owned()),
         _ => Err("write a time with its unit, such as 12h or 30d, or forever".to_owned()),
     }
 }
@@ -202,7 +202,7 @@ fn print_report(report: &Value) -> std::io::Result<()> {
     let format_size = |entry: &Value| human_bytes(entry["bytes"].as_u64().unwrap_or_default());
     let artifacts = report["artifacts"].as_array().map(Vec::as_slice).unwrap_or_default();
     for artifact in artifacts {
-        print_line(&line_of(artifact))?;
+        print_line(&format_artifact_line(artifact))?;
     }
     if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
         print_line(&format!("reused {} of earlier bundles", human_bytes(bytes)))?;

@@ -9,7 +9,7 @@ use straightway_mirrors::{ArtifactName, HubRequest};
 use super::card;
 use super::inspect::{FileLengths, inspect, is_hidden};
 use super::scan::{FolderScan, FoundFile, len_of, name_of};
-use super::secrets::holds_secrets;
+use super::secrets::may_contain_secrets;
 use super::source::{BundleSource, SourceError};
 
 /// Names of the files and folders in which git, `hf download --local-dir` and file managers keep their state.
@@ -52,7 +52,7 @@ fn list_without_secrets(
 ) -> Result<Vec<FoundFile>, SourceError> {
     let mut warnings = Vec::new();
     let local_files = scan.list(folder, |path| {
-        let is_secret = holds_secrets(path);
+        let is_secret = may_contain_secrets(path);
         if is_secret {
             let name = path.strip_prefix(folder).unwrap_or(path).display();
             warnings.push(format!("{name} is left out, because it may hold secrets; if clients need it, copy it to another name"));
@@ -76,7 +76,7 @@ fn check_model(
         .collect();
     let warnings = inspect(folder, &listed_lengths)?;
     scan.set_progress_total(local_files.iter());
-    let files = scan.check(local_files);
+    let files = scan.hash_and_verify(local_files);
     // Inspect the model again if the files have changed. Hashing takes minutes, during which a shard may be rewritten or turn out to be
     // unreadable.
     let hashed_lengths: FileLengths =

@@ -6,7 +6,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use straightway_mirrors::bundle::{LayoutWriter, MAX_DOCUMENT_BYTES};
-use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_path};
+use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is_safe_path};
 use straightway_mirrors::{Algorithm, Digest, Hasher};
 
 use super::source::{BundleSource, READ_BYTES, SourceError, read_error_for, read_up_to};
@@ -71,7 +71,7 @@ impl FolderScan {
         self.report.omitted_files.is_empty()
     }
 
-    pub(super) fn leave_out(&mut self, path: &Path, reason: impl Display) {
+    pub(super) fn report_omitted(&mut self, path: &Path, reason: impl Display) {
         let path = path.display().to_string();
         let warning = escape_controls(&format!("{path} is left out: {reason}"));
         if self.report.omitted_files.insert(path, reason.to_string()).is_none() {
@@ -95,23 +95,27 @@ impl FolderScan {
                     return Err(SourceError::TooManyFiles(root.to_owned()));
                 }
                 let name = format!("{prefix}{}", name_of(&path));
-                let is_usable = is_path(&name) && encoded_path(&name).len() <= MAX_ENCODED_BYTES;
+                let is_usable =
+                    is_safe_path(&name) && encoded_path(&name).len() <= MAX_ENCODED_BYTES;
                 match fs::metadata(&path) {
                     _ if is_ignored(&path) => {}
                     _ if !is_usable => {
-                        self.leave_out(&path, "clients cannot ask for this name; rename it");
+                        self.report_omitted(&path, "clients cannot ask for this name; rename it");
                     }
                     Ok(metadata) if metadata.is_file() => {
                         files.push(FoundFile { name, path, expected_digest: None });
                     }
                     Ok(metadata) if !metadata.is_dir() => {
-                        self.leave_out(&path, "it is a device, a pipe or a socket");
+                        self.report_omitted(&path, "it is a device, a pipe or a socket");
                     }
                     Ok(_) if path.is_symlink() => {
-                        self.leave_out(&path, "it is a link to a folder; copy that folder here");
+                        self.report_omitted(
+                            &path,
+                            "it is a link to a folder; copy that folder here",
+                        );
                     }
                     Ok(_) => pending_folders.push((path, name + "/")),
-                    Err(error) => self.leave_out(&path, error),
+                    Err(error) => self.report_omitted(&path, error),
                 }
             }
         }
@@ -121,7 +125,7 @@ impl FolderScan {
 
     /// Lists the entries of `folder`. If the folder is unreadable, reports it as omitted from the import and returns an empty list.
     pub(super) fn readable_children(&mut self, folder: &Path) -> Vec<PathBuf> {
-        children(folder).inspect_err(|error| self.leave_out(folder, error)).unwrap_or_default()
+        children(folder).inspect_err(|error| self.report_omitted(folder, error)).unwrap_or_default()
     }
 
     /// Sets the progress bar's length to the total size of `files`.
@@ -130,9 +134,11 @@ impl FolderScan {
     }
 
     /// Hashes `files` and returns the valid ones. The others are reported as omitted.
-    pub(super) fn check(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
+    pub(super) fn hash_and_verify(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
         let check = |file: &FoundFile| {
-            self.check_one(file).inspect_err(|error| self.leave_out(&file.path, error)).ok()
+            self.hash_and_verify_one(file)
+                .inspect_err(|error| self.report_omitted(&file.path, error))
+                .ok()
         };
         files.iter().filter_map(check).collect()
     }
@@ -155,7 +161,7 @@ impl FolderScan {
         Ok(BundleSource::Folder(layout.finish()?, std::mem::take(&mut self.blob_paths)))
     }
 
-    fn check_one(&mut self, local_file: &FoundFile) -> io::Result<RecordedFile> {
+    fn hash_and_verify_one(&mut self, local_file: &FoundFile) -> io::Result<RecordedFile> {
         let key = (local_file.path.canonicalize()?, local_file.expected_digest.clone());
         if let Some(hashed_file) = self.hashed_files.get(&key) {
             self.bar.advance(hashed_file.size);

@@ -23,7 +23,7 @@ const KEY_EXTENSIONS: [&str; 2] = ["pem", "key"];
 const MAX_KEY_BYTES: u64 = 64 << 10;
 
 /// Whether a file or folder holds secrets by convention. A symbolic link is judged by its target too.
-pub(super) fn holds_secrets(path: &Path) -> bool {
+pub(super) fn may_contain_secrets(path: &Path) -> bool {
     is_secret(path)
         || path.is_symlink() && path.canonicalize().is_ok_and(|target| is_secret(&target))
 }
@@ -58,7 +58,7 @@ mod tests {
         let judge = |name: &str, text: &str| {
             let path = folder.path().join(name);
             std::fs::write(&path, text).unwrap();
-            holds_secrets(&path)
+            may_contain_secrets(&path)
         };
         for name in [
             ".env",

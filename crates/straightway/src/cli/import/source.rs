@@ -69,12 +69,12 @@ impl BundleSource {
                 copy(&mut input, u64::MAX, sender).map(drop).map_err(read_error_for(&path))
             }
             Self::Archive(path, contents, file, offsets) => send_all(&contents, sender, |hex| {
-                let position = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Cut)?);
+                let position = SeekFrom::Start(*offsets.get(hex).ok_or(BundleError::Truncated)?);
                 let file = file.try_clone().and_then(|mut file| file.seek(position).map(|_| file));
                 Ok((&path, file.map_err(read_error_for(&path))?))
             }),
             Self::Folder(contents, paths) => send_all(&contents, sender, |hex| {
-                let path = paths.get(hex).ok_or(BundleError::Cut)?;
+                let path = paths.get(hex).ok_or(BundleError::Truncated)?;
                 Ok((path, File::open(path).map_err(read_error_for(path))?))
             }),
         }

@@ -30,7 +30,7 @@ pub(super) fn stated_length(mut file: impl Read) -> StatedLength {
     let mut header = file.take(header_len);
     let data_len = {
         let mut json = serde_json::Deserializer::from_reader(BufReader::new(&mut header));
-        json.deserialize_map(DataLength).and_then(|len| json.end().map(|()| len))
+        json.deserialize_map(DataLengthVisitor).and_then(|len| json.end().map(|()| len))
     };
     match data_len {
         Ok(len) => StatedLength::Bytes(len.saturating_add(8 + header_len)),
@@ -40,7 +40,7 @@ pub(super) fn stated_length(mut file: impl Read) -> StatedLength {
 }
 
 /// Returns the shard paths in the `weight_map` of an index file. They are relative to the index's folder.
-pub(super) fn shards_in(index: impl Read) -> serde_json::Result<BTreeSet<String>> {
+pub(super) fn read_shard_paths(index: impl Read) -> serde_json::Result<BTreeSet<String>> {
     #[derive(Deserialize)]
     struct Index {
         #[serde(deserialize_with = "shard_names")]
@@ -54,12 +54,12 @@ pub(super) fn shards_in(index: impl Read) -> serde_json::Result<BTreeSet<String>
 }
 
 fn shard_names<'de, D: Deserializer<'de>>(map: D) -> Result<BTreeSet<String>, D::Error> {
-    map.deserialize_map(ShardNames)
+    map.deserialize_map(ShardNamesVisitor)
 }
 
-struct ShardNames;
+struct ShardNamesVisitor;
 
-impl<'de> Visitor<'de> for ShardNames {
+impl<'de> Visitor<'de> for ShardNamesVisitor {
     type Value = BTreeSet<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,9 +78,9 @@ impl<'de> Visitor<'de> for ShardNames {
 }
 
 /// A serde visitor that finds the end offset of the last tensor in a safetensors header.
-struct DataLength;
+struct DataLengthVisitor;
 
-impl<'de> Visitor<'de> for DataLength {
+impl<'de> Visitor<'de> for DataLengthVisitor {
     type Value = u64;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -146,8 +146,8 @@ mod tests {
             let index = json!({ "metadata": {}, "weight_map": map });
             let shards: BTreeSet<String> = map.into_values().collect();
             for text in [index.to_string(), format!("\u{feff}{index:#}").replace('\n', "\r\n")] {
-                prop_assert_eq!(&shards_in(text.as_bytes()).unwrap(), &shards);
-                prop_assert!(shards_in(&text.as_bytes()[..text.len() - 1]).is_err());
+                prop_assert_eq!(&read_shard_paths(text.as_bytes()).unwrap(), &shards);
+                prop_assert!(read_shard_paths(&text.as_bytes()[..text.len() - 1]).is_err());
             }
         }
     }

@@ -7,7 +7,7 @@ use http::HeaderValue;
 use crate::cli::list_file::read_text;
 use crate::config::options::ConfigError;
 use crate::config::secret_text::Credentials;
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 
 const HUB_VARIABLE: &str = "HF_TOKEN";
 const REGISTRY_VARIABLE: &str = "STRAIGHTWAY_LOGIN";
@@ -36,13 +36,13 @@ pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, C
 }
 
 fn parse_credentials<'a>(key: &'static str, text: &'a str) -> Result<Credentials<'a>, ConfigError> {
-    Credentials::read(text)
+    Credentials::parse(text)
         .map_err(|reason| ConfigError::Value { key, message: format!("it {reason}") })
 }
 
 fn variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?;
-    Some(clean(&value.to_string_lossy()).to_owned()).filter(|value| !value.is_empty())
+    Some(trim_space_and_bom(&value.to_string_lossy()).to_owned()).filter(|value| !value.is_empty())
 }
 
 fn header(key: &'static str, text: &str) -> Result<HeaderValue, ConfigError> {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use parking_lot::Mutex;
 use straightway_artifacts::warm::{
-    FilePattern, FileSelection, KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget,
-    Warming, encoded,
+    FilePattern, FileSelection, KeepDuration, WarmError, WarmObserver, WarmOptions, WarmRun,
+    WarmTarget, encode_request_target,
 };
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -18,7 +18,7 @@ use super::listeners;
 use super::output::{TransferBar, escape_controls, print_error, print_json, print_line};
 use super::typed_path::path_parser;
 use crate::config::options::ConfigError;
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 use crate::shown::escape_json_controls;
 use crate::warm::{HttpTransport, parse_keep_time};
 
@@ -35,7 +35,7 @@ pub(super) struct WarmArgs {
     files: ListFiles,
     /// Also protect it from eviction, for a time such as 30d or forever; 0 releases it. Needs the admin listener
     #[arg(long, value_name = "TIME|forever|0", value_parser = parse_keep_time)]
-    keep: Option<KeepTime>,
+    keep: Option<KeepDuration>,
     /// Only the files of models, Python releases and buckets that match this pattern, such as '*.safetensors'; repeatable
     #[arg(long, value_name = "GLOB")]
     include: Vec<FilePattern>,
@@ -68,7 +68,7 @@ pub(super) struct WarmArgs {
 }
 
 /// Shows the progress, warnings and failures of a `warm` run on the terminal.
-struct Terminal<'a> {
+struct TerminalReporter<'a> {
     global: &'a GlobalOptions,
     bar: Mutex<TransferBar>,
 }
@@ -76,7 +76,7 @@ struct Terminal<'a> {
 impl WarmArgs {
     pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = HttpTransport(listeners::data_read_client(global, self.token_file.as_ref())?);
-        let parse_target = |text: &str| WarmTarget::read(clean(text), &client);
+        let parse_target = |text: &str| WarmTarget::read(trim_space_and_bom(text), &client);
         let argument_targets: Result<Vec<_>, _> =
             self.targets.iter().map(|text| parse_target(text)).collect();
         let mut targets =
@@ -92,24 +92,25 @@ impl WarmArgs {
             )),
             None => None,
         };
-        let terminal = Terminal { global, bar: TransferBar::new("listing", global.quiet).into() };
+        let terminal =
+            TerminalReporter { global, bar: TransferBar::new("listing", global.quiet).into() };
         for text in &lock.warnings {
             terminal.warn(text);
         }
-        let mut warming = Warming::new(&client, targets, &options, &terminal);
+        let mut warming = WarmRun::new(&client, targets, &options, &terminal);
         let result = match &keep_options {
             Some((admin, keep_time)) => {
-                warming.run_keeping(admin, *keep_time, Box::pin(stop_signal())).await
+                warming.run_with_keep(admin, *keep_time, Box::pin(stop_signal())).await
             }
             None => warming.run().await,
         };
         terminal.bar.lock().finish();
         match result {
-            Err(error @ WarmError::NoRoom(_)) => warming.fail_all(&error),
+            Err(error @ WarmError::NoSpace(_)) => warming.fail_all(&error),
             result => result?,
         }
         // Tell the node which files were selected. This is unnecessary with `--keep`, whose request already lists the selected files.
-        if let Some(choice) = warming.choice().filter(|_| keep_options.is_none()) {
+        if let Some(choice) = warming.choice_request().filter(|_| keep_options.is_none()) {
             let admin =
                 listeners::admin_client(global, self.token_file.as_ref()).await.map(HttpTransport);
             let report_result = match admin {
@@ -142,7 +143,7 @@ impl WarmArgs {
         let selection =
             FileSelection { include: self.include.clone(), exclude: self.exclude.clone() };
         let key = if self.include.is_empty() { "--exclude" } else { "--include" };
-        if !selection.is_everything() && self.keep == Some(KeepTime::Release) {
+        if !selection.is_everything() && self.keep == Some(KeepDuration::Release) {
             let message = "--keep 0 releases a version with all its files; leave the patterns out";
             return Err(ConfigError::Value { key, message: message.into() });
         }
@@ -170,7 +171,7 @@ impl WarmArgs {
             huggingface_path: self
                 .huggingface_path
                 .as_ref()
-                .map(|path| encoded(&to_folder_path(path))),
+                .map(|path| encode_request_target(&to_folder_path(path))),
             hub_login: if has_model { login::for_hub()? } else { None },
             registry_login: if has_image { login::for_registry(login_file)? } else { None },
             jobs: self.jobs.into(),
@@ -191,7 +192,7 @@ async fn stop_signal() {
     }
 }
 
-impl WarmObserver for Terminal<'_> {
+impl WarmObserver for TerminalReporter<'_> {
     fn begin(&self, file_count: usize, total_bytes: Option<u64>) {
         let mut bar = self.bar.lock();
         bar.finish();

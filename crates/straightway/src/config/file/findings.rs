@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use crate::config::encoding::NotText;
+use crate::config::encoding::TextDecodeError;
 
 /// One error or warning in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -31,10 +31,10 @@ impl fmt::Display for ConfigFinding {
     }
 }
 
-impl From<NotText> for ConfigFinding {
-    fn from(fault: NotText) -> Self {
+impl From<TextDecodeError> for ConfigFinding {
+    fn from(fault: TextDecodeError) -> Self {
         let message = fault.to_string();
-        let NotText { line, column } = fault;
+        let TextDecodeError { line, column } = fault;
         Self { line, column, message, is_warning: false, setting: None }
     }
 }

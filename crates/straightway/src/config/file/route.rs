@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use straightway_proxy::route::{NamePattern, NextOrigin, PathPattern};
+use straightway_proxy::route::{FailoverPolicy, NamePattern, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -24,16 +24,16 @@ use crate::config::values::{mirror_route, parse_host_header};
 type Value<'a> = Spanned<DeValue<'a>>;
 
 /// A function that parses one configuration value into the route's settings, or records an error.
-type Reader = fn(&mut RouteSettings, &Value<'_>, &mut ConfigFindings<'_>);
+type ValueParser = fn(&mut RouteSettings, &Value<'_>, &mut ConfigFindings<'_>);
 
 /// The valid keys of a `[[route]]` table with their parsers, in the order in which error messages list them.
-const KEYS: &[(&str, Reader)] = &[
+const KEYS: &[(&str, ValueParser)] = &[
     ("host", |route, value, found| {
-        assign(&mut route.host, value, found, |text| text.parse().map(Some));
+        parse_into(&mut route.host, value, found, |text| text.parse().map(Some));
     }),
     ("path", |route, value, found| {
         let mut read = (route.path.clone(), None);
-        assign(&mut read, value, found, parse_path_pattern);
+        parse_into(&mut read, value, found, parse_path_pattern);
         (route.path, route.pattern) = read;
     }),
     ("origin", read_origins),
@@ -41,7 +41,7 @@ const KEYS: &[(&str, Reader)] = &[
     ("mirror", |_, _, _| {}),
     ("next_origin", read_next_origin),
     ("follow_redirects", |route, value, found| {
-        assign(&mut route.follow_redirects, value, found, parse_bool);
+        parse_into(&mut route.follow_redirects, value, found, parse_bool);
     }),
     ("allow_hosts", |route, value, found| {
         for (host, at) in read_strings(value, found) {
@@ -71,37 +71,37 @@ const KEYS: &[(&str, Reader)] = &[
     }),
     ("allow_clients", read_allow_clients),
     ("web", |route, value, found| {
-        assign(&mut route.web, value, found, |text| parse_bool(text).map(Some));
+        parse_into(&mut route.web, value, found, |text| parse_bool(text).map(Some));
     }),
     ("protocol", |route, value, found| {
-        assign(&mut route.protocol, value, found, |text| text.parse().map(Some));
+        parse_into(&mut route.protocol, value, found, |text| text.parse().map(Some));
     }),
-    ("cache", |route, value, found| assign(&mut route.cache, value, found, parse_cache)),
+    ("cache", |route, value, found| parse_into(&mut route.cache, value, found, parse_cache)),
     ("ttl", |route, value, found| {
         let lifetime = &mut route.policy.default_lifetime;
-        assign(lifetime, value, found, |text| duration(text).map(Some));
+        parse_into(lifetime, value, found, |text| duration(text).map(Some));
     }),
     ("immutable", |route, value, found| {
-        assign(&mut route.immutable, value, found, parse_bool);
+        parse_into(&mut route.immutable, value, found, parse_bool);
         if route.immutable {
             route.policy.client_validation_interval = Duration::MAX;
         }
     }),
     ("not_found_ttl", |route, value, found| {
         let lifetime = &mut route.policy.not_found_lifetime;
-        assign(lifetime, value, found, |text| duration(text).map(Some));
+        parse_into(lifetime, value, found, |text| duration(text).map(Some));
     }),
     ("serve_stale", |route, value, found| {
-        assign(&mut route.policy.stale_if_error, value, found, duration);
+        parse_into(&mut route.policy.stale_if_error, value, found, duration);
     }),
     ("stale_while_revalidate", |route, value, found| {
-        assign(&mut route.policy.stale_while_revalidate, value, found, duration);
+        parse_into(&mut route.policy.stale_while_revalidate, value, found, duration);
     }),
     ("host_header", |route, value, found| {
-        assign(&mut route.host_header, value, found, parse_host_header);
+        parse_into(&mut route.host_header, value, found, parse_host_header);
     }),
     ("rewrite_location", |route, value, found| {
-        assign(&mut route.rewrite_location, value, found, parse_bool);
+        parse_into(&mut route.rewrite_location, value, found, parse_bool);
     }),
     ("query", read_query),
     ("ignore_query", |route, value, found| {
@@ -117,7 +117,7 @@ const KEYS: &[(&str, Reader)] = &[
     ("client_key", |_, _, _| {}),
     ("tls_name", |_, _, _| {}),
     ("proxy", |route, value, found| {
-        assign(&mut route.proxy, value, found, |text| text.parse().map(Arc::new).map(Some));
+        parse_into(&mut route.proxy, value, found, |text| text.parse().map(Arc::new).map(Some));
     }),
     ("no_proxy", read_no_proxy),
     ("request_headers", |route, value, found| {
@@ -127,22 +127,22 @@ const KEYS: &[(&str, Reader)] = &[
         route.response_headers = read_header_changes(value, false, found);
     }),
     ("keep_set_cookie", |route, value, found| {
-        assign(&mut route.policy.keep_set_cookie, value, found, parse_bool);
+        parse_into(&mut route.policy.keep_set_cookie, value, found, parse_bool);
     }),
     ("match_language", |route, value, found| {
-        assign(&mut route.policy.match_language, value, found, parse_bool);
+        parse_into(&mut route.policy.match_language, value, found, parse_bool);
     }),
     ("max_object", |route, value, found| {
-        assign(&mut route.max_object, value, found, |text| size(text).map(Some));
+        parse_into(&mut route.max_object, value, found, |text| size(text).map(Some));
     }),
     ("fill_connections", |route, value, found| {
-        assign(&mut route.fill_connections, value, found, |text| {
+        parse_into(&mut route.fill_connections, value, found, |text| {
             crate::config::values::parse_fill_connections(text).map(Some)
         });
     }),
     ("xet_from", |route, value, found| {
         match route.mirror.as_mut().filter(|mirror| mirror.preset.is_hub()) {
-            Some(mirror) => assign(&mut mirror.xet_from, value, found, mirror::parse_xet_from),
+            Some(mirror) => parse_into(&mut mirror.xet_from, value, found, mirror::parse_xet_from),
             None => {
                 found.add_error(
                     &value.span(),
@@ -152,13 +152,13 @@ const KEYS: &[(&str, Reader)] = &[
         }
     }),
     ("connect_timeout", |route, value, found| {
-        assign(&mut route.connect_timeout, value, found, parse_timeout);
+        parse_into(&mut route.connect_timeout, value, found, parse_timeout);
     }),
     ("response_timeout", |route, value, found| {
-        assign(&mut route.response_timeout, value, found, parse_timeout);
+        parse_into(&mut route.response_timeout, value, found, parse_timeout);
     }),
     ("stall_timeout", |route, value, found| {
-        assign(&mut route.stall_timeout, value, found, parse_timeout);
+        parse_into(&mut route.stall_timeout, value, found, parse_timeout);
     }),
 ];
 
@@ -195,7 +195,9 @@ pub(super) fn read(
         // Skip the mirror if `origin` is invalid, so that the same mistake is not reported again as a missing origin.
         if !route.origins.is_empty() || !table.contains_key("origin") {
             let explicit_origins = std::mem::take(&mut route.origins);
-            assign(&mut route, name, findings, |name| mirror_route(name, explicit_origins.clone()));
+            parse_into(&mut route, name, findings, |name| {
+                mirror_route(name, explicit_origins.clone())
+            });
         }
     }
     for (key, value) in table {
@@ -217,7 +219,7 @@ pub(super) fn read(
     }
     check_route_kind(table, span, findings);
     if let Some(file) = table.get("credentials_file").filter(|_| !table.contains_key("s3_region")) {
-        assign(&mut route.credentials, file, findings, transport::read_credentials);
+        parse_into(&mut route.credentials, file, findings, transport::read_credentials);
     }
     bucket::check(&mut route, table, findings);
     transport::read_tls(&mut route, table, findings);
@@ -333,7 +335,7 @@ fn read_query(route: &mut RouteSettings, value: &Value<'_>, findings: &mut Confi
         route.query = QueryRule::Only(read_names(value, findings));
         return;
     }
-    assign(&mut route.query, value, findings, |text| match &*text.to_ascii_lowercase() {
+    parse_into(&mut route.query, value, findings, |text| match &*text.to_ascii_lowercase() {
         "all" => Ok(QueryRule::All),
         "ignore" => Ok(QueryRule::Ignore),
         _ => Err(format!(
@@ -348,7 +350,7 @@ fn read_unkeyed_query(
     findings: &mut ConfigFindings<'_>,
 ) {
     if !value.get_ref().is_array() {
-        return assign(&mut route.unkeyed_query, value, findings, |text| {
+        return parse_into(&mut route.unkeyed_query, value, findings, |text| {
             let wildcard = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
             wildcard.ok_or_else(|| {
                 format!("write \"all\", or a list of parameters, such as [{text:?}]")
@@ -371,7 +373,7 @@ fn read_next_origin(
     value: &Value<'_>,
     findings: &mut ConfigFindings<'_>,
 ) {
-    route.next_origin = NextOrigin::default();
+    route.next_origin = FailoverPolicy::default();
     for (name, span) in read_strings(value, findings) {
         match &*name.trim().to_ascii_lowercase() {
             "5xx" => route.next_origin.after_failure = true,
@@ -444,7 +446,7 @@ fn read_no_proxy(route: &mut RouteSettings, value: &Value<'_>, findings: &mut Co
 }
 
 /// Parses a configuration value and stores the result, or records the parse error.
-pub(super) fn assign<T>(
+pub(super) fn parse_into<T>(
     target: &mut T,
     value: &Value<'_>,
     findings: &mut ConfigFindings<'_>,

@@ -6,7 +6,7 @@ use toml::de::DeTable;
 
 use super::findings::ConfigFindings;
 use super::keys;
-use super::route::{assign, read_strings};
+use super::route::{parse_into, read_strings};
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
 
@@ -27,7 +27,7 @@ pub(super) fn read(
         let name: &str = key.get_ref();
         match name {
             "file" => {
-                assign(&mut token.secret, value, findings, |text| {
+                parse_into(&mut token.secret, value, findings, |text| {
                     token_file::read(Path::new(text))
                 });
                 token = token.with_name_from_file(Path::new(
@@ -48,11 +48,11 @@ pub(super) fn read(
                     );
                 }
             }
-            "name" => assign(&mut token.name, value, findings, |text| match text {
+            "name" => parse_into(&mut token.name, value, findings, |text| match text {
                 "" => Err("the name is empty; write one, or leave the key out".to_owned()),
                 _ => Ok(Some(text.to_owned())),
             }),
-            "access" => assign(&mut token.access, value, findings, parse_access),
+            "access" => parse_into(&mut token.access, value, findings, parse_access),
             _ if node_keys.contains(&name) => findings.add_error(
                 &key.span(),
                 format!("{name:?} is a setting of the node; write it above the first table"),

@@ -1,18 +1,18 @@
 //! Reads the values of `--mirror`.
 use crate::config::settings::RouteSettings;
-use crate::config::units::clean;
+use crate::config::units::trim_space_and_bom;
 use crate::config::values::mirror_route;
 
 /// Parses a `--mirror` value (`KIND` or `KIND=URL`), and inserts its route before the `--origin` route. Repeating a kind with another URL
 /// adds an origin to the existing mirror.
 pub(super) fn add_mirror(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String> {
     let (kind, url) = text.split_once('=').map_or((text, None), |(kind, url)| (kind, Some(url)));
-    let kind = clean(kind);
+    let kind = trim_space_and_bom(kind);
     // Not repeated, because a URL may hold a password.
     if kind.contains([':', '/', '@']) {
         return Err("write the kind before the URL, such as pypi=https://index.example".into());
     }
-    let origin = url.map(|url| clean(url).parse()).transpose()?;
+    let origin = url.map(|url| trim_space_and_bom(url).parse()).transpose()?;
     let route = mirror_route(kind, origin.into_iter().collect())?;
     let preset = |route: &RouteSettings| route.mirror.as_ref().map(|mirror| mirror.preset);
     let Some(earlier) = routes.iter_mut().find(|earlier| preset(earlier) == preset(&route)) else {

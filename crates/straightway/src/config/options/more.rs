@@ -18,7 +18,7 @@ use crate::config::settings::{
     parse_bandwidth,
 };
 use crate::config::token_file;
-use crate::config::units::{clean, size};
+use crate::config::units::{size, trim_space_and_bom};
 use crate::config::values::{
     parse_bool, parse_choice, parse_host_header, parse_listener, parse_path, read_text,
 };
@@ -37,10 +37,10 @@ options! {
         host_header: Option<String>, Live => set_host_header(&mut more.routes, text)?,
         /// HTTP proxy through which origins are reached, such as `http://proxy.example:3128`, for routes that name none
         #[arg(env = "STRAIGHTWAY_PROXY", value_name = "URL", hide_env_values = true)]
-        proxy: Option<String>, Live => more.proxy = Some(Arc::new(clean(text).parse()?)),
+        proxy: Option<String>, Live => more.proxy = Some(Arc::new(trim_space_and_bom(text).parse()?)),
         /// Hosts that are reached without the proxy, such as localhost, .example.org or 10.0.0.0/8; repeatable or comma-separated
         #[arg(env = "STRAIGHTWAY_NO_PROXY", value_name = "HOSTS", value_delimiter = ',')]
-        no_proxy: Vec<String>, Live => more.no_proxy.push(clean(text).parse()?),
+        no_proxy: Vec<String>, Live => more.no_proxy.push(trim_space_and_bom(text).parse()?),
         /// Certificates (PEM) to trust for origins besides those of the system, for routes that name none; --ca-file does the same
         #[arg(env = "STRAIGHTWAY_ORIGIN_CA_FILE", value_name = "FILE")]
         origin_ca_file: Option<String>, Live => more.origin_tls = Some(Arc::new(read_ca_file(text)?)),
@@ -67,13 +67,13 @@ options! {
         http2: Option<String>, Restart => more.http1_only = !parse_bool(text)?,
         /// Further name of this node in absolute request targets (`GET http://NAME/KEY`), with :PORT if clients use another; repeatable
         #[arg(env = "STRAIGHTWAY_HOST", value_name = "NAME", value_delimiter = ',')]
-        host: Vec<String>, Restart => add_host(more, clean(text))?,
+        host: Vec<String>, Restart => add_host(more, trim_space_and_bom(text))?,
         /// Address by which clients reach this node, such as `https://mirror.example/prefix`, for links and the clients' settings
         #[arg(env = "STRAIGHTWAY_PUBLIC_URL", value_name = "URL")]
-        public_url: Option<String>, Restart => more.public_url = Some(clean(text).parse()?),
+        public_url: Option<String>, Restart => more.public_url = Some(trim_space_and_bom(text).parse()?),
         /// Further header of a PUT that is stored and returned to readers; repeatable
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
-        keep_header: Vec<String>, Restart => more.keep_headers.add(clean(text))?,
+        keep_header: Vec<String>, Restart => more.keep_headers.add(trim_space_and_bom(text))?,
         /// Memory for the bodies of large objects, taken as needed and given back when the system runs short; 0 leaves them to the page
         /// cache [default: the cache's size, up to seven eighths of a cgroup's limit or else half of the machine's memory; 0 for a cache of
         /// up to 1GiB, on tmpfs, and without direct I/O or vmsplice]
@@ -106,23 +106,23 @@ options! {
         /// Web page that may read responses of the data listener and use the admin listener, such as `https://tools.example`; with *, all
         /// pages may read; repeatable. --origins is the older name
         #[arg(env = "STRAIGHTWAY_ALLOW_ORIGIN", value_name = "PAGE", value_delimiter = ',')]
-        allow_origin: Vec<String>, Live => more.allow_origins.push(parse_web_origin(clean(text))?),
+        allow_origin: Vec<String>, Live => more.allow_origins.push(parse_web_origin(trim_space_and_bom(text))?),
         /// Require a token to read paths that begin with this, such as / or /builds/; repeatable
         #[arg(env = "STRAIGHTWAY_PRIVATE", value_name = "PATH", value_delimiter = ',')]
-        private: Vec<String>, Live => more.private.push(clean(text).parse()?),
+        private: Vec<String>, Live => more.private.push(trim_space_and_bom(text).parse()?),
         /// Answer only clients from these networks, such as 10.0.0.0/8, and others with a token for a private path; routes may name their
         /// own; repeatable
         #[arg(env = "STRAIGHTWAY_ALLOW_CLIENTS", value_name = "NETWORKS", value_delimiter = ',')]
-        allow_clients: Vec<String>, Live => more.allow_clients.push(clean(text).parse()?),
+        allow_clients: Vec<String>, Live => more.allow_clients.push(trim_space_and_bom(text).parse()?),
         /// File with a token that only allows reading private paths
         #[arg(env = "STRAIGHTWAY_READ_TOKEN_FILE", value_name = "FILE")]
         read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token_file::read(&parse_path(text))?, TokenAccess::Read).with_name_from_file(&parse_path(text))),
         /// Peers that begin each connection with a PROXY header, such as 10.0.0.0/8; with @PORT, on that listener only; repeatable
         #[arg(env = "STRAIGHTWAY_PROXY_PROTOCOL", value_name = "PEERS", value_delimiter = ',')]
-        proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(clean(text).parse()?),
+        proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(trim_space_and_bom(text).parse()?),
         /// Proxies whose X-Forwarded-For or Forwarded header names the client, such as 10.0.0.0/8; repeatable
         #[arg(env = "STRAIGHTWAY_TRUST_PROXY", value_name = "PEERS", value_delimiter = ',')]
-        trust_proxy: Vec<String>, Restart => more.trust_proxy.push(clean(text).parse()?),
+        trust_proxy: Vec<String>, Restart => more.trust_proxy.push(trim_space_and_bom(text).parse()?),
         /// Requests that each client address may send, such as 10/s or 600/m; further ones are answered 429 [default: no limit]
         #[arg(env = "STRAIGHTWAY_LIMIT_REQUESTS", value_name = "RATE")]
         limit_requests: Option<String>, Restart => more.client_limits.requests = Some(text.parse()?),
@@ -162,7 +162,7 @@ impl MoreOptions {
         // `--print-config` shows the default, so writing it out must not cause a warning.
         self.host_header
             .as_ref()
-            .filter(|text| parse_host_header(clean(text)) != Ok(HostHeader::Origin))?;
+            .filter(|text| parse_host_header(trim_space_and_bom(text)) != Ok(HostHeader::Origin))?;
         if self.origin.is_empty() {
             Some("has no effect without origin; a [[route]] has its own key host_header")
         } else {
@@ -202,7 +202,7 @@ fn add_host(more: &mut MoreSettings, text: &str) -> Result<(), String> {
 /// Sets the `Host` header policy of the `--origin` route, if there is one. Mirrors and `[[route]]` tables are added later, so they are not
 /// affected.
 fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
-    let host = parse_host_header(clean(text))?;
+    let host = parse_host_header(trim_space_and_bom(text))?;
     if let Some(route) = routes.first_mut() {
         route.host_header = host;
     }
@@ -210,14 +210,17 @@ fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), Strin
 }
 
 fn read_ca_file(file: &str) -> Result<RouteTls, String> {
-    let certificates = pem::certificates(&parse_path(file))
+    let certificates = pem::read_certificates(&parse_path(file))
         .map_err(|error| format!("{file} cannot be used: {error}"))?;
     route_tls(&certificates, None, None)
 }
 
 /// Parses the names of peers, separated by commas or white space. Accepts a trailing comma, which templates often leave.
 fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
-    let names = clean(text).split(',').flat_map(str::split_whitespace).map(str::parse::<PeerName>);
+    let names = trim_space_and_bom(text)
+        .split(',')
+        .flat_map(str::split_whitespace)
+        .map(str::parse::<PeerName>);
     names.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 
@@ -232,7 +235,7 @@ fn read_cluster_secret(file: &str) -> Result<ClusterSecret, String> {
 }
 
 fn parse_burst(text: &str) -> Result<u32, String> {
-    let count = clean(text).parse();
+    let count = trim_space_and_bom(text).parse();
     count.map_err(|_| format!("{text:?} is no number; write a whole number of requests"))
 }
 

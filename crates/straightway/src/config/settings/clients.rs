@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net};
 
-use crate::config::units::{clean, size};
+use crate::config::units::{size, trim_space_and_bom};
 
 /// A single address or a network, such as `10.0.0.0/8`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl FromStr for RequestRate {
 
     /// Reads `10`, `10/s`, `600/m` or `1000/h`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let normalized = clean(text).to_ascii_lowercase();
+        let normalized = trim_space_and_bom(text).to_ascii_lowercase();
         let (count, unit) = normalized.split_once('/').unwrap_or((&normalized, "s"));
         // Also accept the nginx notation `10r/s`.
         let count = count.trim().trim_end_matches('r').parse().ok();
@@ -117,7 +117,7 @@ impl FromStr for RequestRate {
 
 /// Reads bytes per second; `64KiB/s` means the same as `64KiB`.
 pub(in crate::config) fn parse_bandwidth(text: &str) -> Result<u64, String> {
-    let text = clean(text);
+    let text = trim_space_and_bom(text);
     match size(text.strip_suffix("/s").or(text.strip_suffix("/S")).unwrap_or(text))? {
         0 => Err("0 lets nothing through; leave the setting out for no limit".to_owned()),
         bytes => Ok(bytes),

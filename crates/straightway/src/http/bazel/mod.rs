@@ -38,7 +38,8 @@ const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495
 pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<bool, Problem> {
     let Some(outputs_prefix) = output_prefix_of(key) else { return Ok(true) };
     let Some(action_result) = read(exchange, key).await? else { return Ok(true) };
-    let Some(ActionOutputs { mut files, directories }) = result::outputs(&action_result) else {
+    let Some(ActionOutputs { mut files, directories }) = result::parse_outputs(&action_result)
+    else {
         return Ok(true);
     };
     let prefix = &outputs_prefix;
@@ -91,22 +92,22 @@ async fn read(exchange: &Arc<Exchange>, key: &str) -> Result<Option<Bytes>, Prob
     let objects = &exchange.node().objects;
     for _ in 0..MAX_LOOKUPS {
         match objects.find(key, &HeaderMap::new()).await? {
-            ObjectLocation::Here(object, _) if object.len() > MAX_BYTES => return Ok(None),
-            ObjectLocation::Here(object, description) => {
+            ObjectLocation::Local(object, _) if object.len() > MAX_BYTES => return Ok(None),
+            ObjectLocation::Local(object, description) => {
                 match object.read(0..object.len(), Reason::SmallRead).await {
                     Ok(bytes) => return Ok(Some(bytes)),
                     Err(error) => objects.handle_read_error(description.as_ref(), error)?,
                 }
             }
-            ObjectLocation::Elsewhere(remote) if remote.description().len() > MAX_BYTES => {
+            ObjectLocation::Remote(remote) if remote.description().len() > MAX_BYTES => {
                 return Ok(None);
             }
-            ObjectLocation::Elsewhere(remote) => {
+            ObjectLocation::Remote(remote) => {
                 if !remote.copy_to_cache().await? {
                     return Ok(None);
                 }
             }
-            ObjectLocation::Nothing => return Ok(None),
+            ObjectLocation::NotFound => return Ok(None),
         }
     }
     Ok(None)

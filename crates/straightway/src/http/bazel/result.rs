@@ -21,7 +21,7 @@ pub(super) struct ActionOutputs {
 }
 
 /// Extracts the output digests from a protobuf `ActionResult`. Returns `None` if the message is malformed.
-pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
+pub(super) fn parse_outputs(message: &[u8]) -> Option<ActionOutputs> {
     let mut outputs = ActionOutputs::default();
     for field in Fields(message) {
         match field? {
@@ -202,7 +202,7 @@ mod tests {
             sha256: parse_sha256(&hashes[at]).expect("a digest"),
             size: 7,
         };
-        let found = outputs(&result).expect("a result");
+        let found = parse_outputs(&result).expect("a result");
         assert_eq!(found.files, [expected(0), expected(2)]);
         assert_eq!(found.directories, [expected(1)]);
 
@@ -210,7 +210,7 @@ mod tests {
         let child = message(&[(1, &message(&[(2, &digests[3])]))]);
         let tree = message(&[(1, &root), (2, &child)]);
         assert_eq!(files_of_tree(&tree), Some(vec![expected(0), expected(3)]));
-        assert_eq!(outputs(&result[..result.len() - 1]), None, "cut short");
+        assert_eq!(parse_outputs(&result[..result.len() - 1]), None, "cut short");
     }
 
     #[test]
@@ -218,16 +218,16 @@ mod tests {
         for other in
             [&b"ccac\x00"[..], b"{\"outputFiles\":[]}", b"\x28\xb5\x2f\xfd", &[2 << 3 | 2, 0xff]]
         {
-            assert_eq!(outputs(other), None, "{other:?}");
+            assert_eq!(parse_outputs(other), None, "{other:?}");
         }
         let short = message(&[(6, &digest("ab", 1))]);
-        assert_eq!(outputs(&short), None, "no SHA-256");
+        assert_eq!(parse_outputs(&short), None, "no SHA-256");
     }
 
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = (outputs(&bytes), files_of_tree(&bytes));
+            let _ = (parse_outputs(&bytes), files_of_tree(&bytes));
         }
     }
 }

@@ -4,7 +4,7 @@ use straightway_proxy::Reason;
 
 use crate::access_log::RequestRecord;
 use crate::feed::RequestEvent;
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
     RequestEvent {
@@ -13,7 +13,7 @@ pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
         target: path_and_query(&record.target),
         route: record.route.as_deref().map(str::to_owned),
         status: record.status.as_u16(),
-        result: record.cache_result.map(Served::name),
+        result: record.cache_result.map(ProxyCacheOutcome::name),
         reason: record.reason.map(Reason::name),
         bytes: record.bytes,
         took_us: u64::try_from(record.duration.as_micros()).unwrap_or(u64::MAX),

@@ -24,14 +24,14 @@ impl Exchange {
         if let Some(previous_object) = std::mem::replace(&mut *self.pinned_object.lock(), object) {
             // Memory-mapped bytes of the previous object may still be queued for sending. Register the object, so that the cache can still
             // find it to verify those bytes.
-            previous_object.lend();
+            previous_object.register_as_owner();
         }
     }
 
     /// Records that the body continues from another source. The cached object is unpinned once its queued bytes have been sent.
     pub(crate) fn detach_object(&self) {
         self.set_object(None);
-        self.enter(Phase::Handling);
+        self.set_phase(Phase::Handling);
     }
 
     /// Writes `slices` to a writable socket. If the next bytes are not ready in memory, returns a future in which another thread reads,
@@ -81,14 +81,14 @@ impl Exchange {
     /// Whether the response must be aborted, because the cache is reclaiming the object's space and there is no origin to continue from.
     pub(super) fn is_revoked(&self) -> bool {
         self.pinned_object.lock().as_ref().is_some_and(Object::is_revoked)
-            && self.route_outcome.how().is_none()
+            && self.route_outcome.served().is_none()
     }
 
     /// Asks a stalled proxied response to release its pinned object if cache writes are waiting for space. Returns `true` if it asked.
     pub(super) fn ask_to_unpin(&self, now_ms: u64) -> bool {
         let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
         let should_unpin = stalled_since_ms != 0
-            && self.route_outcome.how().is_some()
+            && self.route_outcome.served().is_some()
             && (self.pinned_object.lock().as_ref().is_some_and(Object::is_revoked)
                 // A large response is stored as several objects that only the body knows, so their pins cannot be checked here. Go by the
                 // stall time instead.

@@ -9,11 +9,16 @@ use straightway_proxy::{Reason, RouteId};
 use super::Exchange;
 use super::event::event_of;
 use crate::access_log::RequestRecord;
-use crate::served::{RouteOutcome, Served};
+use crate::served::{ProxyCacheOutcome, RouteOutcome};
 
 impl Exchange {
     /// Records the outcome of a proxied request, such as hit or miss. Call it once per request, when the response head is known.
-    pub(crate) fn record_outcome(&self, route: RouteId, result: Served, reason: Option<Reason>) {
+    pub(crate) fn record_outcome(
+        &self,
+        route: RouteId,
+        result: ProxyCacheOutcome,
+        reason: Option<Reason>,
+    ) {
         let origin_time = result.waits_for_origin().then(|| self.elapsed());
         let outcome = RouteOutcome { route, served: result, reason };
         self.route_outcome.set(outcome, origin_time);
@@ -22,7 +27,7 @@ impl Exchange {
 
     /// Starts the request's access log record. Returns `None` if the access log is off and no client is watching the live request feed.
     pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<RequestRecord>> {
-        if !self.node.access_logger.is_on() && !self.node.feed.has_watchers() {
+        if !self.node.access_logger.is_enabled() && !self.node.feed.has_watchers() {
             return None;
         }
         let token = self.node.tokens.presented_name(&request.headers);
@@ -70,7 +75,7 @@ impl Exchange {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));
         }
-        if self.node.access_logger.is_on() {
+        if self.node.access_logger.is_enabled() {
             self.node.access_logger.log(record);
         }
     }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::Exchange;
-use crate::served::{RouteOutcome, Served};
+use crate::served::{ProxyCacheOutcome, RouteOutcome};
 
 /// Per-request state of an S3 connection.
 #[derive(Debug, Default)]
-pub(super) struct S3Note {
+pub(super) struct S3RequestState {
     /// The name of the token that has signed the request.
     pub(super) token_name: Option<Arc<str>>,
     /// The combined outcome (hit, miss, ...) of the internal metadata requests made to the mirror for this S3 request.
@@ -37,11 +37,11 @@ impl Exchange {
 
     /// Records the outcome `step_outcome` of one internal mirror request. An S3 request can make several of these, and the latest outcome
     /// normally replaces the previous one. A hit is the exception: it replaces only a failure, so that it cannot hide a miss.
-    pub(crate) fn record_s3_step(&self, step_outcome: RouteOutcome) {
+    pub(crate) fn record_s3_subrequest(&self, step_outcome: RouteOutcome) {
         let Some(s3_state) = &self.s3 else { return };
         let outcome = &mut s3_state.lock().outcome;
-        if step_outcome.served != Served::Hit
-            || outcome.is_none_or(|earlier| earlier.served == Served::Failed)
+        if step_outcome.served != ProxyCacheOutcome::Hit
+            || outcome.is_none_or(|earlier| earlier.served == ProxyCacheOutcome::Failed)
         {
             *outcome = Some(step_outcome);
         }
@@ -49,7 +49,7 @@ impl Exchange {
 
     /// Counts the S3 request in its route's statistics, using the combined outcome (such as hit or miss) of its internal mirror requests.
     /// Does nothing if the request was already counted when the file's body was served.
-    pub(crate) fn count_s3_steps(&self) {
+    pub(crate) fn count_s3_request(&self) {
         let outcome = self.s3.as_ref().and_then(|s3_state| s3_state.lock().outcome.take());
         if let (Some(RouteOutcome { route, served: result, reason }), None) =
             (outcome, self.route_outcome.outcome())
@@ -69,7 +69,7 @@ impl Exchange {
 
     pub(super) fn end_s3_response(&self) {
         if let Some(s3_state) = &self.s3 {
-            *s3_state.lock() = S3Note::default();
+            *s3_state.lock() = S3RequestState::default();
         }
     }
 }

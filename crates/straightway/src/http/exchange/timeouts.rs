@@ -2,8 +2,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{Exchange, LINGER_TIMEOUT, NEW_CONNECTION_GRACE, NOT_CUT, Phase};
-use crate::counters::CutReason;
+use super::{Exchange, LINGER_TIMEOUT, NEW_CONNECTION_GRACE, NOT_DISCONNECTED, Phase};
+use crate::counters::DisconnectReason;
 use crate::http::parking::MAX_BUSY_GAP;
 
 /// A tunnel is closed after this time without a byte from either side.
@@ -11,20 +11,20 @@ const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl Exchange {
     /// Returns the reason to close the connection now, or `None` if it may stay open.
-    pub(crate) fn cut_reason(&self) -> Option<CutReason> {
+    pub(crate) fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self.cut_reason.load(Ordering::Relaxed) {
-            NOT_CUT => None,
-            1 => Some(CutReason::Idle),
-            2 => Some(CutReason::Header),
-            3 => Some(CutReason::Stalled),
-            _ => Some(CutReason::Revoked),
+            NOT_DISCONNECTED => None,
+            1 => Some(DisconnectReason::Idle),
+            2 => Some(DisconnectReason::Header),
+            3 => Some(DisconnectReason::Stalled),
+            _ => Some(DisconnectReason::Revoked),
         }
     }
 
     /// Marks the connection for closing after a timeout. Also does so if the cache reclaims the object being sent and no origin can supply
     /// the rest. The thread's coarse clock may lag by `slack_ms`, so that much is added to each timeout to avoid firing early.
     pub(crate) fn check_timeouts(&self, now_ms: u64, slack_ms: u64) {
-        if self.cut_reason().is_some() {
+        if self.disconnect_reason().is_some() {
             return;
         }
         self.count_progress(false);
@@ -36,45 +36,49 @@ impl Exchange {
         let since_ms = self.phase_since_ms.load(Ordering::Relaxed);
         let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
         let reason = match self.phase() {
-            Phase::Head if has_elapsed(since_ms, limits.header_timeout) => CutReason::Header,
+            Phase::Head if has_elapsed(since_ms, limits.header_timeout) => DisconnectReason::Header,
             // The node is shutting down. Wake the connection's task, so that it can close the connection.
             Phase::Head
                 if self.node.is_draining() && has_elapsed(since_ms, NEW_CONNECTION_GRACE) =>
             {
                 return self.wake();
             }
-            Phase::Idle | Phase::Waiting if has_elapsed(since_ms, limits.idle_timeout) => {
-                CutReason::Idle
+            Phase::Idle | Phase::NoStreams if has_elapsed(since_ms, limits.idle_timeout) => {
+                DisconnectReason::Idle
             }
             Phase::Idle if self.node.is_draining() => return self.wake(),
             // The connection is no longer busy. Wake its task, which frees the buffers until the next request.
             Phase::Idle if has_elapsed(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
                 return self.wake();
             }
-            Phase::Receiving if has_elapsed(since_ms, limits.send_timeout) => CutReason::Stalled,
-            Phase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => CutReason::Idle,
-            Phase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => CutReason::Idle,
+            Phase::Receiving if has_elapsed(since_ms, limits.send_timeout) => {
+                DisconnectReason::Stalled
+            }
+            Phase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => DisconnectReason::Idle,
+            Phase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => {
+                DisconnectReason::Idle
+            }
             Phase::Handling | Phase::Flushing | Phase::Tunnelling
                 if stalled_since_ms != 0 && has_elapsed(stalled_since_ms, limits.send_timeout) =>
             {
-                CutReason::Stalled
+                DisconnectReason::Stalled
             }
-            Phase::Handling | Phase::Flushing if self.is_revoked() => CutReason::Revoked,
+            Phase::Handling | Phase::Flushing if self.is_revoked() => DisconnectReason::Revoked,
             Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
             // The origin has been silent for a while. Wake the connection's task to check whether the client has disconnected.
-            Phase::Handling if stalled_since_ms == 0 && self.is_silent(now_ms) => {
+            Phase::Handling if stalled_since_ms == 0 && self.is_origin_silent(now_ms) => {
                 return self.wake();
             }
             _ => return,
         };
         self.cut_reason.store(reason as u8 + 1, Ordering::Relaxed);
-        self.counters().count_cut(reason);
+        self.counters().count_disconnect(reason);
         self.wake();
     }
 
     /// Whether the client has been sent nothing for a while because the origin is silent. Applies only while waiting for the response head,
     /// or for more of a body of unknown length.
-    fn is_silent(&self, now_ms: u64) -> bool {
+    fn is_origin_silent(&self, now_ms: u64) -> bool {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let is_open_ended = self.interim_queue.is_open() || load(&self.body_len) == 0;
         is_open_ended

@@ -35,11 +35,11 @@ const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_OBJECTS: usize = 10_000;
 
 #[derive(Debug, Deserialize)]
-struct Batch {
+struct BatchRequest {
     operation: Operation,
     #[serde(default)]
     hash_algo: Option<String>,
-    objects: Vec<Wanted>,
+    objects: Vec<RequestedObject>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -50,20 +50,20 @@ enum Operation {
 }
 
 #[derive(Debug, Deserialize)]
-struct Wanted {
+struct RequestedObject {
     oid: String,
     size: u64,
 }
 
 /// Answers a batch request.
-pub(super) async fn batch(
+pub(super) async fn handle_batch(
     exchange: &Arc<Exchange>,
     parts: &Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
     let body = read_body(exchange, body, MAX_BODY_BYTES).await?;
     let unprocessable = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
-    let batch: Batch = serde_json::from_slice(&body)
+    let batch: BatchRequest = serde_json::from_slice(&body)
         .map_err(|error| unprocessable(format!("this is no batch request of git-lfs: {error}")))?;
     if batch.objects.len() > MAX_OBJECTS {
         return Err(unprocessable(format!("send at most {MAX_OBJECTS} objects in a request")));
@@ -72,7 +72,7 @@ pub(super) async fn batch(
         let detail = "objects are named by their SHA-256 here; leave out hash_algo";
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
-    let link_base = Place::from_request(exchange, parts)?;
+    let link_base = LinkBase::from_request(exchange, parts)?;
     let check_permission = |action: GuardedAction<'_>| {
         authorize(exchange.node(), &parts.headers, action).map_err(|problem| {
             let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
@@ -91,21 +91,21 @@ pub(super) async fn batch(
                 link_base.path_prefix, requested_object.oid
             )))?;
         }
-        objects.push(link_base.find(exchange, batch.operation, requested_object).await?);
+        objects.push(link_base.build_entry(exchange, batch.operation, requested_object).await?);
     }
     let document = json!({ "transfer": "basic", "objects": objects, "hash_algo": "sha256" });
     Ok(document_response(StatusCode::OK, MEDIA_TYPE, document.to_string()))
 }
 
 /// The base URL for the download and upload links in a batch response.
-struct Place {
+struct LinkBase {
     /// The node's base URL as seen by the client.
     node_url: String,
     /// The path prefix to which LFS object IDs are appended. Ends with a slash.
     path_prefix: String,
 }
 
-impl Place {
+impl LinkBase {
     fn from_request(exchange: &Exchange, parts: &Parts) -> Result<Self, Problem> {
         let host_header = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
         let host = parts.uri.authority().map(Authority::as_str).or(host_header).unwrap_or_default();
@@ -121,13 +121,13 @@ impl Place {
     }
 
     /// Looks up `requested_object` and builds its entry in the batch response.
-    async fn find(
+    async fn build_entry(
         &self,
         exchange: &Exchange,
         operation: Operation,
-        requested_object: &Wanted,
+        requested_object: &RequestedObject,
     ) -> Result<Value, Problem> {
-        let Wanted { oid, size } = requested_object;
+        let RequestedObject { oid, size } = requested_object;
         let error_entry = |code: u16, message: &str| json!({ "oid": oid, "size": size, "error": { "code": code, "message": message } });
         let Some(digest) = parse_sha256(oid) else {
             return Ok(error_entry(422, "the oid is no SHA-256 in lower case"));

@@ -29,9 +29,9 @@ pub(super) async fn read_body(
     body: RequestBody,
     max_bytes: usize,
 ) -> Result<Bytes, Problem> {
-    exchange.enter(Phase::Receiving);
+    exchange.set_phase(Phase::Receiving);
     let read = Limited::new(body, max_bytes).collect().await;
-    exchange.enter(Phase::Handling);
+    exchange.set_phase(Phase::Handling);
     match read {
         Ok(read) => Ok(read.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => {

@@ -30,7 +30,8 @@ pub(super) use nx::{forbid_overwrite, map_auth_error, map_put_result as map_nx_r
 /// The `Allow` header value for 405 responses: the methods of the basic cache API.
 const BASIC_METHODS: &str = "GET, HEAD, PUT, DELETE, PURGE";
 
-type Answer<'a> = Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>>;
+type ResponseFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>>;
 
 /// Handles a `GET` or `HEAD` that found no object, if a protocol such as Bazel's or the `--web` mode has its own response for that case.
 /// Otherwise returns `None`, and the caller sends the usual error.
@@ -39,7 +40,7 @@ pub(super) fn handle_not_found<'a>(
     method: &'a Method,
     uri: &'a Uri,
     headers: &'a mut HeaderMap,
-) -> Option<Answer<'a>> {
+) -> Option<ResponseFuture<'a>> {
     if uri.path() == turborepo::STATUS_PATH {
         return Some(Box::pin(ready(Ok(turborepo::status_response()))));
     }
@@ -51,11 +52,12 @@ pub(super) fn handle_not_found<'a>(
     }
     keys.retain(|key| protocols.for_key(key).web);
     let is_web = !keys.is_empty();
-    is_web.then(|| Box::pin(web::answer(exchange, method, uri, headers, keys)) as Answer<'_>)
+    is_web
+        .then(|| Box::pin(web::handle(exchange, method, uri, headers, keys)) as ResponseFuture<'_>)
 }
 
 /// Handles the methods beyond the basic cache API: `OPTIONS`, `PROPFIND`, `MKCOL` and `POST`.
-pub(super) async fn answer(
+pub(super) async fn handle(
     exchange: &Arc<Exchange>,
     parts: Parts,
     body: RequestBody,
@@ -76,7 +78,7 @@ async fn post(
 ) -> Result<Response<Body>, Problem> {
     match parts.uri.path() {
         path if path.ends_with(git_lfs::BATCH_PATH_SUFFIX) => {
-            git_lfs::batch(exchange, parts, body).await
+            git_lfs::handle_batch(exchange, parts, body).await
         }
         path if path.ends_with(git_lfs::LOCKS_PATH_SUFFIX) => Err(Problem::not_found()),
         path if path.ends_with(turborepo::EVENTS_PATH_SUFFIX) => {

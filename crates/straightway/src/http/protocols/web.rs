@@ -28,7 +28,7 @@ const NAME_WIDTH: usize = 50;
 
 /// Serves an index page, a folder listing or a redirect for a request that found no object. Tries each of `keys` in order. The keys exclude
 /// the query string.
-pub(super) async fn answer(
+pub(super) async fn handle(
     exchange: &Arc<Exchange>,
     method: &Method,
     uri: &Uri,
@@ -36,7 +36,7 @@ pub(super) async fn answer(
     keys: Vec<String>,
 ) -> Result<Response<Body>, Problem> {
     for key in keys {
-        match answer_key(exchange, method, uri, headers, key).await {
+        match handle_key(exchange, method, uri, headers, key).await {
             Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
             result => return result,
         }
@@ -46,7 +46,7 @@ pub(super) async fn answer(
 
 /// Serves `key` like a static web server. A folder key (empty or ending in `/`) gets its `index.html` or a listing. A folder name without
 /// the slash gets a redirect. A query string on a file is ignored.
-async fn answer_key(
+async fn handle_key(
     exchange: &Arc<Exchange>,
     method: &Method,
     uri: &Uri,

@@ -32,7 +32,7 @@ const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Number of folder entries read per batch.
 const BATCH_ENTRIES: usize = 1000;
 /// Maximum size of a PROPFIND response. A larger listing fails, because WebDAV has no pagination.
-const MAX_ANSWER_BYTES: usize = 32 << 20;
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// Handles OPTIONS. The response includes a `DAV` header, without which file managers refuse to mount the server.
 pub(super) fn options() -> Response<Body> {
@@ -72,7 +72,8 @@ async fn describe(
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &node.objects;
     let headers = &parts.headers;
-    let mut multistatus = Answer::new(public::attached_url(parts).map_or("", PublicUrl::prefix));
+    let mut multistatus =
+        MultiStatusBuilder::new(public::attached_url(parts).map_or("", PublicUrl::prefix));
     if !key.is_empty() && !key.ends_with('/') {
         if let Some(object) = objects.stat(&key).await? {
             multistatus.add(&key, Some(&object));
@@ -141,13 +142,13 @@ pub(super) async fn make_collection(
 }
 
 /// A builder for the XML body of a 207 Multi-Status response.
-struct Answer {
+struct MultiStatusBuilder {
     xml: String,
     /// The path prefix of the node's public address, with which each link begins.
     prefix: String,
 }
 
-impl Answer {
+impl MultiStatusBuilder {
     fn new(prefix: &str) -> Self {
         let xml = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:multistatus xmlns:D=\"DAV:\">";
         Self { xml: xml.to_owned(), prefix: prefix.to_owned() }
@@ -209,7 +210,7 @@ impl Answer {
                     self.add(&key, child.object.as_ref());
                 }
             }
-            if self.xml.len() > MAX_ANSWER_BYTES {
+            if self.xml.len() > MAX_RESPONSE_BYTES {
                 // A client that got a partial list would treat the missing entries as deleted.
                 let detail = "the folder has more objects than one answer holds; list a folder below it, or use --web";
                 return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail));

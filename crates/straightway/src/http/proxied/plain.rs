@@ -12,11 +12,11 @@ use super::reply::{body_in_memory, stored_body, with_fallback};
 use super::request::{build_request, find_route, host_of};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 /// The fast path: serves a bodyless request from this thread's table of recently used fresh responses. On `None`, the caller takes the
 /// regular path, which fills that table.
-pub(in crate::http) async fn answer(
+pub(in crate::http) async fn try_serve(
     exchange: &Arc<Exchange>,
     proxy: &Arc<Proxy>,
     parts: &mut Parts,
@@ -29,7 +29,7 @@ pub(in crate::http) async fn answer(
             let body = stored_body(exchange, &object, range.clone()).await.ok()?;
             (body, range.end - range.start, Some((object, range)))
         }
-        HotBody::Made(bytes) => {
+        HotBody::Generated(bytes) => {
             let len = bytes.len() as u64;
             (body_in_memory(exchange, bytes), len, None)
         }
@@ -48,7 +48,7 @@ pub(in crate::http) async fn answer(
     }
     match result {
         Some(result) => exchange.record_outcome(route, result.served, result.reason),
-        None => exchange.record_outcome(route, Served::Hit, None),
+        None => exchange.record_outcome(route, ProxyCacheOutcome::Hit, None),
     }
     let mut response = Response::new(body);
     *response.status_mut() = status;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::{Response, StatusCode};
 use http_body::Body as _;
-use straightway_artifacts::warm::TRANSIENT;
+use straightway_artifacts::warm::TRANSIENT_HEADER;
 use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::{
     DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
@@ -19,8 +19,8 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::object::single_range_body;
 use crate::http::problem::Problem;
-use crate::objects::{BodySource, ObjectError, RestSearch, SourceStep};
-use crate::served::Served;
+use crate::objects::{BodySource, ObjectError, ResumeFuture, SourceStep};
+use crate::served::ProxyCacheOutcome;
 
 /// Converts the proxy's result into the response for the client. Returns `None` if the cached body cannot be read.
 pub(super) async fn respond(
@@ -94,13 +94,18 @@ pub(super) fn with_fallback(
 ) -> Body {
     let Body::Object(body) = body else { return body };
     let fallback = Box::new(move |sent_bytes| {
-        Some(Box::new(make_stored_body()?.rest(sent_bytes)?) as Box<dyn BodySource>)
+        Some(Box::new(make_stored_body()?.resume_after(sent_bytes)?) as Box<dyn BodySource>)
     });
     Body::Arriving(Box::new(ArrivingBody::with_fallback(exchange.clone(), body, fallback)))
 }
 
 /// Adds the request to the hottest-URL statistics. `len` is the response body's length, if known.
-fn count_url(exchange: &Exchange, request: &ProxyRequest, served: Served, len: Option<u64>) {
+fn count_url(
+    exchange: &Exchange,
+    request: &ProxyRequest,
+    served: ProxyCacheOutcome,
+    len: Option<u64>,
+) {
     if let Some(sample) = exchange.sample(len, !served.is_from_cache()) {
         let (host, target) = request.client_url();
         let hash = url_hash(host.as_bytes(), target);
@@ -109,8 +114,8 @@ fn count_url(exchange: &Exchange, request: &ProxyRequest, served: Served, len: O
 }
 
 fn record_failure(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Problem {
-    exchange.record_outcome(request.route().id(), Served::Failed, Some(error.reason()));
-    count_url(exchange, request, Served::Failed, Some(0));
+    exchange.record_outcome(request.route().id(), ProxyCacheOutcome::Failed, Some(error.reason()));
+    count_url(exchange, request, ProxyCacheOutcome::Failed, Some(0));
     tracing::debug!(%error, "a request behind a route failed");
     problem_from_error(error)
 }
@@ -119,7 +124,7 @@ fn record_failure(exchange: &Exchange, request: &ProxyRequest, error: &ProxyErro
 pub(crate) fn problem_from_error(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
-            OriginError::TimedOut | OriginError::Offline | OriginError::OwnModel => {
+            OriginError::TimedOut | OriginError::Offline | OriginError::ImportedModel => {
                 StatusCode::GATEWAY_TIMEOUT
             }
             OriginError::NotLinked(_) => StatusCode::NOT_FOUND,
@@ -129,7 +134,7 @@ pub(crate) fn problem_from_error(error: &ProxyError) -> Problem {
                 return Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
                     .with(http::header::RETRY_AFTER, pause_s.into());
             }
-            OriginError::Crowded => return Problem::busy(error.to_string()),
+            OriginError::PoolExhausted => return Problem::busy(error.to_string()),
             _ => StatusCode::BAD_GATEWAY,
         },
         ProxyError::NoMajority => return Problem::busy(error.to_string()),
@@ -143,8 +148,10 @@ pub(crate) fn problem_from_error(error: &ProxyError) -> Problem {
         OriginError::Unreachable(_)
         | OriginError::TimedOut
         | OriginError::Broken(_)
-        | OriginError::Replaced => problem
-            .with(http::HeaderName::from_static(TRANSIENT), http::HeaderValue::from_static("?1")),
+        | OriginError::Replaced => problem.with(
+            http::HeaderName::from_static(TRANSIENT_HEADER),
+            http::HeaderValue::from_static("?1"),
+        ),
         _ => problem,
     }
 }
@@ -156,14 +163,14 @@ impl BodySource for Delivery {
             None => Ok(SourceStep::End),
             Some(Err(error)) => {
                 tracing::debug!(%error, "a response broke off");
-                Err(ObjectError::BrokeOff)
+                Err(ObjectError::Truncated)
             }
         })
     }
 
-    /// Always fails. This method is called only after `poll_next` returns `SourceStep::Elsewhere`, which a `Delivery` never does because it
+    /// Always fails. This method is called only after `poll_next` returns `SourceStep::Interrupted`, which a `Delivery` never does because it
     /// switches sources internally.
-    fn rest(self: Box<Self>, _range: Range<u64>) -> RestSearch {
-        Box::pin(std::future::ready(Err(ObjectError::BrokeOff)))
+    fn rest(self: Box<Self>, _range: Range<u64>) -> ResumeFuture {
+        Box::pin(std::future::ready(Err(ObjectError::Truncated)))
     }
 }

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use straightway_caching::remove_hop_by_hop;
-use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Route};
+use straightway_proxy::{ClientInfo, MEMBER_AUTH_HEADER, Proxy, ProxyRequest, Route};
 
 use crate::config::groups::ListenerSettings;
 use crate::http::exchange::Exchange;
@@ -55,7 +55,7 @@ pub(in crate::http) fn build_request(
     if is_websocket {
         tunnel::add_upgrade_headers(&mut headers);
     }
-    headers.remove(FROM_MEMBER);
+    headers.remove(MEMBER_AUTH_HEADER);
     // Remove `Authorization` if it holds one of this node's tokens, which only cluster members may see. Any other credentials are meant for
     // the origin.
     let tokens = &exchange.node().tokens;
@@ -75,7 +75,7 @@ pub(in crate::http) fn build_request(
         is_https: exchange.is_https(),
         public_url: extensions.remove(),
         is_member: exchange.client.is_member(),
-        token: shown_token.clone().filter(|_| tokens.guard_reads()),
+        token: shown_token.clone().filter(|_| tokens.has_private_paths()),
         shown_token,
         token_name,
         worker: exchange.worker(),

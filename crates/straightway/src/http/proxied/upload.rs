@@ -40,10 +40,10 @@ impl http_body::Body for ForwardedBody {
         let frame = Pin::new(&mut this.body).poll_frame(cx);
         match &frame {
             Poll::Pending if this.exchange.phase() == Phase::Handling => {
-                this.exchange.enter(Phase::Receiving);
+                this.exchange.set_phase(Phase::Receiving);
             }
             Poll::Ready(_) if this.exchange.phase() == Phase::Receiving => {
-                this.exchange.enter(Phase::Handling);
+                this.exchange.set_phase(Phase::Handling);
             }
             _ => {}
         }

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, Place, Preset};
+use straightway_mirrors::{HubQuery, HubRepository, HubRequest, Preset, UpstreamLocation};
 use straightway_proxy::{Proxy, ProxyRequest, Reason, Route};
 use straightway_s3::{ErrorCode, ModelFolder, S3Error};
 
-use super::login::SignedLogin;
+use super::login::S3Identity;
 use super::refusal;
 use crate::auth::GuardedAction;
 use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
-use crate::served::{RouteOutcome, Served};
+use crate::served::{ProxyCacheOutcome, RouteOutcome};
 
 /// Maximum number of redirects to follow within a mirror, such as those for a renamed model.
 const MAX_REDIRECTS: usize = 3;
@@ -28,7 +28,7 @@ pub(super) struct MirrorBucket<'a> {
     pub(super) name: String,
     pub(super) exchange: &'a Arc<Exchange>,
     pub(super) proxy: &'a Arc<Proxy>,
-    pub(super) login: &'a SignedLogin,
+    pub(super) login: &'a S3Identity,
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,
     host: &'a str,
@@ -39,7 +39,7 @@ impl<'a> MirrorBucket<'a> {
     pub(super) fn all(
         exchange: &'a Arc<Exchange>,
         parts: &'a Parts,
-        login: &'a SignedLogin,
+        login: &'a S3Identity,
     ) -> Vec<Self> {
         let Some(proxy) = exchange.node().proxy() else { return Vec::new() };
         let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -71,7 +71,7 @@ impl<'a> MirrorBucket<'a> {
 
     /// Checks that the bucket is visible to the client, which requires read access to at least one path in it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
-        let Err(refusal) = self.check_reader("") else { return Ok(()) };
+        let Err(refusal) = self.check_read_access("") else { return Ok(()) };
         let boundary_paths = self
             .exchange
             .node()
@@ -80,7 +80,7 @@ impl<'a> MirrorBucket<'a> {
         let is_readable = |path: &str| {
             let target = text::encode_path(path).to_string();
             self.build_parts(Method::GET, &target).is_ok_and(|parts| self.route_of(&parts).is_ok())
-                && self.check_reader(&target).is_ok()
+                && self.check_read_access(&target).is_ok()
         };
         let mut paths_in_bucket =
             boundary_paths.iter().filter_map(|path| path.strip_prefix(&self.route.settings.path));
@@ -89,15 +89,15 @@ impl<'a> MirrorBucket<'a> {
 
     /// Checks that the client may list the files of the model revision in `folder`.
     pub(super) fn check_folder(&self, folder: &ModelFolder) -> Result<(), S3Error> {
-        self.check_list(&HubRepository::named(folder.repository()), &folder.encoded_revision())
+        self.check_list(&HubRepository::from_name(folder.repository()), &folder.encoded_revision())
     }
 
     /// Checks that the client may list the files of `revision`, which requires read access to those files. If the hub's listing endpoint is
     /// private, the client also needs a token for either that endpoint or the files.
     fn check_list(&self, repository: &HubRepository, revision: &str) -> Result<(), S3Error> {
         let files_path = format!("{}{revision}/", repository.files_path());
-        self.check_reader(&files_path)?;
-        let Err(refusal) = self.check_reader(&repository.list_path(revision)) else {
+        self.check_read_access(&files_path)?;
+        let Err(refusal) = self.check_read_access(&repository.list_path(revision)) else {
             return Ok(());
         };
         let Parts { uri, headers, .. } = self.build_parts(Method::GET, &files_path)?;
@@ -106,9 +106,9 @@ impl<'a> MirrorBucket<'a> {
     }
 
     /// Checks that the node's private paths and `allow_clients` lists let the client read `target`.
-    pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
+    pub(super) fn check_read_access(&self, target: &str) -> Result<(), S3Error> {
         let rejection =
-            admission::check_reader(self.exchange, &self.build_parts(Method::GET, target)?);
+            admission::check_read_access(self.exchange, &self.build_parts(Method::GET, target)?);
         match (rejection, &self.login.bearer) {
             (None, _) => Ok(()),
             (Some(problem), Err(error)) if problem.status() == StatusCode::UNAUTHORIZED => {
@@ -164,10 +164,10 @@ impl<'a> MirrorBucket<'a> {
             let request = self.build_request(parts)?;
             let response = self.proxy.read_document(&request).await;
             let (response, result) = response.map_err(|error| {
-                self.record_step(Served::Failed, Some(Reason::OriginError));
+                self.record_subrequest(ProxyCacheOutcome::Failed, Some(Reason::OriginError));
                 refusal::from_document_error(&error)
             })?;
-            self.record_step(result.served, result.reason);
+            self.record_subrequest(result.served, result.reason);
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
@@ -176,7 +176,7 @@ impl<'a> MirrorBucket<'a> {
                 return Err(refusal::from_response(response.status(), response.headers()));
             };
             match hub_request.question {
-                HubQuestion::File(_) => self.check_reader(&redirect_target)?,
+                HubQuery::File(_) => self.check_read_access(&redirect_target)?,
                 _ => self.check_list(&hub_request.repository, &hub_request.revision)?,
             }
             target = redirect_target;
@@ -184,8 +184,8 @@ impl<'a> MirrorBucket<'a> {
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
     }
 
-    pub(super) fn record_step(&self, served: Served, reason: Option<Reason>) {
-        self.exchange.record_s3_step(RouteOutcome { route: self.route.id(), served, reason });
+    pub(super) fn record_subrequest(&self, served: ProxyCacheOutcome, reason: Option<Reason>) {
+        self.exchange.record_s3_subrequest(RouteOutcome { route: self.route.id(), served, reason });
     }
 
     /// Serves a `HEAD` request from this thread's cache of recent responses, or returns `None`. This speeds up S3 range reads, each of
@@ -196,7 +196,7 @@ impl<'a> MirrorBucket<'a> {
         }
         let (hit, mirror_hit) = self.proxy.find_hot(parts, self.exchange.is_https())?;
         let result = mirror_hit.filter(|_| hit.status == StatusCode::OK)?.result;
-        self.record_step(result.served, result.reason);
+        self.record_subrequest(result.served, result.reason);
         let mut head = Response::new(Bytes::new());
         *head.headers_mut() = hit.fields;
         Some(head)
@@ -210,7 +210,11 @@ impl<'a> MirrorBucket<'a> {
             return None;
         }
         let target = location.path_and_query()?.as_str().strip_prefix(&self.route.settings.path)?;
-        let place = Place { host: None, path: target.split('?').next()?.to_owned(), query: None };
+        let place = UpstreamLocation {
+            host: None,
+            path: target.split('?').next()?.to_owned(),
+            query: None,
+        };
         Some((target.to_owned(), HubRequest::of(self.preset, &place)?))
     }
 }

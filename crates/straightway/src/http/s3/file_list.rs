@@ -1,4 +1,4 @@
-//! [`FileList`]: reads a commit's file listing from the model hub, skipping pages that the caller does not need.
+//! [`FileListReader`]: reads a commit's file listing from the model hub, skipping pages that the caller does not need.
 use http::Method;
 use straightway_mirrors::{HubRepository, ListedFile, SortedFiles};
 use straightway_s3::{ErrorCode, S3Error};
@@ -10,7 +10,7 @@ use super::refusal::unavailable;
 const MAX_PAGES: usize = 1000;
 
 /// A paginated reader for a commit's file listing, including files that are not cached.
-pub(super) struct FileList<'a> {
+pub(super) struct FileListReader<'a> {
     bucket: &'a MirrorBucket<'a>,
     repository: &'a HubRepository,
     commit: &'a str,
@@ -21,7 +21,7 @@ pub(super) struct FileList<'a> {
     recorded_files: Option<SortedFiles>,
 }
 
-impl<'a> FileList<'a> {
+impl<'a> FileListReader<'a> {
     pub(super) fn new(
         bucket: &'a MirrorBucket<'a>,
         repository: &'a HubRepository,
@@ -85,6 +85,6 @@ impl<'a> FileList<'a> {
             return Ok(Vec::new());
         }
         self.next_target = self.repository.next_page(self.commit, page.headers());
-        ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))
+        ListedFile::parse_page(page.body()).map_err(|error| unavailable(error.to_string()))
     }
 }

@@ -8,7 +8,7 @@ use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::{ArtifactName, ListedFile};
 use straightway_s3::{
     ErrorCode, FileInfo, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope,
-    S3Error, object_tag,
+    S3Error, object_etag,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::bucket::MirrorBucket;
 use super::model::PinnedModel;
 use super::refusal;
-use crate::served::Served;
+use crate::served::ProxyCacheOutcome;
 
 /// Maximum number of files sampled to decide whether a cached model version is available to all clients, or is private to one hub account.
 const MAX_SAMPLED_FILES: usize = 4;
@@ -34,7 +34,7 @@ struct StoredVersion {
     sample_paths: Vec<String>,
 }
 
-pub(super) async fn page(
+pub(super) async fn list_page(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
 ) -> Result<Page, S3Error> {
@@ -49,7 +49,7 @@ pub(super) async fn page(
     };
     fill_missing_etags(bucket, &mut page).await;
     // Record a hit here, because listing the cached models may make no mirror request that would record an outcome.
-    bucket.record_step(Served::Hit, None);
+    bucket.record_subrequest(ProxyCacheOutcome::Hit, None);
     Ok(page)
 }
 
@@ -108,7 +108,7 @@ async fn add_files(
         Err(error) if error.code == ErrorCode::NoSuchKey => return Ok(()),
         result => result?,
     };
-    let has_private_paths = bucket.exchange.node().tokens.guard_reads();
+    let has_private_paths = bucket.exchange.node().tokens.has_private_paths();
     let modified_seconds = i64::from(model.commit.date_seconds);
     let mut list = model.files();
     loop {
@@ -123,9 +123,9 @@ async fn add_files(
             };
         for ListedFile { path, len, digest } in files {
             if pager.wants(folder, &path, &path)
-                && (!has_private_paths || bucket.check_reader(&folder.hub_path(&path)).is_ok())
+                && (!has_private_paths || bucket.check_read_access(&folder.hub_path(&path)).is_ok())
             {
-                let etag = digest.map(|digest| object_tag(&digest.hex())).unwrap_or_default();
+                let etag = digest.map(|digest| object_etag(&digest.hex())).unwrap_or_default();
                 pager.add_file(folder, &path, FileInfo { size_bytes: len, etag, modified_seconds });
             }
         }
@@ -174,7 +174,7 @@ async fn folders_below(
     }
     // Report a wrong secret or a hub outage as an error instead of returning an empty list.
     if folders.is_empty() && bucket.login.bearer.is_err() {
-        bucket.check_reader(&request.encoded_prefix())?;
+        bucket.check_read_access(&request.encoded_prefix())?;
     }
     failure.filter(|_| folders.is_empty()).map_or(Ok(folders), Err)
 }
@@ -213,7 +213,7 @@ async fn stored_versions(
     let prefix = prefix.to_owned();
     let listing = bucket.exchange.node().artifacts.with_inventory(move |inventory| {
         let mut versions = Vec::new();
-        inventory.each(&name, |artifact| {
+        inventory.for_each_artifact(&name, |artifact| {
             if artifact.route.root() == root {
                 versions.extend(StoredVersion::from_artifact(artifact));
             }

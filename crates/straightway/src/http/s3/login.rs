@@ -1,4 +1,4 @@
-//! [`SignedLogin`]: authenticates an S3 request by finding the access token that signed it.
+//! [`S3Identity`]: authenticates an S3 request by finding the access token that signed it.
 use http::HeaderValue;
 use http::request::Parts;
 use straightway_proxy::clock::now_ms;
@@ -11,7 +11,7 @@ const UNSIGNED_MESSAGE: &str =
 const UNKNOWN_KEY_MESSAGE: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
 
 /// The sender of an S3 request, according to its signature.
-pub(super) struct SignedLogin {
+pub(super) struct S3Identity {
     /// The access key ID that the client claims. Empty without a signature.
     pub(super) key_id: String,
     /// An `Authorization` value with the token that signed the request, or the reason why authentication failed. After a failure the client
@@ -19,7 +19,7 @@ pub(super) struct SignedLogin {
     pub(super) bearer: Result<HeaderValue, S3Error>,
 }
 
-impl SignedLogin {
+impl S3Identity {
     pub(super) fn from_request(parts: &Parts, tokens: &Tokens) -> Self {
         let unsigned = || S3Error::new(ErrorCode::AccessDenied, UNSIGNED_MESSAGE);
         match Signature::of(parts).and_then(|signature| signature.ok_or_else(unsigned)) {

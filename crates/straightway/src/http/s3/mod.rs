@@ -21,7 +21,7 @@ use straightway_cache::ReadPath;
 use straightway_s3::{Operation, S3Error, bucket_list, object_list};
 
 use self::bucket::MirrorBucket;
-use self::login::SignedLogin;
+use self::login::S3Identity;
 use super::admission;
 use super::body::Body;
 use super::exchange::Exchange;
@@ -32,8 +32,8 @@ pub(super) fn respond<'a>(
     parts: &'a Parts,
 ) -> BoxFuture<'a, Response<Body>> {
     Box::pin(async move {
-        let answer = answer(exchange, parts).await;
-        exchange.count_s3_steps();
+        let answer = handle(exchange, parts).await;
+        exchange.count_s3_request();
         let mut response =
             answer.unwrap_or_else(|error| xml_response(exchange, parts, error.into_response()));
         // Forbid shared caching, because a response depends on the client's permissions and on the commit pinned for that client.
@@ -45,12 +45,12 @@ pub(super) fn respond<'a>(
     })
 }
 
-async fn answer(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body>, S3Error> {
+async fn handle(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body>, S3Error> {
     if let Some(problem) = admission::check_client(exchange, parts) {
         return Err(refusal::from_problem(problem));
     }
     let operation = Operation::of(parts)?;
-    let login = SignedLogin::from_request(parts, &exchange.node().tokens);
+    let login = S3Identity::from_request(parts, &exchange.node().tokens);
     if login.bearer.is_ok() {
         exchange.record_signer(&login.key_id);
     }
@@ -59,15 +59,16 @@ async fn answer(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body
         Operation::ListBuckets => list_buckets(&buckets)?,
         Operation::Probe(name, probe) => {
             MirrorBucket::find_by_name(&buckets, &name)?.check_visible()?;
-            probe.answer()
+            probe.response()
         }
         Operation::List(name, request) => {
-            let page = Box::pin(list::page(MirrorBucket::find_by_name(&buckets, &name)?, &request))
-                .await?;
+            let page =
+                Box::pin(list::list_page(MirrorBucket::find_by_name(&buckets, &name)?, &request))
+                    .await?;
             object_list(&name, &request, &page)
         }
         Operation::Read(name, request) => {
-            return read::answer(MirrorBucket::find_by_name(&buckets, &name)?, parts, request)
+            return read::handle(MirrorBucket::find_by_name(&buckets, &name)?, parts, request)
                 .await;
         }
     };

@@ -2,12 +2,12 @@
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{HubRepository, HubRequest};
-use straightway_proxy::{Commit, CommitPins, PinName};
-use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error, object_tag};
+use straightway_proxy::{Commit, CommitPinKey, CommitPins};
+use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error, object_etag};
 use tokio::time::timeout;
 
 use super::bucket::MirrorBucket;
-use super::file_list::FileList;
+use super::file_list::FileListReader;
 use super::refusal::{self, unavailable};
 
 /// A model resolved to one fixed commit for one S3 client. The client has already passed the node's permission check.
@@ -17,7 +17,7 @@ pub(super) struct PinnedModel<'a> {
     pub(super) commit: Commit,
     /// Identifies the pin that keeps this client on one commit while the branch or tag moves. `None` if the client requested a specific
     /// commit.
-    pin: Option<PinName>,
+    pin: Option<CommitPinKey>,
 }
 
 /// The properties of a file, from the mirror's answer to `HEAD`.
@@ -37,15 +37,15 @@ impl<'a> PinnedModel<'a> {
         file: Option<&str>,
     ) -> Result<Self, S3Error> {
         match file {
-            Some(file) => bucket.check_reader(&folder.hub_path(file))?,
+            Some(file) => bucket.check_read_access(&folder.hub_path(file))?,
             None => bucket.check_folder(folder)?,
         }
-        let repository = HubRepository::named(folder.repository());
-        if let Some(commit) = Commit::named(folder.revision()) {
+        let repository = HubRepository::from_name(folder.repository());
+        if let Some(commit) = Commit::from_id(folder.revision()) {
             return Ok(Self { bucket, repository, commit, pin: None });
         }
         let model = folder.repository().to_ascii_lowercase();
-        let pin_name = PinName::new(
+        let pin_name = CommitPinKey::new(
             bucket.exchange.client_ip(),
             &[&bucket.login.key_id, bucket.route.name(), &model, folder.revision()],
         );
@@ -79,12 +79,12 @@ impl<'a> PinnedModel<'a> {
 
     /// Spawns a task that keeps the client pinned to its commit until the response ends. Otherwise the pin could expire during a long
     /// download.
-    pub(super) fn hold_while_sending(self) {
+    pub(super) fn renew_pin_while_sending(self) {
         let Self { bucket, commit, pin: Some(pin_name), .. } = self else { return };
         let proxy = bucket.proxy.clone();
         let mut response_ended = bucket.exchange.s3_response_ended();
         tokio::spawn(async move {
-            while timeout(CommitPins::RENEWAL, &mut response_ended).await.is_err() {
+            while timeout(CommitPins::RENEWAL_INTERVAL, &mut response_ended).await.is_err() {
                 if proxy.commit_pins().confirm(&pin_name, &commit).await.is_err() {
                     return;
                 }
@@ -113,8 +113,8 @@ impl<'a> PinnedModel<'a> {
         Ok(FileHead { target, etag, len, media_type: headers.get(CONTENT_TYPE).cloned() })
     }
 
-    pub(super) fn files(&self) -> FileList<'_> {
-        FileList::new(self.bucket, &self.repository, &self.commit.id)
+    pub(super) fn files(&self) -> FileListReader<'_> {
+        FileListReader::new(self.bucket, &self.repository, &self.commit.id)
     }
 
     async fn listed_len(&self, path: &str) -> Result<Option<u64>, S3Error> {
@@ -150,7 +150,7 @@ impl<'a> PinnedModel<'a> {
 
 /// Derives the S3 `ETag` from the hub's response headers. A `W/` prefix is ignored, because the hub's `ETag` is always a digest.
 pub(super) fn etag_in(headers: &HeaderMap) -> Option<String> {
-    Some(object_tag(headers.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
+    Some(object_etag(headers.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
 }
 
 /// Resolves the folder's branch or tag to its current commit.
@@ -159,15 +159,15 @@ async fn newest_commit(
     folder: &ModelFolder,
     file: Option<&str>,
 ) -> Result<Commit, S3Error> {
-    let api_path = HubRepository::named(folder.repository()).api_path();
+    let api_path = HubRepository::from_name(folder.repository()).api_path();
     let target = format!("{api_path}/revision/{}", folder.encoded_revision());
     let commit = match (bucket.fetch(Method::GET, target).await, file) {
-        (Ok((description, _)), _) => Commit::described_by(description.body()),
+        (Ok((description, _)), _) => Commit::from_revision_json(description.body()),
         // Fall back to the commit in the file's headers. During a hub outage, the file may be cached even though the model's metadata is
         // not.
         (Err(_), Some(file)) => {
             let (head, _) = bucket.fetch(Method::HEAD, folder.hub_path(file)).await?;
-            HubRequest::commit_of(head.headers()).and_then(Commit::named)
+            HubRequest::commit_of(head.headers()).and_then(Commit::from_id)
         }
         (Err(error), None) => return Err(error),
     };

@@ -14,7 +14,7 @@ use straightway_caching::conditional::Current;
 use straightway_mirrors::HubRequest;
 use straightway_proxy::Commit;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::ranges::{content_range, range_field};
+use straightway_proxy::ranges::{content_range, range_header};
 use straightway_proxy::read_plan::ReadPlan;
 use straightway_s3::{ErrorCode, ObjectRequest, S3Error};
 
@@ -25,7 +25,7 @@ use crate::http::body::Body;
 use crate::http::proxied;
 use crate::http::request_body::RequestBody;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     bucket: &MirrorBucket<'_>,
     parts: &Parts,
     request: ObjectRequest,
@@ -47,7 +47,7 @@ pub(super) async fn answer(
         ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..file.len),
         ReadPlan::Single(range) => (StatusCode::PARTIAL_CONTENT, range),
         ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
-        ReadPlan::Failed => {
+        ReadPlan::PreconditionFailed => {
             return Err(S3Error::new(
                 ErrorCode::PreconditionFailed,
                 "a condition does not hold; list the model again",
@@ -73,7 +73,7 @@ pub(super) async fn answer(
     add_file_headers(headers, &model.commit, file);
     headers.extend(request.overrides);
     if has_body {
-        model.hold_while_sending();
+        model.renew_pin_while_sending();
     }
     Ok(response)
 }
@@ -113,10 +113,10 @@ async fn fetch_range(
     let mut parts = bucket.build_parts(Method::GET, &file.target)?;
     let is_partial = *range != (0..file.len);
     if is_partial {
-        parts.headers.insert(RANGE, range_field(range));
+        parts.headers.insert(RANGE, range_header(range));
     }
     let route = bucket.route_of(&parts)?;
-    let response_future = Box::pin(proxied::answer(
+    let response_future = Box::pin(proxied::handle(
         bucket.exchange,
         bucket.proxy,
         route,

@@ -9,7 +9,7 @@ use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Entry;
 
 use crate::clock::now_ms;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 use crate::storage::Storage;
 
 /// Returns the attributes (encoded headers) of a cluster object. `local_copy` is `None` if this member has no copy.
@@ -34,7 +34,7 @@ pub(super) async fn load(
             // Send `no-cache` to be safe, because the unavailable headers may forbid caching.
             let no_cache = (CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             let stored_headers =
-                StoredFields { headers: vec![no_cache], ..StoredFields::default() };
+                StoredHeaders { headers: vec![no_cache], ..StoredHeaders::default() };
             return stored_headers.encode().unwrap_or_default();
         }
     };

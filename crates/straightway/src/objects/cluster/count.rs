@@ -4,7 +4,7 @@ use straightway_cluster::catalogue;
 use tokio::time::Instant;
 
 use super::member::ClusterObjects;
-use super::questions::{MemberQuestion, ask};
+use super::questions::{MemberQuery, query_member};
 use crate::objects::count::{COUNT_TIMEOUT, CountBatch, CountScope, ObjectCount};
 
 /// Maximum number of key hashes collected from all members when counting their cached responses. Each takes 24 bytes of memory.
@@ -15,7 +15,8 @@ impl ClusterObjects {
     pub(in crate::objects) async fn count(&self, scope: &CountScope) -> ObjectCount {
         let members = self.cluster.catalogue().members();
         let max_hashes = MAX_HASHES / members.len().max(1);
-        let requests = members.iter().map(|member| self.hashes_of(member, scope, max_hashes));
+        let requests =
+            members.iter().map(|member| self.fetch_key_hashes(member, scope, max_hashes));
         let mut count = ObjectCount::default();
         let mut all_hashes = Vec::new();
         for (mut hashes, member_result) in join_all(requests).await {
@@ -37,7 +38,7 @@ impl ClusterObjects {
 
     /// Fetches the key hashes of the responses that match `scope` from `member`. In the returned [`ObjectCount`], only `is_partial` and
     /// `missing_members` are meaningful.
-    async fn hashes_of(
+    async fn fetch_key_hashes(
         &self,
         member: &catalogue::Member,
         scope: &CountScope,
@@ -50,9 +51,9 @@ impl ClusterObjects {
         while let Some(batch_cursor) =
             cursor.filter(|_| hashes.len() < max_hashes && Instant::now() < deadline)
         {
-            let request = MemberQuestion::Count { covered: scope.clone(), cursor: batch_cursor };
+            let request = MemberQuery::Count { covered: scope.clone(), cursor: batch_cursor };
             let remaining = deadline.saturating_duration_since(Instant::now());
-            match ask::<CountBatch>(&self.cluster, member, &request, remaining).await {
+            match query_member::<CountBatch>(&self.cluster, member, &request, remaining).await {
                 Ok(batch) => {
                     hashes.extend(batch.hashes);
                     cursor = batch.cursor;

@@ -8,7 +8,7 @@ use straightway_cache::ObjectMeta;
 use straightway_cluster::catalogue::Entry;
 
 use super::store::meta_of;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 
 /// A cluster object's metadata: its catalogue entry, and the encoded headers stored with each copy.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl ObjectDescription {
     }
 
     /// Decodes the object's stored response headers. If they lack `Content-Encoding`, it is taken from the catalogue entry.
-    pub(crate) fn fields(&self) -> StoredFields {
-        let mut stored_headers = StoredFields::decode(&self.attributes);
+    pub(crate) fn stored_headers(&self) -> StoredHeaders {
+        let mut stored_headers = StoredHeaders::decode(&self.attributes);
         // Always assume that another version has the same `Last-Modified` second, because two members can store the same key concurrently
         // without knowing it.
         stored_headers.shared_second = true;

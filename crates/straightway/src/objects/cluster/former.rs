@@ -15,10 +15,10 @@ use crate::storage::Storage;
 const MAX_SCANNED_ENTRIES: usize = 1000;
 /// Maximum number of data folders listed in an error message.
 const MAX_LISTED_FOLDERS: usize = 3;
-/// Maximum number of cache entries that [`warn_of_member`] examines for leftover cluster objects. Without a limit, it would scan the whole
+/// Maximum number of cache entries that [`warn_if_former_member`] examines for leftover cluster objects. Without a limit, it would scan the whole
 /// cache after a crash.
 const MAX_SCANNED_OBJECTS: usize = 100;
-/// The timeout for searching the cache for leftover cluster objects in [`warn_of_member`].
+/// The timeout for searching the cache for leftover cluster objects in [`warn_if_former_member`].
 const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long startup waits for another member to supply a lost record of kept (eviction-protected) content. After this timeout,
 /// [`check_keeps`] refuses to start the node.
@@ -106,7 +106,7 @@ pub(crate) async fn check_keeps(
 }
 
 /// Logs a warning if the data folder or cache belongs to a cluster member. Called when the node starts without `--cluster`.
-pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
+pub(crate) async fn warn_if_former_member(storage: &Storage, data_dir: &Path) {
     if let Ok(Some(member)) = read_member_id(data_dir) {
         tracing::warn!(
             data_dir = %data_dir.display(),

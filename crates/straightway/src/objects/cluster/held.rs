@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::ObjectMeta;
 use straightway_cluster::net::MAX_CALL_BYTES;
 
-use crate::objects::names::{cluster_wide_key, family_of_key, is_url, name_of_key, url_of_key};
+use crate::objects::names::{
+    cluster_wide_key, is_url, name_of_key, url_of_key, variant_prefix_of_key,
+};
 use crate::objects::{ObjectError, sorted};
 use crate::storage::Storage;
 
@@ -84,19 +86,20 @@ impl ListedResponse {
 
 /// Lists up to `limit` cached responses whose keys start with `prefix`. The page begins after the sort key `after`, and may omit responses
 /// beyond the sort key `until`.
-pub(super) async fn page(
+pub(super) async fn list_page(
     storage: &Storage,
     prefix: &str,
     after: Option<&str>,
     until: Option<&str>,
     limit: usize,
 ) -> Result<ResponsePage, ObjectError> {
-    let last_key = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
-    let mut keys = Keys { storage, prefix, last_key, buffer: VecDeque::new(), has_ended: false };
+    let last_key = after.map(|after| variant_prefix_of_key(after).unwrap_or(after).to_owned());
+    let mut keys =
+        KeyCursor { storage, prefix, last_key, buffer: VecDeque::new(), has_ended: false };
     let started_at = Instant::now();
     let mut page = ResponsePage::default();
     let mut page_bytes = 0;
-    while let Some((family_start, family)) = keys.next_family().await? {
+    while let Some((family_start, family)) = keys.next_key_group().await? {
         if until.is_some_and(|until| family_start.as_str() > until) {
             break;
         }
@@ -134,7 +137,7 @@ async fn describe(
         responses.push(ListedResponse::new(cluster_wide_key(key), meta));
     }
     responses.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
-    if family.first().is_some_and(|key| family_of_key(key).is_some()) {
+    if family.first().is_some_and(|key| variant_prefix_of_key(key).is_some()) {
         for same_key_group in responses.chunk_by_mut(|left, right| left.place == right.place) {
             for (number, response) in same_key_group.iter_mut().enumerate() {
                 // Separate the number with a space, which sorts before every character of a key and so preserves the order.
@@ -146,7 +149,7 @@ async fn describe(
 }
 
 /// A cursor over the cache keys that start with `prefix`, in sorted order. Reads them in batches.
-struct Keys<'a> {
+struct KeyCursor<'a> {
     storage: &'a Storage,
     prefix: &'a str,
     /// The last key that was read.
@@ -155,20 +158,21 @@ struct Keys<'a> {
     has_ended: bool,
 }
 
-impl Keys<'_> {
+impl KeyCursor<'_> {
     /// Reads the next group of keys: a single key, or all variants of one URL. Returns the group's lowest possible sort key, and its keys.
     /// Keys for the slices of large responses are omitted.
-    async fn next_family(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
+    async fn next_key_group(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
         let Some(first_key) = self.next_if(|_| true).await? else { return Ok(None) };
-        let family_start = family_of_key(&first_key).unwrap_or(&first_key).to_owned();
+        let family_start = variant_prefix_of_key(&first_key).unwrap_or(&first_key).to_owned();
         let mut family = Vec::new();
         let mut next_key = Some(first_key);
         while let Some(key) = next_key {
             if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_ENTRIES_PER_URL {
                 family.push(key);
             }
-            next_key =
-                self.next_if(|key| family_of_key(key) == Some(family_start.as_str())).await?;
+            next_key = self
+                .next_if(|key| variant_prefix_of_key(key) == Some(family_start.as_str()))
+                .await?;
         }
         Ok(Some((family_start, family)))
     }

@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::store::store_options;
 use crate::clock::now_ms;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 use crate::objects::names::{is_object_key, is_url, object_key};
 use crate::storage::Storage;
-use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
+use straightway_proxy::{BackgroundHasher, MissedPurgeCause, is_response};
 
 /// The file in the data folder that marks that the import is complete.
 const MARKER: &str = "imported";
@@ -80,7 +80,7 @@ pub(crate) async fn run(
     }
     let is_sole_member = is_sole_member();
     let evictions = storage.stats().evictions;
-    let mut summary = Done::default();
+    let mut summary = ImportTotals::default();
     let mut last_report = Instant::now();
     let mut keys_to_remove = Vec::with_capacity(REMOVAL_BATCH);
     let mut walk = storage.walk();
@@ -93,7 +93,7 @@ pub(crate) async fn run(
                 let import_result = if is_sole_member {
                     import_with_retries(cluster, storage, &meta).await
                 } else {
-                    Ok(Brought::Here)
+                    Ok(ImportOutcome::Imported)
                 };
                 summary.count(import_result);
                 keys_to_remove.push(meta.key);
@@ -116,7 +116,7 @@ pub(crate) async fn run(
     summary.log_summary(is_sole_member, evictions);
     // The remaining kept files may have missed purges, because this cache may have belonged to the cluster before.
     if !storage.keep_names().is_empty() {
-        storage.responses().missed_purges(MissedPurges::OtherCache).await?;
+        storage.responses().handle_missed_purges(MissedPurgeCause::OtherCache).await?;
     }
     File::create(data_dir.join(MARKER))?.sync_all()?;
     File::open(data_dir)?.sync_all()
@@ -133,24 +133,24 @@ async fn discard(storage: &Storage, keys: &mut Vec<String>) {
 }
 
 #[derive(Debug, Default)]
-struct Done {
+struct ImportTotals {
     objects: u64,
     /// The number of objects that could not be imported, by error message.
     failures_by_reason: BTreeMap<String, u64>,
 }
 
 /// The result of importing one object.
-enum Brought {
-    Here,
+enum ImportOutcome {
+    Imported,
     /// The object was skipped, because it was evicted, has expired or is an origin response that can be fetched again.
-    Gone,
+    Skipped,
 }
 
-impl Done {
-    fn count(&mut self, import_result: Result<Brought, NotImported>) {
+impl ImportTotals {
+    fn count(&mut self, import_result: Result<ImportOutcome, ObjectImportError>) {
         match import_result {
-            Ok(Brought::Here) => self.objects += 1,
-            Ok(Brought::Gone) => {}
+            Ok(ImportOutcome::Imported) => self.objects += 1,
+            Ok(ImportOutcome::Skipped) => {}
             Err(error) => {
                 let reason = error.to_string();
                 let is_listed = self.failures_by_reason.len() < MAX_DISTINCT_ERRORS
@@ -192,7 +192,7 @@ impl Done {
 
 /// Why an object could not be imported.
 #[derive(Debug, thiserror::Error)]
-enum NotImported {
+enum ObjectImportError {
     #[error(transparent)]
     Cache(#[from] CacheError),
     #[error(transparent)]
@@ -204,12 +204,12 @@ async fn import_with_retries(
     cluster: &Cluster,
     storage: &Storage,
     meta: &ObjectMeta,
-) -> Result<Brought, NotImported> {
+) -> Result<ImportOutcome, ObjectImportError> {
     let mut attempts = 1;
     loop {
         match import(cluster, storage, meta).await {
             // Do not retry, because the catalogue would reject the object again.
-            Err(NotImported::Cluster(
+            Err(ObjectImportError::Cluster(
                 error @ (ClusterError::Invalid { .. } | ClusterError::Config { .. }),
             )) => return Err(error.into()),
             // Retry without limit while the disk is stalled, because giving up would lose the object.
@@ -229,15 +229,15 @@ async fn import(
     cluster: &Cluster,
     storage: &Storage,
     meta: &ObjectMeta,
-) -> Result<Brought, NotImported> {
+) -> Result<ImportOutcome, ObjectImportError> {
     // An earlier, interrupted import has already committed this key.
     if cluster.catalogue().get(&meta.key).is_some() {
-        return Ok(Brought::Here);
+        return Ok(ImportOutcome::Imported);
     }
-    let Some(object) = storage.open(&meta.key).await? else { return Ok(Brought::Gone) };
+    let Some(object) = storage.open(&meta.key).await? else { return Ok(ImportOutcome::Skipped) };
     if is_response(object.attributes()) {
         // Skip cached origin responses, which can be fetched again. Kept responses never reach this function.
-        return Ok(Brought::Gone);
+        return Ok(ImportOutcome::Skipped);
     }
     let meta = object.meta();
     let mut info = ObjectInfo {
@@ -245,7 +245,7 @@ async fn import(
         len: Some(meta.len),
         digest: None,
         content_type: meta.content_type.clone().unwrap_or_default(),
-        content_encoding: StoredFields::decode(object.attributes()).content_encoding(),
+        content_encoding: StoredHeaders::decode(object.attributes()).content_encoding(),
         tags: meta.tags.clone(),
         expires_ms: meta.expires_ms.unwrap_or(0),
         last_modified_ms: meta.last_modified_ms,
@@ -273,5 +273,5 @@ async fn import(
     writer.finish(Some(digest)).await?;
     info.digest = Some(digest);
     cluster.put(new_object.id(), info, Condition::Absent).await?;
-    Ok(Brought::Here)
+    Ok(ImportOutcome::Imported)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::held::{ListedResponse, ResponsePage};
 use super::member::ClusterObjects;
-use super::questions::{MemberQuestion, ask_all};
+use super::questions::{MemberQuery, query_all};
 use super::store::meta_of;
 use crate::clock::now_ms;
 use crate::objects::names::AFTER_OBJECTS;
@@ -48,9 +48,9 @@ impl ClusterObjects {
         };
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        let request = MemberQuestion::List { prefix, after, until: end_key.clone(), limit };
+        let request = MemberQuery::List { prefix, after, until: end_key.clone(), limit };
         let (member_pages, missing_members) =
-            ask_all::<ResponsePage>(&self.cluster, &request, MEMBER_TIMEOUT).await;
+            query_all::<ResponsePage>(&self.cluster, &request, MEMBER_TIMEOUT).await;
         let mut merged_objects = BTreeMap::new();
         for ResponsePage { responses, through: complete_through } in member_pages {
             end_key = end_key.into_iter().chain(complete_through).min();

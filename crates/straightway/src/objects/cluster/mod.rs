@@ -28,7 +28,7 @@ pub(crate) mod usage;
 mod write;
 
 pub(crate) use description::ObjectDescription;
-pub(crate) use former::{check_keeps, check_new_cluster, warn_of_member};
+pub(crate) use former::{check_keeps, check_new_cluster, warn_if_former_member};
 pub(crate) use import::{founder_priority, is_due as is_import_due, run as import};
 pub(crate) use link::RaftLink;
 pub(crate) use lost_disks::run as report_lost_disks;

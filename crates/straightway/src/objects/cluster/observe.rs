@@ -11,12 +11,12 @@ use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
-use straightway_proxy::MissedPurges;
+use straightway_proxy::MissedPurgeCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use super::answers::answer;
+use super::answers::handle;
 use super::link::CallServer;
 use super::store::{CacheStore, meta_of};
 use crate::boxed;
@@ -171,7 +171,7 @@ impl Observer for ClusterObserver {
     }
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move { self.member.may_keep(key) })
+        Box::pin(async move { self.member.may_have_cached(key) })
     }
 
     fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
@@ -184,7 +184,7 @@ impl Observer for ClusterObserver {
             let (storage, runtime) = self.storage_and_runtime.get().ok_or("it is starting")?;
             // Use a `JoinSet`, so that the task is aborted if this future is dropped.
             let mut task = JoinSet::new();
-            task.spawn_on(answer(request, storage.clone(), self.member.proxy()).boxed(), runtime);
+            task.spawn_on(handle(request, storage.clone(), self.member.proxy()).boxed(), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
         })
     }
@@ -198,7 +198,8 @@ impl Observer for ClusterObserver {
 
     fn skipping(&self, index: u64) {
         let is_first_start = self.is_first_start.load(Ordering::Acquire);
-        let reason = if is_first_start { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
+        let reason =
+            if is_first_start { MissedPurgeCause::OtherCache } else { MissedPurgeCause::Snapshot };
         self.apply_blocking(self.member.skip_entries(index, reason));
         self.full_purge.notify_one();
     }

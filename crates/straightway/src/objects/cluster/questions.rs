@@ -17,8 +17,8 @@ pub(crate) use crate::objects::page::MissingMember;
 /// A query about another member's cache. The response must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MemberQuestion {
-    /// Requests the disk usage of the member's cached responses under `prefix`, as a [`straightway_proxy::usage::UsageSurvey`].
+pub(crate) enum MemberQuery {
+    /// Requests the disk usage of the member's cached responses under `prefix`, as a [`straightway_proxy::usage::CacheUsage`].
     Usage { prefix: String, host: String },
     /// Requests one page of a listing of the member's cached responses.
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
@@ -28,13 +28,13 @@ pub(crate) enum MemberQuestion {
 
 /// Sends `request` to all members concurrently, including this node, and waits up to `timeout`. Returns the responses, and the members that
 /// failed to respond.
-pub(crate) async fn ask_all<A: DeserializeOwned>(
+pub(crate) async fn query_all<A: DeserializeOwned>(
     cluster: &Cluster,
-    request: &MemberQuestion,
+    request: &MemberQuery,
     timeout: Duration,
 ) -> (Vec<A>, Vec<MissingMember>) {
     let members = cluster.catalogue().members();
-    let calls = members.iter().map(|member| ask(cluster, member, request, timeout));
+    let calls = members.iter().map(|member| query_member(cluster, member, request, timeout));
     let mut responses = Vec::new();
     let mut missing_members = Vec::new();
     for response in join_all(calls).await {
@@ -47,10 +47,10 @@ pub(crate) async fn ask_all<A: DeserializeOwned>(
 }
 
 /// Sends `request` to `member`, which may be this node, and waits up to `timeout`.
-pub(crate) async fn ask<A: DeserializeOwned>(
+pub(crate) async fn query_member<A: DeserializeOwned>(
     cluster: &Cluster,
     member: &Member,
-    request: &MemberQuestion,
+    request: &MemberQuery,
     timeout: Duration,
 ) -> Result<A, MissingMember> {
     let missing_member =

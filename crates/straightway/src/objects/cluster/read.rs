@@ -31,7 +31,7 @@ impl ClusterObjects {
         let consistency = parse_consistency(headers)?;
         let entry = self.cluster.read(key, consistency).await?;
         let Some(entry) = entry.filter(|entry| entry.live(now_ms())) else {
-            return Ok(ObjectLocation::Nothing);
+            return Ok(ObjectLocation::NotFound);
         };
         let local_copy = open(&self.storage, &entry).await?;
         if local_copy.is_none() && entry.holders.contains(&self.cluster.id()) {
@@ -43,8 +43,8 @@ impl ClusterObjects {
             attributes::load(&self.cluster, &self.storage, &entry, local_copy.as_ref()).await;
         let description = ObjectDescription { entry, attributes };
         Ok(match local_copy {
-            Some(object) => ObjectLocation::Here(object, Some(description)),
-            None => ObjectLocation::Elsewhere(RemoteObject::new(
+            Some(object) => ObjectLocation::Local(object, Some(description)),
+            None => ObjectLocation::Remote(RemoteObject::new(
                 self.cluster.clone(),
                 self.storage.clone(),
                 description,
@@ -150,7 +150,7 @@ mod tests {
         let _third = member(folders[2].path(), join(), MemoryStore::new()).await;
         until("all vote and answer", || {
             let [voters, _] = cluster.voter_sets();
-            voters.len() == 3 && voters.iter().all(|voter| cluster.answers(*voter))
+            voters.len() == 3 && voters.iter().all(|voter| cluster.is_responsive(*voter))
         })
         .await;
         let source = std::io::Error::other("a bad sector");

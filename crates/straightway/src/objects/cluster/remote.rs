@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::description::ObjectDescription;
 use super::local_copy::open;
 use crate::objects::{
-    ArrivingObject, BodySource, ObjectError, RestLocation, RestSearch, SourceStep,
+    ArrivingObject, BodySource, ObjectError, ResumeFuture, ResumeSource, SourceStep,
 };
 use crate::storage::Storage;
 
@@ -72,7 +72,7 @@ impl RemoteObject {
         let entry = self.description.entry.clone();
         ArrivingObject {
             first_chunk,
-            source: Box::new(Members { cluster, storage, entry, chunks }),
+            source: Box::new(RemoteBodySource { cluster, storage, entry, chunks }),
         }
     }
 }
@@ -82,29 +82,29 @@ impl RemoteObject {
 const LOCAL_COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A [`BodySource`] that streams an object from other cluster members.
-struct Members {
+struct RemoteBodySource {
     cluster: Cluster,
     storage: Storage,
     entry: Arc<Entry>,
     chunks: Chunks,
 }
 
-impl BodySource for Members {
+impl BodySource for RemoteBodySource {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>> {
         let next = ready!(self.chunks.poll_next(cx)).transpose().map_err(ObjectError::Cluster);
-        Poll::Ready(next.map(|chunk| chunk.map_or(SourceStep::Elsewhere, SourceStep::Bytes)))
+        Poll::Ready(next.map(|chunk| chunk.map_or(SourceStep::Interrupted, SourceStep::Bytes)))
     }
 
-    fn rest(mut self: Box<Self>, range: Range<u64>) -> RestSearch {
+    fn rest(mut self: Box<Self>, range: Range<u64>) -> ResumeFuture {
         Box::pin(async move {
             let _ = timeout(LOCAL_COPY_TIMEOUT, self.chunks.stored()).await;
             // Check the cache whatever the wait's outcome, because another reader may have stored the object.
             if let Ok(Some(object)) = open(&self.storage, &self.entry).await {
-                return Ok(RestLocation::Here(object));
+                return Ok(ResumeSource::Local(object));
             }
             let chunks = self.cluster.fetch_range(&self.entry, range);
             self.chunks = chunks.map_err(ObjectError::Cluster)?;
-            Ok(RestLocation::Arriving(self))
+            Ok(ResumeSource::Arriving(self))
         })
     }
 }

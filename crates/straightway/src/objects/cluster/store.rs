@@ -58,7 +58,7 @@ impl ObjectStore for CacheStore {
         Box::pin(async move {
             let object =
                 self.0.open(&object_key(id)).await.map_err(store_error("opening an object"))?;
-            Ok(object.map(|object| Box::new(Reader::new(object)) as Box<dyn ObjectReader>))
+            Ok(object.map(|object| Box::new(ReplicaReader::new(object)) as Box<dyn ObjectReader>))
         })
     }
 
@@ -86,7 +86,7 @@ impl ObjectStore for CacheStore {
                 .await
                 .map_err(store_error("storing an object"))?;
             let hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
-            Ok(Box::new(Sink { writer, hasher }) as Box<dyn ObjectSink>)
+            Ok(Box::new(ReplicaWriter { writer, hasher }) as Box<dyn ObjectSink>)
         })
     }
 
@@ -117,12 +117,12 @@ pub(crate) fn store_options(info: &ObjectInfo, now_ms: u64) -> StoreOptions {
 
 /// Reads a local object for transfer to other members.
 #[derive(Debug)]
-struct Reader {
+struct ReplicaReader {
     object: Object,
     info: ObjectInfo,
 }
 
-impl Reader {
+impl ReplicaReader {
     fn new(object: Object) -> Self {
         let info = info_of(object.meta());
         Self { object, info }
@@ -141,7 +141,7 @@ fn info_of(meta: &ObjectMeta) -> ObjectInfo {
     }
 }
 
-impl ObjectReader for Reader {
+impl ObjectReader for ReplicaReader {
     fn info(&self) -> &ObjectInfo {
         &self.info
     }
@@ -174,12 +174,12 @@ fn hash_error(error: std::io::Error) -> StoreError {
 
 /// Writes an object received from another member to the cache, and hashes it.
 #[derive(Debug)]
-struct Sink {
+struct ReplicaWriter {
     writer: TimedWriter,
     hasher: BackgroundHasher<Sha256>,
 }
 
-impl ObjectSink for Sink {
+impl ObjectSink for ReplicaWriter {
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.hasher.update(chunk.clone()).await.map_err(hash_error)?;

@@ -3,10 +3,10 @@ use std::time::Duration;
 
 use straightway_cluster::Cluster;
 use straightway_proxy::Routes;
-use straightway_proxy::usage::{UsageCounter, UsageSurvey};
+use straightway_proxy::usage::{CacheUsage, UsageCounter};
 
 use super::list::skip_internal_keys;
-use super::questions::{MemberQuestion, MissingMember, ask_all};
+use super::questions::{MemberQuery, MissingMember, query_all};
 use crate::objects::usage::run_exclusively;
 
 /// The timeout for a member's disk usage report.
@@ -21,19 +21,19 @@ const BATCH_ENTRIES: usize = 1000;
 pub(crate) async fn collect_surveys(
     cluster: &Cluster,
     (prefix, host): (String, String),
-) -> Result<(Vec<UsageSurvey>, Vec<MissingMember>), String> {
-    let request = MemberQuestion::Usage { prefix: prefix.clone(), host };
-    let (mut surveys, missing_members) = ask_all(cluster, &request, SURVEY_TIMEOUT).await;
+) -> Result<(Vec<CacheUsage>, Vec<MissingMember>), String> {
+    let request = MemberQuery::Usage { prefix: prefix.clone(), host };
+    let (mut surveys, missing_members) = query_all(cluster, &request, SURVEY_TIMEOUT).await;
     let cluster = cluster.clone();
     surveys.push(run_exclusively(move || Ok(survey_catalogue(&cluster, &prefix))).await?);
     Ok((surveys, missing_members))
 }
 
 /// Sums the sizes of the cluster's objects under `prefix`. Each object counts once, however many copies it has.
-fn survey_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
+fn survey_catalogue(cluster: &Cluster, prefix: &str) -> CacheUsage {
     let routes = Routes::default();
     let mut counter = UsageCounter::new(&routes, prefix, "");
-    for range in counter.ranges() {
+    for range in counter.prefixes_to_scan() {
         let mut page = cluster.catalogue().list(&range, skip_internal_keys(None), BATCH_ENTRIES);
         while let Some(last) = page.last() {
             for entry in &page {

@@ -10,7 +10,7 @@ use straightway_proxy::TimedWriter;
 use super::member::ClusterObjects;
 use super::store::{meta_of, store_options};
 use crate::clock::now_ms;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 use crate::objects::names::object_key;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{ObjectError, WriteCondition};
@@ -52,7 +52,7 @@ impl ClusterObjects {
         self.cluster.check(&info).map_err(invalid_error)?;
         // `shared_second` need not be stored, because cluster reads always assume that another version has the same `Last-Modified` second.
         let attributes =
-            StoredFields { shared_second: false, ..options.stored_headers }.encode()?;
+            StoredHeaders { shared_second: false, ..options.stored_headers }.encode()?;
         let object = if attributes.is_empty() {
             self.cluster.new_object()
         } else {
@@ -151,7 +151,7 @@ fn next_modified_ms(now_ms: u64, previous_ms: Option<u64>) -> u64 {
 fn to_object_error(error: ClusterError) -> ObjectError {
     tracing::debug!(%error, "a change failed");
     match error {
-        ClusterError::Store(StoreError::Full { .. }) => ObjectError::NoRoom,
+        ClusterError::Store(StoreError::Full { .. }) => ObjectError::NoSpace,
         other => other.into(),
     }
 }

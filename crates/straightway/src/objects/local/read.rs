@@ -25,7 +25,7 @@ impl LocalObjects {
         // Ignore cached origin responses, which only the proxy may serve.
         let found =
             self.storage.open(key).await?.filter(|object| !is_response(object.attributes()));
-        Ok(found.map_or(ObjectLocation::Nothing, |object| ObjectLocation::Here(object, None)))
+        Ok(found.map_or(ObjectLocation::NotFound, |object| ObjectLocation::Local(object, None)))
     }
 
     /// Returns the metadata of the uploaded object under `key`. Returns `None` if the key is absent or holds a cached origin response.

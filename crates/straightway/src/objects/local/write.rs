@@ -3,7 +3,7 @@ use straightway_cache::{CacheError, Expect, Object, StoreOptions};
 use straightway_proxy::TimedWriter;
 
 use super::read::LocalObjects;
-use crate::objects::fields::StoredFields;
+use crate::objects::fields::StoredHeaders;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{ObjectError, WriteCondition};
 
@@ -11,14 +11,14 @@ use crate::objects::{ObjectError, WriteCondition};
 pub(in crate::objects) struct LocalPut<'a> {
     local: &'a LocalObjects,
     key: &'a str,
-    stored_headers: StoredFields,
+    stored_headers: StoredHeaders,
     condition: WriteCondition<'a>,
     /// When the existing object was stored, as seen by the precondition check. `None` if there was no object or no precondition.
     stored_ms: Option<u64>,
 }
 
 /// The result of a successful precondition check.
-struct Judged {
+struct CheckedCondition {
     /// The precondition that the cache checks when it commits the object.
     expect: Expect,
     /// When the existing object was stored. `None` if there was no object or no precondition.
@@ -33,7 +33,7 @@ impl LocalObjects {
         options: ObjectOptions,
         condition: WriteCondition<'a>,
     ) -> Result<(TimedWriter, LocalPut<'a>), ObjectError> {
-        let Judged { expect, stored_ms } = self.check_condition(key, condition).await?;
+        let CheckedCondition { expect, stored_ms } = self.check_condition(key, condition).await?;
         let ObjectOptions { len, content_type, ttl, tags, stored_headers } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
         let writer = self.storage.writer(key, len, options).await?;
@@ -61,13 +61,13 @@ impl LocalObjects {
         &self,
         key: &str,
         condition: WriteCondition<'_>,
-    ) -> Result<Judged, ObjectError> {
+    ) -> Result<CheckedCondition, ObjectError> {
         if condition.is_unconditional() {
-            return Ok(Judged { expect: Expect::Any, stored_ms: None });
+            return Ok(CheckedCondition { expect: Expect::Any, stored_ms: None });
         }
         let object = self.storage.open_to_change(key).await?;
         condition.evaluate(object.as_ref().map(Object::meta))?;
-        Ok(Judged {
+        Ok(CheckedCondition {
             expect: object
                 .as_ref()
                 .map_or(Expect::Absent, |object| Expect::Version(object.version())),
@@ -95,7 +95,7 @@ impl LocalPut<'_> {
     }
 
     /// Chooses the error for a conditional PUT whose precondition failed at commit. Returns `Precondition` if another request changed the
-    /// object, or the retryable `Moved` if the cache merely relocated it on disk.
+    /// object, or the retryable `Relocated` if the cache merely relocated it on disk.
     async fn commit_conflict_error(&self) -> ObjectError {
         // Wait for pending changes first. The conflicting change may be in the same disk write as this PUT, and is invisible until that
         // write completes.
@@ -103,7 +103,7 @@ impl LocalPut<'_> {
             return error.into();
         }
         match self.local.check_condition(self.key, self.condition).await {
-            Ok(recheck) if recheck.stored_ms == self.stored_ms => ObjectError::Moved,
+            Ok(recheck) if recheck.stored_ms == self.stored_ms => ObjectError::Relocated,
             // Another request replaced the object first. This PUT fails even though its precondition still holds, as it does if the bytes
             // are identical.
             Ok(_) => ObjectError::Precondition,

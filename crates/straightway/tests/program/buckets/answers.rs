@@ -1,6 +1,6 @@
 //! The answers of real stores, as objects, refusals and outages.
-use straightway_artifacts::warm::LIST_FROM;
-use straightway_proxy::explain::QUESTION;
+use straightway_artifacts::warm::BUCKET_QUERY_PREFIX;
+use straightway_proxy::explain::EXPLAIN_HEADER;
 use straightway_testing::origin::Reply;
 
 use super::store::{KEY_FILE, bucket, error, route, run, signed_only, start};
@@ -72,7 +72,7 @@ fn a_passing_error_of_a_list_asks_for_another_attempt() {
         let answer = setup
             .node
             .client()
-            .request("OPTIONS", "/m/", &[(QUESTION.0, LIST_FROM)], None)
+            .request("OPTIONS", "/m/", &[(EXPLAIN_HEADER.0, BUCKET_QUERY_PREFIX)], None)
             .unwrap();
         assert_eq!((answer.status, answer.header("retry-after")), expected, "{code}");
     }

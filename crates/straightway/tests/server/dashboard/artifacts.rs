@@ -39,7 +39,7 @@ fn registry() -> Origin {
 async fn an_operator_warms_finds_keeps_and_removes_an_image() {
     let Some(browser) = Browser::start().await else { return };
     let registry = registry();
-    let preset = straightway_mirrors::named("docker").expect("a preset");
+    let preset = straightway_mirrors::find_preset("docker").expect("a preset");
     let origin = format!("http://{}", registry.address).parse().expect("an origin");
     let route = RouteSettings::for_mirror(preset, vec![origin]).expect("a route");
     let node = TestNode::start_more(|_, more| more.routes = vec![route]).await;
@@ -98,7 +98,7 @@ async fn kinds_and_sorting_cover_more_rows_than_the_default_limit() {
     let Some(browser) = Browser::start().await else { return };
     let registry = registry();
     let routes = ["docker", "huggingface"].map(|kind| {
-        let preset = straightway_mirrors::named(kind).expect("a preset");
+        let preset = straightway_mirrors::find_preset(kind).expect("a preset");
         let origin = format!("http://{}", registry.address).parse().expect("an origin");
         RouteSettings::for_mirror(preset, vec![origin]).expect("a route")
     });

@@ -3,7 +3,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use straightway_cache::{Disks, IoMode, Purge, RawDiskCache};
-use straightway_ledger::Stamp;
+use straightway_ledger::ChangeStamp;
 use straightway_proxy::ResponseStore;
 
 use super::LedgerCopy;
@@ -32,14 +32,15 @@ async fn purges_reach_the_history_once_after_failed_writes() {
     let store_on = |storage| LedgerStore::new(storage, &StoredRecords::default(), false);
     let (copy, ..) = Box::pin(LedgerCopy::open(sound.clone(), false)).await.expect("a ledger");
 
-    copy.write_turn().await.writer.store = store_on(closed);
+    copy.write_lock().await.writer.store = store_on(closed);
     for _ in 0..2 {
         let note = Some(Box::new(purge_note(&Purge::All)));
-        let recorded = Box::pin(copy.record_purge(Stamp { note, ..Stamp::default() })).await;
+        let recorded =
+            Box::pin(copy.record_purge(ChangeStamp { note, ..ChangeStamp::default() })).await;
         assert!(recorded.is_err());
     }
 
-    copy.write_turn().await.writer.store = store_on(sound.clone());
+    copy.write_lock().await.writer.store = store_on(sound.clone());
     for _ in 0..2 {
         Box::pin(copy.write_unrecorded_purges()).await.expect("written");
     }

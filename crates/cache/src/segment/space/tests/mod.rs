@@ -73,7 +73,7 @@ proptest! {
                 map.free(oldest);
                 live.retain(|r| r.first_region != oldest);
             }
-            if let Some((r, _)) = map.reserve(SegmentClass::ALL[kind], len, 64, 0) {
+            if let Some((r, _)) = map.reserve(SegmentClass::ON_DISK[kind], len, 64, 0) {
                 prop_assert!(r.offset >= 4096 && r.offset + r.len <= 4096 + 16 * REGION);
                 for other in &live {
                     prop_assert!(r.offset + r.len <= other.offset || other.offset + other.len <= r.offset);

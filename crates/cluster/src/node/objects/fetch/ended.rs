@@ -7,7 +7,7 @@ pub(crate) enum FetchOutcome {
     /// The object is stored here.
     Stored,
     /// There is no room for the object here.
-    NoRoom,
+    NoSpace,
     /// No member could send the object.
     Failed,
 }

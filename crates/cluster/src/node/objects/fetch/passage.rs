@@ -30,7 +30,7 @@ const FREE_SLOTS_TO_RESUME: usize = BUFFERED_CHUNKS / 2;
 /// readers.
 const MAX_BYTES_PER_PERMIT: u64 = 4 << 20;
 
-pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
+pub(super) type PassThroughChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
 /// Spawns a task that streams `range` of an object from other members to a client. The task holds the concurrency permit `permit`.
 /// `outcome_rx` watches a concurrent fetch of the same object, if any. Once that fetch has stored the object, the stream ends and the
@@ -41,16 +41,21 @@ pub(crate) fn spawn_pass_through(
     range: Range<u64>,
     permit: OwnedSemaphorePermit,
     outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
-) -> PassageChunks {
+) -> PassThroughChunks {
     let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
-    let pass_through =
-        Passage { replicas: replicas.clone(), entry: entry.clone(), range, sender, outcome_rx };
+    let pass_through = PassThroughTask {
+        replicas: replicas.clone(),
+        entry: entry.clone(),
+        range,
+        sender,
+        outcome_rx,
+    };
     replicas.runtime.spawn(pass_through.run(permit));
     chunks
 }
 
 /// A task that streams a byte range from other members to one client without storing it.
-struct Passage {
+struct PassThroughTask {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
     range: Range<u64>,
@@ -59,7 +64,7 @@ struct Passage {
     outcome_rx: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
-impl Passage {
+impl PassThroughTask {
     async fn run(mut self, _permit: OwnedSemaphorePermit) {
         let mut peers = self.replicas.peers.holders(&self.entry).into_iter();
         let mut peer = peers.next();

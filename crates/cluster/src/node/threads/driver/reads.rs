@@ -1,6 +1,6 @@
 //! Requests that wait for a majority or for all members: reads, serve leases and confirmed removals.
 use super::{
-    Driver, NotProposed, ReadToken, Reader, ReplySender, Wait, boot_clock, members_of, reply,
+    Driver, NotProposed, ReadToken, ReadWaiter, ReplySender, Wait, boot_clock, members_of, reply,
 };
 use crate::consensus::Committed;
 use crate::lease::BootTime;
@@ -10,7 +10,7 @@ impl Driver {
         let token = self.next_token();
         match self.core.read(token) {
             Ok(()) => {
-                self.state.pending_reads.insert(token, Reader::Barrier(reply_tx));
+                self.state.pending_reads.insert(token, ReadWaiter::Barrier(reply_tx));
             }
             Err(error) => reply(reply_tx, Err(error)),
         }
@@ -23,7 +23,7 @@ impl Driver {
 
     /// Asks a majority to confirm this node's leadership, which is required before granting the requested leases. Renewals that are not
     /// urgent wait for the next heartbeat, so that they share one confirmation.
-    pub(super) fn begin_leases(&mut self) {
+    pub(super) fn begin_lease_round(&mut self) {
         let now = boot_clock();
         if !self.core.can_piggyback_read() && self.state.lease_table.can_wait(now) {
             return;
@@ -31,7 +31,7 @@ impl Driver {
         let Some(round) = self.state.lease_table.confirm_wanted(now) else { return };
         let token = self.next_token();
         if self.core.read(token).is_ok() {
-            self.state.pending_reads.insert(token, Reader::Leases(round));
+            self.state.pending_reads.insert(token, ReadWaiter::Leases(round));
         } else {
             self.state.lease_table.failed(round);
         }
@@ -54,9 +54,11 @@ impl Driver {
     pub(super) fn answer_read(&mut self, token: ReadToken, index: Option<u64>, now: BootTime) {
         let not_leader = NotProposed::NotLeader(self.core.leadership().leader);
         match (self.state.pending_reads.remove(&token), index) {
-            (Some(Reader::Barrier(reply_tx)), index) => reply(reply_tx, index.ok_or(not_leader)),
-            (Some(Reader::Leases(round)), None) => self.state.lease_table.failed(round),
-            (Some(Reader::Leases(round)), Some(index)) => {
+            (Some(ReadWaiter::Barrier(reply_tx)), index) => {
+                reply(reply_tx, index.ok_or(not_leader));
+            }
+            (Some(ReadWaiter::Leases(round)), None) => self.state.lease_table.failed(round),
+            (Some(ReadWaiter::Leases(round)), Some(index)) => {
                 // Make the lease require the current commit index, not only the confirmed read index. Purges may have been acknowledged
                 // since that read index, and a member must apply them before it serves.
                 let commit_index = self.core.commit_index();

@@ -30,11 +30,11 @@ impl TickSchedule {
     /// Lets the thread sleep through the next `ticks`. Returns when it must wake up.
     pub(super) fn defer(&mut self, ticks: u32) -> Instant {
         self.deferred_ticks = ticks;
-        self.wake_up()
+        self.wake_up_time()
     }
 
     /// The time of the first tick that is not deferred.
-    fn wake_up(&self) -> Instant {
+    fn wake_up_time(&self) -> Instant {
         self.next_tick + TICK * self.deferred_ticks
     }
 
@@ -93,7 +93,7 @@ impl Driver {
     ) -> Result<(), ClusterError> {
         let is_heartbeat_due = self.core.is_leader() && ticks.take_heartbeat(now);
         let is_idle_leader = self.core.is_leader() && ticks.deferred_ticks > 0;
-        if is_idle_leader && !is_heartbeat_due && now < ticks.wake_up() {
+        if is_idle_leader && !is_heartbeat_due && now < ticks.wake_up_time() {
             self.handle_peer_inputs()?;
             // A check of the quorum marks all members as inactive, so their answers are published without waiting for a tick.
             return self.housekeeping();

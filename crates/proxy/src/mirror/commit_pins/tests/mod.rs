@@ -11,17 +11,17 @@ use tokio::time::{advance, sleep};
 
 use super::commit::Commit;
 use super::service::{CommitPins, PinError};
-use super::table::{LIFETIME_MS, MAX_PINS_PER_ADDRESS, PinName, PinTable};
+use super::table::{CommitPinKey, LIFETIME_MS, MAX_PINS_PER_ADDRESS, PinTable};
 use crate::origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 
 const MEMBERS: u64 = 4;
 
 fn commit(number: u64) -> Commit {
-    Commit::named(&format!("{number:040x}")).unwrap()
+    Commit::from_id(&format!("{number:040x}")).unwrap()
 }
 
-fn reader() -> PinName {
-    PinName::new(None, &["reader"])
+fn reader() -> CommitPinKey {
+    CommitPinKey::new(None, &["reader"])
 }
 
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Membership for MemberView {
             if member == MEMBERS || cut_off == Some(self.id) || cut_off == Some(member) {
                 return None;
             }
-            let answer = self.network.member(member).answer_member(call).ok();
+            let answer = self.network.member(member).handle_member_call(call).ok();
             self.network.delay(20).await;
             answer
         })
@@ -153,7 +153,7 @@ fn only_its_commit_renews_a_pin() {
     for (now_ms, offered, held) in
         [(0, 1, 1), (5, 1, 1), (LIFETIME_MS + 4, 2, 1), (LIFETIME_MS + 5, 2, 2)]
     {
-        table.offer(&reader(), &commit(offered), now_ms);
+        table.insert_or_renew(&reader(), &commit(offered), now_ms);
         assert_eq!(table.get(&reader(), now_ms).unwrap().commit, commit(held), "at {now_ms}");
     }
 }
@@ -162,8 +162,8 @@ fn only_its_commit_renews_a_pin() {
 fn an_address_with_too_many_pins_keeps_them_and_harms_no_other() {
     let mut table = PinTable::default();
     let mut is_taken = |address: u8, number: usize, now_ms| {
-        let name = PinName::new(Some([10, 0, 0, address].into()), &[&number.to_string()]);
-        table.offer(&name, &commit(1), now_ms);
+        let name = CommitPinKey::new(Some([10, 0, 0, address].into()), &[&number.to_string()]);
+        table.insert_or_renew(&name, &commit(1), now_ms);
         table.get(&name, now_ms).is_some()
     };
     assert!((0..MAX_PINS_PER_ADDRESS).all(|number| is_taken(1, number, 0)));
@@ -181,7 +181,10 @@ fn a_commit_has_the_hubs_date_if_that_is_in_the_past() {
         ("never", made_up),
     ] {
         let description = json!({ "sha": commit(1).id, "lastModified": date }).to_string();
-        assert_eq!(Commit::described_by(description.as_bytes()).unwrap().date_seconds, seconds);
+        assert_eq!(
+            Commit::from_revision_json(description.as_bytes()).unwrap().date_seconds,
+            seconds
+        );
     }
 }
 
@@ -224,7 +227,7 @@ async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retri
     assert_eq!(network.read(0, 1).await, Err(PinError::NoMajority));
     assert_eq!(network.member(0).propose(&reader(), &commit(1)).await, Err(PinError::NoMajority));
     assert_eq!(network.member(0).confirm(&reader(), &commit(1)).await, Err(PinError::NoMajority));
-    advance(CommitPins::RENEWAL).await;
+    advance(CommitPins::RENEWAL_INTERVAL).await;
     assert_eq!(network.read(0, 2).await, Err(PinError::NoMajority));
     assert_eq!(network.read(1, 2).await, Ok(commit(2)));
     *network.cut_off.lock() = None;
@@ -245,7 +248,7 @@ async fn a_confirmed_pin_outlasts_a_crash_also_after_a_failed_write() {
     };
     std::fs::write(&data, "").unwrap();
     let pins = start();
-    pins.confirm(&PinName::new(None, &["other"]), &commit(2)).await.unwrap();
+    pins.confirm(&CommitPinKey::new(None, &["other"]), &commit(2)).await.unwrap();
     std::fs::remove_file(&data).unwrap();
     pins.confirm(&reader(), &commit(1)).await.unwrap();
     assert_eq!(start().find(&reader()).await, Ok(Some(commit(1))));

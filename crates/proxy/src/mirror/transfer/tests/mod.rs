@@ -7,9 +7,9 @@ use http::HeaderMap;
 use straightway_cache::RawDiskCache;
 use straightway_mirrors::record::RecordKind;
 
-use super::call::{HolderCall, WantedFile};
-use super::holder::{ResponseHolders, collect};
-use super::site::{BundleOperator, MirrorSite, ResponseForm};
+use super::call::{ExpectedFile, HolderCall};
+use super::holder::{HolderClient, collect};
+use super::site::{BundleOperator, EntrySelector, TransferMirror};
 use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::mirror::service::MirrorService;
@@ -26,14 +26,14 @@ async fn read_any(seen: &str, skip: usize) -> Vec<u8> {
     let clients = vec![OriginClient::new(tls_config(&[], false).unwrap())];
     let bodies = BodyService::new(OriginService::new(clients, None), store.clone());
     let mirrors = Arc::new(MirrorService::new(Arc::new(HttpCache::new(bodies))));
-    let holders = ResponseHolders::new(&mirrors);
+    let holders = HolderClient::new(&mirrors);
 
-    let preset = straightway_mirrors::named("npm").unwrap();
+    let preset = straightway_mirrors::find_preset("npm").unwrap();
     let route = RouteSettings::for_mirror(preset, vec!["http://app".parse().unwrap()]).unwrap();
     let routes = Arc::new(Routes::new(vec![route]));
     let operator = BundleOperator { host: "node".into(), ..BundleOperator::default() };
-    let site = MirrorSite::find((&mirrors, &routes), &operator, RecordKind::Npm, None).unwrap();
-    let request = || site.request("demo/-/demo-1.0.0.tgz", &ResponseForm::Any).unwrap();
+    let site = TransferMirror::find((&mirrors, &routes), &operator, RecordKind::Npm, None).unwrap();
+    let request = || site.request("demo/-/demo-1.0.0.tgz", &EntrySelector::Any).unwrap();
     let prefix = format!("{}#body-", request().mirror_request.as_ref().unwrap().located.target.key);
 
     for text in ["a", "b"] {
@@ -46,7 +46,7 @@ async fn read_any(seen: &str, skip: usize) -> Vec<u8> {
     while store.sorted_keys(&prefix, 2).await.len() < 2 {
         tokio::task::yield_now().await;
     }
-    let file = WantedFile { digest: None, len: None, seen_at: Some(format!("{prefix}{seen}")) };
+    let file = ExpectedFile { digest: None, len: None, seen_at: Some(format!("{prefix}{seen}")) };
     let call = HolderCall::ReadAny { file: Some(file), skip };
     let found = holders.ask(&request(), call).await.unwrap();
     collect(found, 1).await.unwrap()

@@ -9,8 +9,8 @@ fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
     }
     if let Some(is_reserve) = stream {
         schedule.begin_stream();
-        schedule.stream = Some(Stream { next_slice: 0, is_fallback: is_reserve });
-        assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(0));
+        schedule.stream = Some(WholeBodyStream { next_slice: 0, is_fallback: is_reserve });
+        assert_eq!(schedule.next_stream_action(), StreamAction::Receive(0));
     }
     schedule
 }
@@ -46,7 +46,7 @@ fn a_slice_that_the_stream_has_reached_is_not_requested() {
     schedule.set(0, SliceState::Complete);
     schedule.interests.insert(3, ReaderInterest::new(1..2, false));
     assert!(requested(&mut schedule, Instant::now()).is_empty());
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(1));
+    assert_eq!(schedule.next_stream_action(), StreamAction::Receive(1));
 }
 
 #[test]
@@ -55,19 +55,19 @@ fn the_stream_goes_on_alone_up_to_the_end_of_the_window() {
     for index in 1..8 {
         assert!(requested(&mut schedule, Instant::now()).is_empty());
         schedule.set(index - 1, SliceState::Complete);
-        assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(index));
+        assert_eq!(schedule.next_stream_action(), StreamAction::Receive(index));
     }
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::Wait);
+    assert_eq!(schedule.next_stream_action(), StreamAction::Wait);
 }
 
 #[test]
 fn the_stream_gives_way_only_to_a_range_that_has_arrived() {
     let mut schedule = reading(&[0..9, 0..9], Some(false));
     schedule.begin_request(1);
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(1));
+    assert_eq!(schedule.next_stream_action(), StreamAction::Receive(1));
     assert!(!schedule.claim(1));
     assert!(schedule.claim(2));
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::End);
+    assert_eq!(schedule.next_stream_action(), StreamAction::End);
 }
 
 #[test]
@@ -75,12 +75,12 @@ fn a_stream_in_reserve_takes_over_from_a_range_of_another_version() {
     let mut schedule = reading(&[0..9, 0..9], Some(true));
     let now = Instant::now();
     schedule.claim(1);
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::Wait);
+    assert_eq!(schedule.next_stream_action(), StreamAction::Wait);
     schedule.begin_request(2);
     schedule.end_request();
     schedule.fail(2, SliceFailure::OtherVersion, now);
     assert!(requested(&mut schedule, now).is_empty());
-    assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(2));
+    assert_eq!(schedule.next_stream_action(), StreamAction::Receive(2));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
         schedule.fail(2, SliceFailure::Throttled(pause), now);
         assert!(requested(&mut schedule, now).is_empty());
         match stream {
-            Some(_) => assert_eq!(schedule.next_stream_turn(), StreamTurn::Take(2)),
+            Some(_) => assert_eq!(schedule.next_stream_action(), StreamAction::Receive(2)),
             None => assert_eq!(requested(&mut schedule, now + pause), [2]),
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn check(
     let errors_before = findings.error_count();
     let mut bucket =
         BucketSettings::new(read(table, "s3_region", findings, parse_region).unwrap_or_default());
-    bucket.is_virtual_host = read(table, "s3_addressing", findings, is_virtual_host);
+    bucket.is_virtual_host = read(table, "s3_addressing", findings, parse_is_virtual_host);
     let sends_token =
         route.request_headers.set.iter().any(|(name, _)| name == "x-amz-security-token");
     bucket.key = read(table, "credentials_file", findings, |file: &str| {
@@ -65,7 +65,7 @@ pub(super) fn check(
             findings.add_error(&value.span(), message);
         }
     }
-    if findings.error_count() == errors_before && !Route::new(route.clone()).names_buckets() {
+    if findings.error_count() == errors_before && !Route::new(route.clone()).has_fixed_buckets() {
         findings.add_error(
             &span,
             "the origin names no bucket; write it as \"https://HOST/BUCKET/\", or add s3_addressing = \"virtual\" if its host names one",
@@ -82,7 +82,7 @@ fn parse_region(text: &str) -> Result<String, String> {
     }
 }
 
-fn is_virtual_host(text: &str) -> Result<bool, String> {
+fn parse_is_virtual_host(text: &str) -> Result<bool, String> {
     match &*text.to_ascii_lowercase() {
         "virtual" => Ok(true),
         "path" => Ok(false),

@@ -1,5 +1,5 @@
 //! Validates the settings of a mirror route.
-use straightway_mirrors::XET_FROM;
+use straightway_mirrors::XET_THRESHOLD_BYTES;
 use toml::de::DeTable;
 
 use crate::config::file::findings::ConfigFindings;
@@ -56,12 +56,12 @@ pub(super) fn check(
     }
 }
 
-/// Parses `xet_from`, the file size threshold for using Hugging Face's Xet transfer protocol. Rejects values above [`XET_FROM`].
+/// Parses `xet_from`, the file size threshold for using Hugging Face's Xet transfer protocol. Rejects values above [`XET_THRESHOLD_BYTES`].
 pub(super) fn parse_xet_from(text: &str) -> Result<Option<u64>, String> {
     match size(text)? {
-        len @ ..=XET_FROM => Ok(Some(len)),
+        len @ ..=XET_THRESHOLD_BYTES => Ok(Some(len)),
         _ => Err(format!(
-            "the hub's client refuses files above {XET_FROM} bytes without Xet; write at most that"
+            "the hub's client refuses files above {XET_THRESHOLD_BYTES} bytes without Xet; write at most that"
         )),
     }
 }

@@ -19,9 +19,9 @@ const TLS_KEYS: [&str; 4] = ["ca_file", "client_cert", "client_key", "tls_name"]
 /// Reads the file named by `credentials_file`, and converts its content to an `Authorization` header value.
 pub(super) fn read_credentials(file: &str) -> Result<Option<HeaderValue>, String> {
     let secret = load_token(&parse_path(file))
-        .or_else(|reason| token_file::first_of_several(&parse_path(file)).ok_or(reason))?;
+        .or_else(|reason| token_file::read_first_token(&parse_path(file)).ok_or(reason))?;
     let credentials =
-        Credentials::read(secret.expose()).map_err(|reason| format!("{file} {reason}"))?;
+        Credentials::parse(secret.expose()).map_err(|reason| format!("{file} {reason}"))?;
     let mut value = HeaderValue::try_from(credentials.to_header())
         .map_err(|_| format!("{file} holds characters that no header has; put a token in it"))?;
     value.set_sensitive(true);
@@ -37,13 +37,13 @@ pub(super) fn read_tls(
     let Some(first_value) = TLS_KEYS.iter().find_map(|key| table.get(*key)) else { return };
     let errors_before = findings.error_count();
     let read_certificates = |file: &str| {
-        pem::certificates(&parse_path(file))
+        pem::read_certificates(&parse_path(file))
             .map_err(|error| format!("{file} cannot be used: {error}"))
     };
     let authorities = read(table, "ca_file", findings, read_certificates);
     let chain = read(table, "client_cert", findings, read_certificates);
     let key = read(table, "client_key", findings, |file| {
-        pem::private_key(&parse_path(file))
+        pem::read_private_key(&parse_path(file))
             .map_err(|error| format!("{file} cannot be used: {error}"))
     });
     let server_name = read(table, "tls_name", findings, |server_name| {

@@ -19,12 +19,12 @@ use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{Cluster, ClusterError, StoreError};
 use straightway_proxy::ProxyCall;
 
-use super::parts::{self, HeldAnswers};
+use super::parts::{self, BufferedResponses};
 use super::previous;
 use crate::certificate::ServedCertificate;
 
 /// The prefix that marks a cluster message as a [`MemberCall`] in the current encoding. A member running the previous release rejects such
-/// a message with [`previous::UNKNOWN_QUESTION`].
+/// a message with [`previous::UNKNOWN_REQUEST_MESSAGE`].
 const CALL_PREFIX: &[u8] = b"call ";
 /// Maximum size of the JSON line that starts a bulk transfer response.
 const MAX_LINE_BYTES: usize = 256 << 20;
@@ -64,7 +64,7 @@ where
             let json = parts::reassemble(first_part, send).await?;
             MemberAnswer::from_json(&json).map_err(|error| unreadable(&error))
         }
-        Err(CallError(reason)) if reason.contains(previous::UNKNOWN_QUESTION) => {
+        Err(CallError(reason)) if reason.contains(previous::UNKNOWN_REQUEST_MESSAGE) => {
             previous::exchange(call, send).await
         }
         Err(error) => Err(error),
@@ -76,7 +76,7 @@ async fn pull(
     member: u64,
     call: &MemberCall,
 ) -> Result<MemberAnswer, CallError> {
-    if !cluster.answers(member) {
+    if !cluster.is_responsive(member) {
         return Err("it cannot be reached".into());
     }
     let mut pull = cluster.pull_unlogged(member, encode(call)?).await.map_err(to_call_error)?;
@@ -111,7 +111,7 @@ async fn pull(
 pub(in crate::objects::cluster) struct CallServer {
     member: Arc<LocalMember>,
     certificate: Option<ServedCertificate>,
-    long_responses: HeldAnswers,
+    long_responses: BufferedResponses,
 }
 
 impl CallServer {
@@ -119,7 +119,7 @@ impl CallServer {
         member: Arc<LocalMember>,
         certificate: Option<ServedCertificate>,
     ) -> Self {
-        Self { member, certificate, long_responses: HeldAnswers::default() }
+        Self { member, certificate, long_responses: BufferedResponses::default() }
     }
 
     /// Handles a message sent with [`Cluster::ask`]. Returns `None` if the message is not a [`MemberCall`] or a request for more of its
@@ -128,7 +128,7 @@ impl CallServer {
         &self,
         message: &[u8],
     ) -> Option<Result<Bytes, CallError>> {
-        reply(message, &self.long_responses, |call| self.answer(call)).await
+        reply(message, &self.long_responses, |call| self.handle(call)).await
     }
 
     /// Handles a bulk transfer request sent with [`Cluster::pull_unlogged`], and returns the stream of response chunks.
@@ -138,7 +138,7 @@ impl CallServer {
     ) -> Result<Box<dyn ChunkSource>, CallError> {
         let call = MemberCall::from_json(message)
             .map_err(|error| CallError(format!("it cannot read the call: {error}")))?;
-        let (line, bytes) = match self.member.answer(call).await? {
+        let (line, bytes) = match self.member.handle_call(call).await? {
             MemberAnswer::Holdings(holdings) => {
                 (parts::encode_long(holdings).await, stream::empty().boxed())
             }
@@ -149,18 +149,18 @@ impl CallServer {
         Ok(Box::new(UnhashedChunks(stream::iter([line]).chain(bytes).boxed())))
     }
 
-    async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
+    async fn handle(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         if matches!(call, MemberCall::Proxy(ProxyCall::Certificate)) {
             let leaf = self.certificate.as_ref().and_then(ServedCertificate::leaf);
             return Ok(MemberAnswer::Proxy(leaf.ok_or("it has no TLS")?.to_vec().into()));
         }
-        self.member.answer(call).await
+        self.member.handle_call(call).await
     }
 }
 
 async fn reply<F>(
     message: &[u8],
-    long_responses: &HeldAnswers,
+    long_responses: &BufferedResponses,
     answer: impl FnOnce(MemberCall) -> F,
 ) -> Option<Result<Bytes, CallError>>
 where
@@ -190,7 +190,7 @@ where
     };
     let is_certificate = matches!(call, MemberCall::Proxy(ProxyCall::Certificate));
     Some(match answer(call).await {
-        Ok(answer) => previous::encode_answer(answer, is_certificate, long_responses).await,
+        Ok(answer) => previous::encode_response(answer, is_certificate, long_responses).await,
         Err(error) => Err(error),
     })
 }
@@ -309,7 +309,7 @@ mod tests {
     /// The reply of a member of this release that expects `call` and gives `answer`.
     async fn today(
         message: Bytes,
-        held: &HeldAnswers,
+        held: &BufferedResponses,
         call: &str,
         answer: &str,
     ) -> Result<Bytes, CallError> {
@@ -323,7 +323,7 @@ mod tests {
 
     #[tokio::test]
     async fn members_of_both_releases_understand_each_other() {
-        let held = HeldAnswers::default();
+        let held = BufferedResponses::default();
         for (call, answer, previous_call, previous_answer) in EXCHANGES {
             let received =
                 exchange(&parse(call), |message| today(message, &held, call, answer)).await;
@@ -334,7 +334,7 @@ mod tests {
                 ready(
                     is_known
                         .then(|| previous_answer.into())
-                        .ok_or(previous::UNKNOWN_QUESTION.into()),
+                        .ok_or(previous::UNKNOWN_REQUEST_MESSAGE.into()),
                 )
             };
             let received = exchange(&parse(call), previous_member).await;
@@ -347,7 +347,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_previous_release_gets_a_long_list_cut_off() {
-        let held = HeldAnswers::default();
+        let held = BufferedResponses::default();
         let names = (0..5000).map(|number| format!("huggingface:org/model-{number:060}"));
         let loss = |name| json!({ "name": name, "files": 1, "bytes": 1, "is_unrouted": false });
         let losses = json!({ "losses": names.clone().map(loss).collect::<Value>() });
@@ -367,7 +367,7 @@ mod tests {
     async fn other_messages_are_refused_or_left_to_the_program() {
         let reply = async |message: &str| {
             let never = |_| ready(Err("it was asked".into()));
-            reply(message.as_bytes(), &HeldAnswers::default(), never).await
+            reply(message.as_bytes(), &BufferedResponses::default(), never).await
         };
         assert_eq!(reply(r#"{"usage":{"prefix":"","host":""}}"#).await, None);
         let refusal = async |message| reply(message).await.expect("a call").expect_err("refused").0;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use straightway_artifacts::cluster::{
-    CallError, ClusterLink, KeeperChoice, LogError, MemberAnswer, MemberCall, NewLogRecord,
-    RecordEntry, ReplicationSettings,
+    CallError, ClusterLink, KeeperChoice, LegacyRecordContent, LegacyRecordEntry, LogError,
+    MemberAnswer, MemberCall, ReplicationSettings,
 };
 use straightway_cache::Purge;
 use straightway_cluster::catalogue::{Member, Scope};
@@ -45,7 +45,7 @@ impl ClusterLink for RaftLink {
     }
 
     fn answers(&self, member: u64) -> bool {
-        self.cluster.answers(member)
+        self.cluster.is_responsive(member)
     }
 
     fn voter_sets(&self) -> [Vec<u64>; 2] {
@@ -53,13 +53,13 @@ impl ClusterLink for RaftLink {
     }
 
     fn is_lasting(&self, member: u64) -> bool {
-        self.cluster.is_lasting(member)
+        self.cluster.is_permanent_member(member)
     }
 
     fn keeper(&self, key: &str, choice: KeeperChoice) -> Option<PeerMember> {
         let keeper = match choice {
             KeeperChoice::AnyMember => self.cluster.keeper(key),
-            KeeperChoice::LastingFirst => self.cluster.lasting_keeper(key),
+            KeeperChoice::VotersFirst => self.cluster.permanent_owner(key),
         };
         keeper.as_deref().map(to_peer_member)
     }
@@ -69,7 +69,7 @@ impl ClusterLink for RaftLink {
     }
 
     fn proof_for(&self, member: u64) -> Option<String> {
-        self.cluster.proof_for(member)
+        self.cluster.peer_token_for(member)
     }
 
     fn applied(&self) -> u64 {
@@ -92,13 +92,13 @@ impl ClusterLink for RaftLink {
         Box::pin(self.cluster.append(entry, purge.map(scope_of)))
     }
 
-    fn records(&self) -> Vec<RecordEntry> {
+    fn records(&self) -> Vec<LegacyRecordEntry> {
         records::all(&self.cluster)
     }
 
     fn read_record<'a>(
         &'a self,
-        entry: &'a RecordEntry,
+        entry: &'a LegacyRecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>> {
         Box::pin(records::read(&self.cluster, &self.storage, entry))
     }
@@ -107,7 +107,7 @@ impl ClusterLink for RaftLink {
         &'a self,
         name: &'a str,
         expected_version: u64,
-        new_record: Option<NewLogRecord>,
+        new_record: Option<LegacyRecordContent>,
     ) -> BoxFuture<'a, Result<bool, LogError>> {
         Box::pin(records::write(&self.cluster, &self.storage, name, expected_version, new_record))
     }

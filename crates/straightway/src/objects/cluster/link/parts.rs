@@ -17,11 +17,11 @@ use crate::boxed;
 
 const PART_BYTES: usize = MAX_CALL_BYTES - 16;
 /// Maximum total size of a multi-part response.
-const MAX_ANSWER_BYTES: u64 = 1 << 30;
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// Maximum number of multi-part responses buffered at a time. Beyond that, the oldest is dropped.
-const MAX_HELD_ANSWERS: usize = 64;
+const MAX_BUFFERED_RESPONSES: usize = 64;
 /// Maximum total size of the buffered responses. Beyond that, the oldest are dropped.
-const MAX_HELD_BYTES: usize = 2 << 30;
+const MAX_BUFFERED_BYTES: usize = 2 << 30;
 /// How long a buffered multi-part response is retained after the last fetch of a part. Frees the memory if the caller has disappeared.
 const LIFETIME: Duration = Duration::from_mins(1);
 
@@ -34,16 +34,16 @@ pub(super) enum PartRequest {
 
 /// Multi-part responses, buffered until their callers have fetched every part. Ordered oldest first.
 #[derive(Debug, Default)]
-pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<HeldAnswer>>>);
+pub(super) struct BufferedResponses(Arc<Mutex<VecDeque<BufferedResponse>>>);
 
 #[derive(Debug)]
-struct HeldAnswer {
+struct BufferedResponse {
     response_id: u64,
     bytes: Bytes,
     expires_at: Instant,
 }
 
-impl HeldAnswers {
+impl BufferedResponses {
     /// Returns the first message-sized part of `response`. If more parts follow, buffers `response` so that the caller can fetch them.
     pub(super) fn first_part(&self, response: Bytes) -> Result<Bytes, CallError> {
         if response.len() <= PART_BYTES {
@@ -52,13 +52,14 @@ impl HeldAnswers {
         let response_id = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
         let first_part = encode_part(response_id, &response, 0);
         let mut responses = self.0.lock();
-        responses.push_back(HeldAnswer {
+        responses.push_back(BufferedResponse {
             response_id,
             bytes: response,
             expires_at: Instant::now() + LIFETIME,
         });
-        while responses.len() > MAX_HELD_ANSWERS
-            || responses.iter().map(|response| response.bytes.len()).sum::<usize>() > MAX_HELD_BYTES
+        while responses.len() > MAX_BUFFERED_RESPONSES
+            || responses.iter().map(|response| response.bytes.len()).sum::<usize>()
+                > MAX_BUFFERED_BYTES
         {
             responses.pop_front();
         }
@@ -118,7 +119,7 @@ where
     loop {
         let header = part.try_get_u64_le().ok().zip(part.try_get_u64_le().ok());
         let header =
-            header.filter(|(_, total_len)| *total_len <= MAX_ANSWER_BYTES && !part.is_empty());
+            header.filter(|(_, total_len)| *total_len <= MAX_RESPONSE_BYTES && !part.is_empty());
         let (response_id, total_len) = header.ok_or("its answer is too long, or cut off")?;
         response.extend_from_slice(&part);
         if response.len() as u64 >= total_len {
@@ -146,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    async fn fetch(answers: &HeldAnswers, first: Bytes) -> Result<Vec<u8>, CallError> {
+    async fn fetch(answers: &BufferedResponses, first: Bytes) -> Result<Vec<u8>, CallError> {
         let send = |request: Bytes| {
             ready(answers.later_part(&serde_json::from_slice(&request).expect("a request")))
         };
@@ -155,7 +156,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_of_any_length_arrives_and_is_then_released() {
-        let answers = HeldAnswers::default();
+        let answers = BufferedResponses::default();
         for len in [1, PART_BYTES, PART_BYTES + 1, 2 * PART_BYTES, 5 * PART_BYTES + 7] {
             let answer = random_bytes(1, len);
             let first = answers.first_part(answer.clone().into()).expect("a part");
@@ -167,7 +168,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_held_for_as_long_as_its_parts_are_fetched() {
-        let answers = HeldAnswers::default();
+        let answers = BufferedResponses::default();
         let long = Bytes::from(vec![7; 4 * PART_BYTES]);
         let fetched = answers.first_part(long.clone()).expect("a part");
         answers.first_part(long).expect("a part");
@@ -181,9 +182,9 @@ mod tests {
 
     #[tokio::test]
     async fn answers_that_are_not_fetched_make_room_for_newer_ones() {
-        let answers = HeldAnswers::default();
+        let answers = BufferedResponses::default();
         let long = Bytes::from(vec![7; PART_BYTES + 1]);
-        let mut firsts: Vec<_> = (0..=MAX_HELD_ANSWERS)
+        let mut firsts: Vec<_> = (0..=MAX_BUFFERED_RESPONSES)
             .map(|_| answers.first_part(long.clone()).expect("a part"))
             .collect();
         assert!(fetch(&answers, firsts.remove(0)).await.is_err());

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use straightway_artifacts::cluster::{CallError, KeepLoss, MemberAnswer, MemberCall};
 use straightway_proxy::ProxyCall;
-use straightway_proxy::keep::StemContent;
+use straightway_proxy::keep::StemSummary;
 
-use super::parts::{self, HeldAnswers};
+use super::parts::{self, BufferedResponses};
 
 /// The error message that the previous release returns for a request that it cannot parse.
-pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
+pub(super) const UNKNOWN_REQUEST_MESSAGE: &str = "it does not know the question; upgrade it";
 /// The error message for a `keep` request that cannot be parsed, which indicates that the sender is older than the previous release.
 const TOO_OLD_MESSAGE: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 
@@ -42,7 +42,7 @@ const MAX_LIST_BYTES: usize = 48 << 10;
 #[serde(default)]
 struct KeepReply {
     refusal: Option<String>,
-    contents: Vec<StemContent>,
+    contents: Vec<StemSummary>,
     keys: Vec<String>,
     losses: Vec<KeepLoss>,
     cursor: Option<u64>,
@@ -66,7 +66,7 @@ where
             | MemberCall::DropWrong(..)
             | MemberCall::DropStrays(_)
     ) {
-        return Err(UNKNOWN_QUESTION.into());
+        return Err(UNKNOWN_REQUEST_MESSAGE.into());
     }
     let reply = send(encode_call(call).into()).await?;
     let keep_reply = || decode::<KeepReply>(&reply);
@@ -97,7 +97,7 @@ where
         | MemberCall::DropWrong(..)
         | MemberCall::DropStrays(_)
         | MemberCall::LedgerStatus
-        | MemberCall::LedgerCopy => return Err(UNKNOWN_QUESTION.into()),
+        | MemberCall::LedgerCopy => return Err(UNKNOWN_REQUEST_MESSAGE.into()),
     })
 }
 
@@ -134,10 +134,10 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
 
 /// Encodes `response` in the previous release's format. If `is_certificate` is true, the answer is a certificate and is sent as raw DER. If
 /// an artifact inventory is too long for one message, this returns the first part and stores the rest in `long_responses`.
-pub(super) async fn encode_answer(
+pub(super) async fn encode_response(
     response: MemberAnswer,
     is_certificate: bool,
-    long_responses: &HeldAnswers,
+    long_responses: &BufferedResponses,
 ) -> Result<Bytes, CallError> {
     let reply = match response {
         MemberAnswer::Follow { refusal } => encode(&KeepReply { refusal, ..KeepReply::default() }),
@@ -171,7 +171,7 @@ pub(super) async fn encode_answer(
         | MemberAnswer::DropWrong
         | MemberAnswer::DropStrays
         | MemberAnswer::LedgerStatus(_)
-        | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_QUESTION.into()),
+        | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_REQUEST_MESSAGE.into()),
     };
     Ok(reply.into())
 }

@@ -1,7 +1,7 @@
 //! Legacy records of kept content, which releases before the ledger stored as cluster objects. A record's metadata is in the catalogue, and
 //! its body is in the members' caches.
 use sha2::{Digest as _, Sha256};
-use straightway_artifacts::cluster::{LogError, NewLogRecord, RecordEntry};
+use straightway_artifacts::cluster::{LegacyRecordContent, LegacyRecordEntry, LogError};
 use straightway_buffer::Reason;
 use straightway_cache::{Object, StoreOptions};
 use straightway_cluster::catalogue::{Condition, Entry};
@@ -15,7 +15,7 @@ use crate::storage::Storage;
 /// The chunk size in bytes for reading a record from the local cache.
 const READ_BYTES: u64 = 1 << 20;
 
-pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
+pub(super) fn all(cluster: &Cluster) -> Vec<LegacyRecordEntry> {
     let entries = cluster.catalogue().list(KEEP_PREFIX, None, usize::MAX);
     entries.iter().map(|entry| record_entry(entry)).collect()
 }
@@ -24,7 +24,7 @@ pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
 pub(super) async fn read(
     cluster: &Cluster,
     storage: &Storage,
-    record: &RecordEntry,
+    record: &LegacyRecordEntry,
 ) -> Result<Vec<u8>, LogError> {
     // Try the local copy without consulting the catalogue, where a newer record may have replaced `record`.
     let has_record_digest = |copy: &Object| copy.meta().digest == Some(record.digest);
@@ -61,11 +61,11 @@ pub(super) async fn write(
     storage: &Storage,
     name: &str,
     expected_version: u64,
-    new_record: Option<NewLogRecord>,
+    new_record: Option<LegacyRecordContent>,
 ) -> Result<bool, LogError> {
     let key = key_of(name);
     let condition = Condition::Version(expected_version);
-    let Some(NewLogRecord { body, expires_ms }) = new_record else {
+    let Some(LegacyRecordContent { body, expires_ms }) = new_record else {
         return Ok(cluster.remove(&key, condition).await?.is_some());
     };
     let object = cluster.new_object();
@@ -98,8 +98,8 @@ fn key_of(name: &str) -> String {
     format!("{KEEP_PREFIX}{name}")
 }
 
-fn record_entry(entry: &Entry) -> RecordEntry {
-    RecordEntry {
+fn record_entry(entry: &Entry) -> LegacyRecordEntry {
+    LegacyRecordEntry {
         name: entry.key.strip_prefix(KEEP_PREFIX).unwrap_or_default().to_owned(),
         index: entry.index,
         copy_key: object_key(entry.object),

@@ -115,11 +115,11 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     let (done, installed) = crossbeam_channel::bounded(1);
     for task in [
         ApplierTask::Apply(purges(2..=4)),
-        ApplierTask::Freeze(freeze),
+        ApplierTask::CaptureSnapshot(freeze),
         ApplierTask::Apply(purges(5..=5)),
         ApplierTask::Install(snapshot, done),
         ApplierTask::Apply(purges(11..=12)),
-        ApplierTask::Mark,
+        ApplierTask::ReportPosition,
         ApplierTask::Stop,
     ] {
         sender.send(task).unwrap();
@@ -129,7 +129,7 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     installed.recv().unwrap().unwrap();
     assert_eq!(*reported.0.lock(), [2, 3, 4, 5, 0, 11, 12]);
     let made = inbox.inputs.try_recv().unwrap();
-    assert!(matches!(made, inbox::DriverInput::SnapshotMade(mark) if mark.index == 12));
+    assert!(matches!(made, inbox::DriverInput::SnapshotPosition(mark) if mark.index == 12));
     let ends =
         (marks.applied_index.load(Ordering::Acquire), marks.durable_index.load(Ordering::Acquire));
     assert_eq!(ends, (12, 12));
@@ -150,7 +150,7 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
     let (sender, tasks) = unbounded();
     let (freeze, frozen) = crossbeam_channel::bounded(1);
     sender.send(ApplierTask::Apply(purges(2..=4))).unwrap();
-    sender.send(ApplierTask::Freeze(freeze)).unwrap();
+    sender.send(ApplierTask::CaptureSnapshot(freeze)).unwrap();
     let thread = std::thread::spawn(move || applier.run(&tasks));
     frozen.recv().unwrap().unwrap();
     assert_eq!(marks.durable_index.load(Ordering::Acquire), 4);
