@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::error::KeepError;
 use crate::ledger::{Requester, SiteLedger};
 
-/// How often a command renews its lease, which lasts [`LEASE_TTL`](straightway_ledger::LEASE_TIME).
+/// How often a command renews its lease, which lasts [`LEASE_TTL`](straightway_ledger::LEASE_TTL).
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a failed command waits for the release of its lease to be committed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ pub struct Item {
     arrivals: OrSet<ChangeTime>,
 }
 
-/// When a change happened. Moments are ordered by change number, regardless of the wall-clock time.
+/// When a change happened. Values are ordered by change number, regardless of the wall-clock time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ChangeTime {
     /// The number of the change.

@@ -15,7 +15,7 @@ pub(crate) const LENGTH_HEADER: HeaderName = HeaderName::from_static("straightwa
 /// Internal header that records a successful digest check.
 ///
 /// For a sliced body, the value is a timestamp in milliseconds, and the check covers the slices stored up to that time. For an unsliced
-/// body, and in responses to members, the value holds the verified checksums ([`VerifiedChecksums`](crate::checksums::RightSums)).
+/// body, and in responses to members, the value holds the verified checksums ([`VerifiedChecksums`](crate::checksums::VerifiedChecksums)).
 ///
 /// Both formats use one header name, because earlier releases hide only the internal headers that they know from clients.
 pub(crate) const VERIFIED_HEADER: HeaderName = HeaderName::from_static("straightway-verified");

@@ -15,7 +15,7 @@ use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 
 /// Marks a key prefix that other cluster members protect from eviction, but this member does not. This member adds
-/// `KEPT_ELSEWHERE + prefix` to its own list of protected prefixes. No real key starts with the marker, so the entry protects nothing
+/// `KEPT_ELSEWHERE_MARKER + prefix` to its list of protected prefixes. No real key starts with the marker, so the entry protects nothing
 /// locally.
 pub const KEPT_ELSEWHERE_MARKER: char = '\u{2}';
 /// Maximum number of related cache entries to examine when summarizing what is stored for a URL. These entries, such as variants, have keys

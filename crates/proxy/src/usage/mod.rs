@@ -1,8 +1,8 @@
 //! Reports a cache's disk usage in bytes and objects, grouped by route and by the path segment that follows a given prefix.
 //!
 //! ```text
-//! keys with sizes --> UsageCounter --> UsageSurvey --+--> UsageReport
-//!                         surveys of other members --+
+//! keys with sizes --> UsageCounter --> CacheUsage ---+--> UsageReport
+//!                           usage of other members --+
 //! ```
 //! A mirror's blob is keyed by its digest, so it is attributed to the first report row with a URL that refers to it. In a cluster, the
 //! URL's entry and the blob may be on different members, so they are only matched up in [`UsageReport::of`].

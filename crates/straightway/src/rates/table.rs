@@ -32,7 +32,7 @@ struct Client {
 
 impl std::fmt::Debug for AllowanceTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Table").field("sets", &self.sets.len()).finish_non_exhaustive()
+        f.debug_struct("AllowanceTable").field("sets", &self.sets.len()).finish_non_exhaustive()
     }
 }
 
