@@ -3,9 +3,9 @@
 //! # How it works
 //!
 //! ```text
-//!   path --> Preset::locate --> Place --> Preset::classify --> Resource --> class, digest, rewriting
-//!                                                                 |
-//!                                                                 +--> Preset::lookups --> what the index says about a file
+//!   path --> Preset::locate --> UpstreamLocation --> Preset::classify --> Resource --> class, digest, rewriting
+//!                                                                            |
+//!                                                                            +--> Preset::lookups --> what the index says about a file
 //! ```
 //! A preset holds the rules for mirroring one kind of service. To add one, create a file in `presets/` and an entry in [`PRESETS`]. Most
 //! presets need only [`Preset::about`], [`Preset::client_setting`] and [`Preset::classify`].

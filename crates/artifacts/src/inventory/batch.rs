@@ -11,7 +11,8 @@ use tokio::sync::oneshot;
 
 use super::caches::SiteCaches;
 
-/// The total [length](Probe::estimated_json_len) at which a batch of cache lookups is full. Keeps a request to another member within its 64 KiB limit.
+/// The total [length](Probe::estimated_json_len) at which a batch of cache lookups is full.
+/// Keeps a request to another member within its 64 KiB limit.
 const MAX_BATCH_WEIGHT: usize = 40 << 10;
 
 type PendingProbes = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
