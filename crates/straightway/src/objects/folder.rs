@@ -39,7 +39,7 @@ pub(crate) struct FolderEntry {
 
 impl Objects {
     /// Lists up to `limit` direct children of the folder `prefix`, which is empty or ends with a slash. To continue a listing, pass the
-    /// previous page's [`FolderPage::next`] as `after`.
+    /// previous page's [`FolderPage::next_cursor`] as `after`.
     pub(crate) async fn list_folder(
         &self,
         prefix: &str,
