@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::logged::LoggedResult as _;
 use crate::reason::Reason;
 use crate::upstream::OriginError;
 
@@ -38,5 +39,13 @@ impl ProxyError {
 impl From<OriginError> for ProxyError {
     fn from(error: OriginError) -> Self {
         Self::Origin(Arc::new(error))
+    }
+}
+
+/// Returns the response to an `only-if-cached` request. Logs every error except an ordinary miss.
+pub(crate) fn stored_or_log<T>(lookup: Result<T, ProxyError>) -> Option<T> {
+    match lookup {
+        Err(ProxyError::NotStored) => None,
+        result => result.ok_or_log("a stored response cannot be read"),
     }
 }

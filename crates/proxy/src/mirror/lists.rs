@@ -110,8 +110,10 @@ impl MirrorReader<'_> {
                 };
                 let age_secs: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
                 let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
-                let document =
-                    read_to_vec(response, MAX_BRANCH_INFO_BYTES).await.unwrap_or_default();
+                let document = read_to_vec(response, MAX_BRANCH_INFO_BYTES)
+                    .await
+                    .ok_or_log("a stored revision cannot be read")
+                    .unwrap_or_default();
                 let commit = HubRepository::commit_in(&document, &request.revision);
                 candidates.extend(commit.map(|(commit, _)| (age_secs, commit)));
             }
@@ -130,8 +132,10 @@ impl MirrorReader<'_> {
                 else {
                     continue;
                 };
-                let document =
-                    read_to_vec(response, MAX_BRANCH_INFO_BYTES).await.unwrap_or_default();
+                let document = read_to_vec(response, MAX_BRANCH_INFO_BYTES)
+                    .await
+                    .ok_or_log("a stored revision cannot be read")
+                    .unwrap_or_default();
                 if HubRepository::commit_in(&document, revision) == Some((commit.to_owned(), true))
                 {
                     let mut response = Response::new(String::from_utf8(document).ok()?);

@@ -16,6 +16,7 @@ use super::visit::known::to_stale_response;
 use super::visit::substitutes::SUBSTITUTE_DELAY;
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
 use crate::upstream::{OriginError, RequestBody, StatusClass};
@@ -55,7 +56,10 @@ impl MirrorService {
         let client = request.client.clone();
         let anonymous_request =
             Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, headers, client));
-        let public_response = self.query_or_use_stored_list(&anonymous_request, &body).await.ok();
+        let public_response = self
+            .query_or_use_stored_list(&anonymous_request, &body)
+            .await
+            .ok_or_log("an anonymous paths-info request has failed");
         Ok(public_response
             .filter(|public_response| public_response.head.status().is_success())
             .unwrap_or(response))

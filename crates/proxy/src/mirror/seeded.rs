@@ -8,6 +8,7 @@ use straightway_mirrors::Algorithm;
 
 use super::keys;
 use super::service::MirrorService;
+use crate::error::stored_or_log;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId, seems_imported};
 use crate::upstream::OriginBody;
@@ -56,7 +57,7 @@ async fn imported_len(
     {
         return None;
     }
-    let head = mirrors.cache.get(&request, Extensions::new).await.ok()?.head;
+    let head = stored_or_log(mirrors.cache.get(&request, Extensions::new).await)?.head;
     let is_imported = head.status() == StatusCode::OK && seems_imported(head.headers());
     (is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone())
 }

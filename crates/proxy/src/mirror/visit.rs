@@ -32,7 +32,7 @@ use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
-use crate::error::ProxyError;
+use crate::error::{ProxyError, stored_or_log};
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -465,7 +465,8 @@ impl<'a> MirrorHandler<'a> {
             if may_be_stale { format!(", max-stale={max_stale_secs}") } else { String::new() };
         let mut headers = self.range_and_conditions(&mirror_request.step);
         headers.insert(CACHE_CONTROL, format!("only-if-cached{stale_directive}").try_into().ok()?);
-        let mut response = self.get(&self.request_with(mirror_request, headers)).await.ok()?;
+        let mut response =
+            stored_or_log(self.get(&self.request_with(mirror_request, headers)).await)?;
         if may_be_stale && response.result.served == ProxyCacheOutcome::Hit {
             response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
         }

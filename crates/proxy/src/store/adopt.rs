@@ -13,6 +13,7 @@ use super::held::SliceSet;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::verified::{ChecksumScope, is_slice_verified, rebuild_head, stored_checksum};
+use crate::logged::LoggedResult as _;
 use crate::request::mirrored::IMPORTED_HEADER;
 
 impl ResponseStore {
@@ -69,7 +70,12 @@ impl ResponseStore {
     /// Whether an import can skip slice `index`, because a verified copy is already stored and protected from eviction. Skipping matters
     /// because the space reserved for the body may not fit the slice twice.
     pub(super) async fn has_same_slice(&self, imported_body: &SlicedBody, index: u64) -> bool {
-        let Ok(Some((_, stored_body))) = self.find_same_body(imported_body).await else {
+        let Some((_, stored_body)) = self
+            .find_same_body(imported_body)
+            .await
+            .ok_or_log("the stored copy of an import cannot be read")
+            .flatten()
+        else {
             return false;
         };
         self.is_kept(&stored_body.head_key) && self.has_intact_slice(&stored_body, index).await

@@ -17,6 +17,7 @@ use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
+use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST_HEADER, parse_header};
 
 /// Maximum number of responses that are replicated for one URL or key prefix. There can be many, because each user may have a separate
@@ -164,7 +165,14 @@ impl ResponseStore {
     pub async fn drop_corrupt_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
         let _key_guard = store.lock_key(replica.name().0).await;
-        let Ok(Some(entry)) = store.open_replica(replica).await else { return };
+        let Some(entry) = store
+            .open_replica(replica)
+            .await
+            .ok_or_log("a corrupt replica cannot be opened")
+            .flatten()
+        else {
+            return;
+        };
         let sliced_body = entry.sliced_body();
         // Check that this is still the corrupt copy. An import or a download may have stored the same version again since.
         let is_same_copy = match sliced_body.as_ref().zip(replica.slices.as_ref()) {

@@ -18,6 +18,7 @@ use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
 use super::timed::TimedWriter;
 use crate::checksums::VerifiedChecksums;
+use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{VERIFIED_HEADER, parse_header};
 
 /// The header that records a slice's checksum. Each slice is stored with its own copy of the response headers.
@@ -75,7 +76,14 @@ pub(crate) fn stored_checksum(slice: &Object) -> Option<u32> {
 impl ResponseStore {
     /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
-        let Ok(Some(entry)) = self.head_of(body).await else { return };
+        let Some(entry) = self
+            .head_of(body)
+            .await
+            .ok_or_log("the head of a verified body cannot be read")
+            .flatten()
+        else {
+            return;
+        };
         let verified_head =
             rebuild_head(policy, &entry.head, Some((VERIFIED_HEADER, newest_ms.into())));
         self.update_head(&entry, &verified_head).await;

@@ -16,7 +16,7 @@ use super::trickle::deliver_with_trickle;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
-use crate::error::ProxyError;
+use crate::error::{ProxyError, stored_or_log};
 use crate::extent::content_range_of;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_ledgers::RangeTrackerId;
@@ -90,7 +90,7 @@ impl CheckedFile {
         let mut request = self.request_for(Some(range).filter(|_| !is_whole));
         request.headers.append(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
         request.needs_verified = true;
-        let response = self.cache.get(&Arc::new(request), Extensions::new).await.ok()?;
+        let response = stored_or_log(self.cache.get(&Arc::new(request), Extensions::new).await)?;
         if is_whole {
             return Some(response).filter(|response| response.head.status() == StatusCode::OK);
         }

@@ -231,7 +231,8 @@ impl OriginFetch {
 /// Tests range support by requesting the single byte at `offset`. True if the origin returns a cacheable 206 of the same version.
 async fn probe_range_support(fallback: &OriginFallback, offset: u64) -> bool {
     let range = offset..offset + 1;
-    let Ok(response) = fallback.request_range(&range, FirstHop::Origin).await else {
+    let response = fallback.request_range(&range, FirstHop::Origin).await;
+    let Some(response) = response.ok_or_log("a test range cannot be fetched") else {
         return false;
     };
     let is_valid_range = response.head.status == StatusCode::PARTIAL_CONTENT

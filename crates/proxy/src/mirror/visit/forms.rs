@@ -10,6 +10,7 @@ use super::any_host::unrewritten_request;
 use super::response::local_response;
 use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::keys;
 use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
@@ -49,7 +50,7 @@ impl MirrorHandler<'_> {
         let response = other_visit
             .run()
             .await
-            .ok()
+            .ok_or_log("a document cannot be fetched in its other format")
             .filter(|response| response.head.status().as_u16() < 400)?;
         self.adapt_if_acceptable(response, &other_visit.mirror_request)
     }

@@ -14,6 +14,7 @@ use straightway_mirrors::{HubQuery, HubRequest, StorageForm, UpstreamLocation};
 use super::MirrorHandler;
 use super::response::{as_client, grants_access, join_name_and_body, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::logged::LoggedResult as _;
 use crate::mirror::former;
 use crate::mirror::reader::{MirrorReader, NodePath};
 use crate::reason::Reason;
@@ -193,7 +194,10 @@ impl MirrorHandler<'_> {
             paths.extend(self.candidate_paths(&hub_request, commit, &stored_files));
         }
         if self.client_request.method == Method::HEAD {
-            return self.fetch_named_body(name_entry?).await.ok();
+            return self
+                .fetch_named_body(name_entry?)
+                .await
+                .ok_or_log("the body of a name entry is unavailable");
         }
         self.stored_body(name_entry?, &paths).await
     }

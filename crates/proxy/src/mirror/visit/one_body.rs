@@ -11,6 +11,7 @@ use straightway_mirrors::Digest;
 use super::MirrorHandler;
 use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
@@ -42,8 +43,10 @@ impl MirrorHandler<'_> {
         {
             return Some(fresh_entry);
         }
-        let revalidated_entry =
-            self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await.ok()?;
+        let revalidated_entry = self
+            .get(&self.request(MirrorStep::Name, Some("no-cache")))
+            .await
+            .ok_or_log("a public name entry cannot be revalidated")?;
         self.has_body(&revalidated_entry.head).await.then_some(revalidated_entry)
     }
 

@@ -17,6 +17,7 @@ use super::{
     indicates_outage, is_found, locate,
 };
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::reader::MirrorReader;
 use crate::mirror::recorded::RecordReader;
@@ -181,8 +182,11 @@ impl BypassHandler<'_> {
         if !matches!(locate(&request), MirrorRouting::Cached(_)) {
             return None;
         }
-        let mut response =
-            self.mirrors.get(&request, self.preset, self.source.clone()).await.ok()?;
+        let mut response = self
+            .mirrors
+            .get(&request, self.preset, self.source.clone())
+            .await
+            .ok_or_log("a raw file cannot be fetched through the mirror")?;
         ResponseDependencies::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);

@@ -16,6 +16,7 @@ use super::known::GeneratedFromList;
 use super::{Answer, MirrorHandler, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
@@ -306,7 +307,11 @@ impl MirrorHandler<'_> {
         };
         let anonymous_visit =
             MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        anonymous_visit.answer().await.ok().filter(is_valid_for_all_clients)
+        anonymous_visit
+            .answer()
+            .await
+            .ok_or_log("an anonymous request has failed")
+            .filter(is_valid_for_all_clients)
     }
 
     /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try

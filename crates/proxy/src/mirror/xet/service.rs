@@ -267,7 +267,18 @@ impl XetService {
             let login = holder.login;
             async move {
                 let holder = XetMirrorClient { mirrors: &mirrors, request: &request, login };
-                holder.read(&target, &tag, None).await.ok().map(|part| part.body)
+                match holder.read(&target, &tag, None).await {
+                    Ok(part) => return Some(part.body),
+                    Err(XetError::Failed(error)) => {
+                        tracing::debug!(%error, "a file cannot be opened to verify it");
+                    }
+                    Err(
+                        XetError::Refused(status, reason) | XetError::Mirror(status, _, reason),
+                    ) => {
+                        tracing::debug!(%status, reason, "a file cannot be opened to verify it");
+                    }
+                }
+                None
             }
         };
         check
