@@ -216,7 +216,13 @@ impl Storage {
         let saved_purges = match disk.contains(SOFT_PURGES_KEY).await {
             Ok(false) => return,
             // If the saved list is unreadable, import an empty buffer, which marks all responses as stale to be safe.
-            _ => disk.lookup(SOFT_PURGES_KEY).await.ok().flatten().unwrap_or_default(),
+            _ => disk
+                .lookup(SOFT_PURGES_KEY)
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "the soft purges cannot be read"))
+                .ok()
+                .flatten()
+                .unwrap_or_default(),
         };
         if let Err(error) = self.responses.import_soft_purges(&saved_purges).await {
             tracing::warn!(%error, "a crash would undo the soft purges; check --data-dir");

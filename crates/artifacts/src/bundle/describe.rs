@@ -225,7 +225,13 @@ impl ArtifactReader {
             .collect();
         for (path, link) in locations {
             for request in site.anonymous_requests(&path, link.as_deref()) {
-                let body = self.holders.ask(&request, HolderCall::Read).await.ok().flatten();
+                let body = self
+                    .holders
+                    .ask(&request, HolderCall::Read)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%error, "a public page cannot be read"))
+                    .ok()
+                    .flatten();
                 let Some(bytes) = collect(body, MAX_PAGE_BYTES).await else { continue };
                 if let Some(matching_page) =
                     pages.iter_mut().find(|page| page.path == path && page.bytes == bytes)

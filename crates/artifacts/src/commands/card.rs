@@ -167,7 +167,12 @@ async fn card_from_descriptions(
         let Ok(request) = site.request(&path, &EntrySelector::Any) else { continue };
         let call =
             if is_admin { HolderCall::ReadAny { file: None, skip: 0 } } else { HolderCall::Read };
-        let body = holders.ask(&request, call).await.ok().flatten();
+        let body = holders
+            .ask(&request, call)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a description cannot be read"))
+            .ok()
+            .flatten();
         let Some(bytes) = collect(body, MAX_DOCUMENT_BYTES).await else { continue };
         let commit = model.revision.clone()?;
         let parse =

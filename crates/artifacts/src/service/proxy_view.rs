@@ -121,7 +121,11 @@ impl Membership for ProxyMembership {
         Box::pin(async move {
             match self.cluster.call(member, MemberCall::Proxy(call), timeout).await {
                 Ok(MemberAnswer::Proxy(answer)) => Some(answer),
-                _ => None,
+                Ok(_) => None,
+                Err(error) => {
+                    tracing::debug!(member, %error, "a member does not answer the proxy");
+                    None
+                }
             }
         })
     }

@@ -375,8 +375,14 @@ impl<'a> WarmRun<'a> {
         let head = |index: usize| {
             let get_request = self.items[index].response.request.clone();
             let request = ClientRequest { method: Method::HEAD, ..get_request };
-            async move { Ok(requests.open(&request).await.ok().and_then(|head| head.len())) }
-                .boxed()
+            async move {
+                let response = requests
+                    .open(&request)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%error, "the size of a file is unknown"));
+                Ok(response.ok().and_then(|head| head.len()))
+            }
+            .boxed()
         };
         for (index, len) in self.for_each_item(self.select_items(predicate), head).await? {
             let response = &mut self.items[index].response;

@@ -168,7 +168,13 @@ impl Objects {
         // Look for a key that is not a URL. Each iteration skips all keys of one URL scheme, because `scheme:/0` sorts just after
         // `scheme://...`.
         loop {
-            let Ok(keys) = self.sorted_keys("", after.as_deref(), 1).await else { return true };
+            let keys = match self.sorted_keys("", after.as_deref(), 1).await {
+                Ok(keys) => keys,
+                Err(error) => {
+                    tracing::debug!(%error, "keys cannot be listed, so uploads may exist");
+                    return true;
+                }
+            };
             let Some(key) = keys.first() else { return false };
             match key.split_once("://").filter(|_| super::names::is_url(key)) {
                 Some((scheme, _)) => after = Some(format!("{scheme}:/0")),

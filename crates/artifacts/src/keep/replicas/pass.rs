@@ -60,8 +60,12 @@ impl Replicator {
         if !is_current || self.store().missed_purge_count().is_some() || self.ledger.is_behind() {
             return failed_report;
         }
-        let Ok(placement) = self.replace_placement(listing_time).await else {
-            return failed_report;
+        let placement = match self.replace_placement(listing_time).await {
+            Ok(placement) => placement,
+            Err(error) => {
+                tracing::debug!(%error, "the replicas cannot be placed");
+                return failed_report;
+            }
         };
         self.apply_claims().await;
         let stems = self.stems_for(&placement, names);

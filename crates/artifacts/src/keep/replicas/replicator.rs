@@ -166,7 +166,11 @@ impl Replicator {
             let call = MemberCall::Offer(self.store().shared_secrets());
             match self.cluster.call(id, call, OFFER_TIMEOUT).await {
                 Ok(MemberAnswer::Offer(offer)) => Some((id, offer)),
-                _ => None,
+                Ok(_) => None,
+                Err(error) => {
+                    tracing::debug!(member = id, %error, "a member makes no offer for replicas");
+                    None
+                }
             }
         });
         for (id, mut offer) in join_all(calls).await.into_iter().flatten() {

@@ -131,7 +131,13 @@ impl PeerList {
     /// Finds the local IP address that routes to the peers. If DNS gives no usable result, uses the route to `previous_address`, this
     /// node's listen address from its previous run.
     pub(super) async fn local_ip(&self, previous_address: Option<SocketAddr>) -> Option<IpAddr> {
-        let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
+        let lookup = |name: PeerName| async move {
+            let addresses = name
+                .resolve()
+                .await
+                .inspect_err(|error| tracing::debug!(%name, %error, "a peer is not resolved"));
+            addresses.ok()?.first().copied()
+        };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
         let mut sources = Vec::new();
         while let Some(lookup_result) = lookups.join_next().await {

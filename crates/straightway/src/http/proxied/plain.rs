@@ -26,7 +26,10 @@ pub(in crate::http) async fn try_serve(
     let (mut body, len, stored_range) = match body {
         HotBody::Stored(_, range) if range.is_empty() => (Body::Empty, 0, None),
         HotBody::Stored(object, range) => {
-            let body = stored_body(exchange, &object, range.clone()).await.ok()?;
+            let body = stored_body(exchange, &object, range.clone())
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "a hot response cannot be read"))
+                .ok()?;
             (body, range.end - range.start, Some((object, range)))
         }
         HotBody::Generated(bytes) => {
