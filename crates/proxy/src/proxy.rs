@@ -64,6 +64,7 @@ pub struct Proxy {
     xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
+    origins: Arc<OriginService>,
     commit_pins: CommitPins,
 }
 
@@ -86,6 +87,7 @@ impl Proxy {
             routes_lock: parking_lot::Mutex::default(),
             xet,
             mirrors,
+            origins: cache.origins.clone(),
             cache,
             commit_pins,
         }
@@ -93,7 +95,7 @@ impl Proxy {
 
     /// Replaces the routes. Current requests keep using the old ones.
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
-        self.cache.origins.reconfigure(&routes, tls);
+        self.origins.reconfigure(&routes, tls);
         let _routes_guard = self.routes_lock.lock();
         let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
@@ -197,7 +199,7 @@ impl Proxy {
         use OriginError::{Broken, ImportedModel, Offline, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
             && matches!(**cause, Offline | ImportedModel | Unreachable(_) | TimedOut | Broken(_))
-            && !self.cache.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+            && !self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
                 || self.cache.store.is_kept_anywhere(request.key()))
@@ -323,7 +325,7 @@ impl Proxy {
             let folder = &request.uri;
             let query = route.folder_query(folder, continuation_token);
             let query = query.map_err(|error| OriginError::Bucket(error.to_string()))?;
-            let client = self.cache.origins.client_for(request);
+            let client = self.origins.client_for(request);
             let mut page = client.list_bucket(route, folder, query).await?;
             let routes = self.routes.load();
             let (host, _) = request.client_url();
@@ -395,12 +397,12 @@ impl Proxy {
     /// Returns a response header with this node's applied Raft log index, or `None` outside a cluster. The receiving member uses it to tell
     /// whether this node may have missed a purge. Call this before the cache lookup.
     pub fn applied_index_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.cache.origins.members.as_ref().map(Peers::applied_index_header)
+        self.origins.members.as_ref().map(Peers::applied_index_header)
     }
 
     /// The log index of the latest purge that this member has started to apply.
     pub fn last_purge_index(&self) -> u64 {
-        self.cache.origins.members.as_ref().map_or(0, Peers::last_purge_index)
+        self.origins.members.as_ref().map_or(0, Peers::last_purge_index)
     }
 
     /// Handles a call from another member's proxy. Returns `None` for a malformed call, and for a certificate request, which the caller
@@ -455,7 +457,7 @@ impl Proxy {
 
     /// Adds the per-origin statistics to `totals`, and clears the outages that no longer affect any route.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
-        self.cache.origins.add_counts_to(totals);
+        self.origins.add_counts_to(totals);
         crate::origin::outages::classify_outages(&self.routes.load(), totals);
     }
 
@@ -491,7 +493,7 @@ impl Proxy {
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
     /// match `purge` from being stored.
     pub fn note_purge(&self, index: u64, purge: &Purge) {
-        if let Some(members) = &self.cache.origins.members {
+        if let Some(members) = &self.origins.members {
             members.note_purge(index);
         }
         self.bodies().in_flight.mark_purged(purge);

@@ -26,6 +26,7 @@ use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytesGuard, ObtainedResponse};
 use self::store_decision::StoreDecision;
 use crate::body::fallback::OriginFallback;
+use crate::body::service::BodyService;
 use crate::body::writer::{BodyWriter, StoreFailure, warn_store_failed};
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
@@ -47,6 +48,7 @@ use crate::upstream::OriginError;
 /// A request to the origin.
 pub(crate) struct OriginFetch {
     cache: Arc<HttpCache>,
+    bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     plan: FetchPlan,
     /// The cached response for this request, if it cannot be served without contacting the origin.
@@ -97,6 +99,7 @@ impl OriginFetch {
     ) -> Self {
         Self {
             cache: cache.clone(),
+            bodies: cache.bodies.clone(),
             request: request.clone(),
             plan,
             seen_response_time: stale.as_ref().map(|stale| stale.head.times().received),
@@ -217,12 +220,7 @@ impl OriginFetch {
                     if is_miss { ProxyCacheOutcome::Miss } else { ProxyCacheOutcome::Bypass };
                 let result =
                     CacheResult::new(self.cache_status(response.head.status), served, reason);
-                Ok(ProxyResponse::pass_through(
-                    &self.cache.bodies,
-                    &self.request,
-                    *response,
-                    result,
-                ))
+                Ok(ProxyResponse::pass_through(&self.bodies, &self.request, *response, result))
             }
         }
     }
@@ -244,7 +242,7 @@ impl OriginFetch {
             return FetchStep::Retry(FetchPlan::AS_SENT);
         }
         if let Some(hint) = self.pending_hint.take().filter(|_| status.as_u16() < 400) {
-            self.cache.bodies.hints.insert(request.key(), hint);
+            self.bodies.hints.insert(request.key(), hint);
         }
         let validated_responses =
             self.stale.as_ref().filter(|_| self.plan.revalidates() || status.as_u16() >= 400);
@@ -293,9 +291,9 @@ impl OriginFetch {
         let revalidated = stale.with_head(head);
         let reason = if may_update {
             for hint in self.bypass_hints() {
-                self.cache.bodies.hints.forget(self.request.key(), hint);
+                self.bodies.hints.forget(self.request.key(), hint);
             }
-            self.cache.bodies.refusals.forget(&self.request);
+            self.bodies.refusals.forget(&self.request);
             if let Some(guard) = &self.guard {
                 guard.record_renewed_tags(&old_head, &revalidated.head);
             }
@@ -407,8 +405,8 @@ impl OriginFetch {
         oversize_reason: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let begin_result = self.begin_body(head, len, oversize_reason.is_none()).await;
-        let Ok(Some(writer)) = begin_result
-            .inspect_err(|error| warn_store_failed(&self.cache.bodies, &self.request, error))
+        let Ok(Some(writer)) =
+            begin_result.inspect_err(|error| warn_store_failed(&self.bodies, &self.request, error))
         else {
             return Err(Box::new(response));
         };
@@ -416,8 +414,8 @@ impl OriginFetch {
         let headers = std::mem::take(&mut response.head.headers);
         let first_bytes = FirstBytesGuard::Whole(shared_body.reader(0, None));
         let cache_status = self.cache_status(response.head.status);
-        let previous_reason = self.cache.bodies.refusals.forget(&self.request);
-        let bodies = &self.cache.bodies;
+        let previous_reason = self.bodies.refusals.forget(&self.request);
+        let bodies = &self.bodies;
         let mut max_bytes = bodies.max_object_bytes(&self.request, len);
         let result = if let Some(reason) = oversize_reason {
             max_bytes = bodies.store.joinable_bytes();
@@ -452,11 +450,11 @@ impl OriginFetch {
             return Err(StoreFailure::Stalled);
         }
         let memory_permit =
-            self.cache.bodies.memory.reserve_initial(len).await.ok_or(StoreFailure::NoMemory)?;
+            self.bodies.memory.reserve_initial(len).await.ok_or(StoreFailure::NoMemory)?;
         let (writer, object_key) =
             self.cache.store.begin_write(&self.request, &head, len.filter(|_| is_admitted)).await?;
         self.replace_stale(&object_key).await;
-        let fallback = OriginFallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
+        let fallback = OriginFallback::new(&self.bodies, &self.request, Arc::new(head), len);
         let Some(guard) = self.guard.take() else { return Ok(None) };
         let writer = BodyWriter::new(guard, fallback, len, (writer, object_key), memory_permit);
         Ok(Some(writer.replacing(self.seen_response_time)))
@@ -470,7 +468,7 @@ impl OriginFetch {
             let has_same_variant = |flight: &crate::shared::collapse::in_flight::InFlightFetch| {
                 flight.arriving_body().is_some_and(|body| request.matches_variant(&body.head))
             };
-            let CollapseRole::Leader(guard) = self.cache.bodies.in_flight.join_or_lead_at(
+            let CollapseRole::Leader(guard) = self.bodies.in_flight.join_or_lead_at(
                 None,
                 request.key(),
                 request,
@@ -504,12 +502,12 @@ impl OriginFetch {
         {
             return FetchStep::unshared(response, reason);
         }
-        let has_hint = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
+        let has_hint = |hint| self.bodies.hints.has(self.request.key(), hint);
         if !is_outdated
             && self.plan.changes_range(&self.request)
             && !self.bypass_hints().into_iter().any(has_hint)
         {
-            self.cache.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
+            self.bodies.hints.insert(self.request.key(), UrlHint::ForwardClientRange);
         }
         FetchStep::Retry(FetchPlan::AS_SENT)
     }
@@ -527,7 +525,7 @@ impl OriginFetch {
             self.pending_hint = Some(hint);
             return Ok(FetchStep::Retry(FetchPlan::AS_SENT));
         }
-        self.cache.bodies.refusals.record_failure(&self.request, &error);
+        self.bodies.refusals.record_failure(&self.request, &error);
         self.publish(FetchState::Failed(Failure::Unreachable, Some(error.clone())));
         Err(to_proxy_error(error, self.stale.is_some()))
     }
@@ -559,7 +557,7 @@ impl OriginFetch {
         {
             let [after_success, after_error] = self.bypass_hints();
             let hint = if status.as_u16() < 400 { after_success } else { after_error };
-            self.cache.bodies.hints.insert(self.request.key(), hint);
+            self.bodies.hints.insert(self.request.key(), hint);
         }
     }
 

@@ -117,6 +117,19 @@ impl MirrorReader<'_> {
         request
     }
 
+    /// Like [`Self::request`], for a response whose body goes to the client instead of being read by the node.
+    pub(super) fn request_for_client(
+        self,
+        path: &NodePath,
+        step: MirrorStep,
+        method: Method,
+        headers: HeaderMap,
+    ) -> ProxyRequest {
+        let mut request = self.request(path, step, method, headers);
+        request.client.takes_mapped = self.client_request.client.takes_mapped;
+        request
+    }
+
     /// Sends a request through the cache. If the response's status indicates an origin outage, returns an error instead of the response.
     pub(super) async fn send(self, request: ProxyRequest) -> Result<ProxyResponse, ReadFailure> {
         let pending_response =

@@ -159,9 +159,12 @@ impl<'a> RecordReader<'a> {
         method: Method,
         request_headers: HeaderMap,
     ) -> Option<ProxyResponse> {
-        let mut request =
-            self.reader.anonymous().request(path, MirrorStep::Whole, method, request_headers);
-        request.client.takes_mapped = self.reader.client_request.client.takes_mapped;
+        let request = self.reader.anonymous().request_for_client(
+            path,
+            MirrorStep::Whole,
+            method,
+            request_headers,
+        );
         let response = self.reader.get_stored_for(request).await?;
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }

@@ -104,6 +104,16 @@ pub(crate) struct SlicedBody {
 }
 
 impl SlicedBody {
+    /// The random ID that tells this body's slices from those of other versions.
+    pub(crate) fn id(&self) -> u64 {
+        self.slices.body_id
+    }
+
+    /// The length of every slice but the last, in bytes.
+    pub(crate) fn slice_len(&self) -> u64 {
+        self.slices.len
+    }
+
     /// The number of slices.
     pub(crate) fn slice_count(&self) -> u64 {
         self.len.div_ceil(self.slices.len)

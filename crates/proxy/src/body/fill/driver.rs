@@ -130,7 +130,7 @@ impl Driver {
                 retry_signal.notify_one();
             }
         }
-        schedule.observe(now, received, response_count, self.fill.body.slices.len);
+        schedule.observe(now, received, response_count, self.fill.body.slice_len());
     }
 
     /// Frees the buffers and cache pins of the slices that no reader needs soon. Returns the indices of those slices.
@@ -171,7 +171,7 @@ impl Driver {
             return false;
         }
         let mut fills = self.bodies.fills.fills.lock();
-        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.slices.body_id).is_some()
+        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.id()).is_some()
     }
 }
 

@@ -282,7 +282,7 @@ impl SliceReader {
                 (!matches!(state.digest_check, DigestCheck::HashedUpTo(check_index) if check_index + fill.prefetch_window < index))
                     .then_some(())
             };
-            timeout(self.request.route.settings.response_timeout, fill.wait_until(is_near))
+            timeout(self.request.settings().response_timeout, fill.wait_until(is_near))
                 .await
                 .map_err(|_| SliceError::CheckTooSlow)?;
         }
@@ -290,7 +290,7 @@ impl SliceReader {
             OpenSlice::Stored(object)
         } else {
             let fill = self.register().fill.clone();
-            let settings = &self.request.route.settings;
+            let settings = self.request.settings();
             let fetch_timeout =
                 settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
             timeout(fetch_timeout, self.fetch(&fill, index))
@@ -359,7 +359,7 @@ impl SliceReader {
             self.bodies.store.hurry();
             let verdict =
                 fill.wait_until(|state| Some(state.digest_check).filter(|check| check.is_over()));
-            let verdict = timeout(self.request.route.settings.stall_timeout, verdict).await;
+            let verdict = timeout(self.request.settings().stall_timeout, verdict).await;
             return Some(verdict.unwrap_or(DigestCheck::Abandoned));
         }
         if !self.request.can_skip_hashing {

@@ -249,7 +249,7 @@ impl SliceDownloader {
             let started_at =
                 state.fetched_slices.get_mut(&index).and_then(|slice| slice.started_at.take());
             if let Some(started_at) = started_at
-                .filter(|_| remaining_stream.is_some() && len == self.fill.body.slices.len)
+                .filter(|_| remaining_stream.is_some() && len == self.fill.body.slice_len())
             {
                 state.schedule.record_slice_time(started_at.elapsed());
             }

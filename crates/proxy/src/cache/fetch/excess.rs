@@ -13,7 +13,7 @@ impl OriginFetch {
         may_store: bool,
         is_left_to_owner: bool,
     ) -> Option<Reason> {
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         let request = &self.request;
         let max_bytes = bodies.max_object_bytes(request, len);
         if len.map_or(max_bytes == 0, |len| len > max_bytes) {
@@ -42,7 +42,7 @@ impl OriginFetch {
     /// buffer, so sharing is disabled if the operator has limited the object size.
     pub(super) fn may_share_oversized(&self) -> bool {
         self.cache.store.has_default_limit()
-            && self.request.route.settings.max_object.is_none()
+            && self.request.settings().max_object.is_none()
             && self.request.wants_whole()
     }
 }

@@ -60,7 +60,7 @@ impl OriginFetch {
         let Some(purge_mark) = self.register_as_writer(head).map(LeaderGuard::purge_mark) else {
             return Ok(None);
         };
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         let mut key_lock = None;
         if bodies.store.is_kept(self.request.key()) {
             key_lock = bodies

@@ -53,7 +53,7 @@ impl OriginFetch {
             .then(|| self.not_stored_reason.or_else(|| self.never_fresh_reason()));
         let reason = earlier_reason.flatten().unwrap_or(reason);
         self.not_stored_reason = Some(reason);
-        self.cache.bodies.refusals.record(
+        self.bodies.refusals.record(
             request,
             reason,
             head.status,
@@ -68,7 +68,6 @@ impl OriginFetch {
     /// range itself.
     fn never_fresh_reason(&self) -> Option<Reason> {
         let last_refusal = self
-            .cache
             .bodies
             .refusals
             .last(&self.request)
@@ -79,7 +78,7 @@ impl OriginFetch {
 
     /// Records, for `explain`, the origin failure that caused a stale response to be served.
     pub(super) fn record_outage(&self, failure: Failure, error: Option<&OriginError>) {
-        let refusals = &self.cache.bodies.refusals;
+        let refusals = &self.bodies.refusals;
         let request = &*self.request;
         if let Some(error) = error {
             refusals.record_failure(request, error);
@@ -95,7 +94,7 @@ impl OriginFetch {
         // If no caching rule forbids storing the response, the cause must be connection-based authentication.
         let rule = self.request.uncacheable_reason(head).unwrap_or(NotStored::Credentials);
         let reason = Reason::for_uncacheable(&self.request, rule, &response_head);
-        self.cache.bodies.refusals.record(
+        self.bodies.refusals.record(
             &self.request,
             reason,
             response_head.status,

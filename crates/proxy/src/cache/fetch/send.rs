@@ -38,7 +38,7 @@ impl OriginFetch {
     /// eviction. An import puts such a file on another member when the key's owner lacks space, so copying it to the owner would evict
     /// other imported files.
     fn should_skip_local_copy(&self) -> bool {
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         let key = self.request.key();
         bodies.origins.members.as_ref().is_some_and(|members| members.is_in_ledger(key))
             && !bodies.store.is_kept_anywhere(key)
@@ -54,7 +54,7 @@ impl OriginFetch {
         self.guard.is_some()
             && self.stale.is_none()
             && (!has_directive || request.stripe_role.is_slice() && !request.directives().no_cache)
-            && self.cache.bodies.refusals.last(request).is_none()
+            && self.bodies.refusals.last(request).is_none()
     }
 
     fn build_request(&self) -> Request<RequestBody> {

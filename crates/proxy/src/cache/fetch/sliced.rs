@@ -53,7 +53,7 @@ impl OriginFetch {
             // If the origin answered a range request with the whole body, it would ignore slice requests too.
             && request.range().is_none()
             && !request.credentials_may_expire()
-            && !self.cache.bodies.hints.has(request.key(), UrlHint::ForwardClientRange)
+            && !self.bodies.hints.has(request.key(), UrlHint::ForwardClientRange)
             // Preserve a stale copy that could serve in an outage. A sliced response replaces it at once, whereas a whole body replaces it
             // only when complete.
             && (is_oversized || !self.has_copy_for_outage())

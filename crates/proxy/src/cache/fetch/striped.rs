@@ -40,7 +40,7 @@ impl OriginFetch {
     /// Whether the body is likely to be striped across members, judging by the length that the mirror knows in advance.
     pub(super) fn expects_stripes(&self) -> bool {
         let request = &self.request;
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         request.expected_len().is_some_and(|len| self.may_stripe(len))
             && self.stale.is_none()
             && !bodies.origins.has_other_owner(request)
@@ -102,7 +102,7 @@ impl OriginFetch {
     /// Whether the request and the settings allow a body of `len` bytes to be striped across members.
     fn may_stripe(&self, len: u64) -> bool {
         let request = &self.request;
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         bodies.origins.members.is_some()
             && len > MAX_UNSTRIPED_SLICES * bodies.store.slice_len()
             && self.guard.is_some()
@@ -140,7 +140,7 @@ impl OriginFetch {
         stripes: StripeLayout,
         (status, headers): (StatusCode, http::HeaderMap),
     ) -> Option<FetchStep> {
-        let bodies = self.cache.bodies.clone();
+        let bodies = self.bodies.clone();
         let request = self.request.clone();
         let peers = bodies.origins.members.as_ref()?;
         let (member_count, member_capacity) = peers.stripe_capacity(stripes.slice_len).await?;
@@ -220,7 +220,7 @@ impl OriginFetch {
         head: &Stored,
         stripes: StripeLayout,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let bodies = self.cache.bodies.clone();
+        let bodies = self.bodies.clone();
         let layout = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slice_layout(true)? };
         let Some(entry) = self.store_head(head, layout).await? else { return Ok(None) };
         bodies.refusals.forget(&self.request);

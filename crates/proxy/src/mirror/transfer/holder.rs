@@ -28,6 +28,7 @@ use crate::logged::LoggedResult as _;
 use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
 use crate::origin::peers::Peers;
+use crate::origin::service::OriginService;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{LENGTH_HEADER, MirrorRequest, MirrorStep, parse_header};
@@ -45,6 +46,7 @@ const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 pub struct HolderClient {
     pub(super) mirrors: Arc<MirrorService>,
+    origins: Arc<OriginService>,
     /// Chooses the members that store imported files. If `None`, each file goes to the member that owns its cache key.
     pub placement: Option<Box<dyn ImportPlacement>>,
     /// A separate HTTP client for calls to other members. Connections are tied to the event loop that opened them, and transfers do not run
@@ -54,7 +56,12 @@ pub struct HolderClient {
 
 impl HolderClient {
     pub(crate) fn new(mirrors: &Arc<MirrorService>) -> Self {
-        Self { mirrors: mirrors.clone(), placement: None, client: std::sync::OnceLock::new() }
+        Self {
+            mirrors: mirrors.clone(),
+            origins: mirrors.origins.clone(),
+            placement: None,
+            client: std::sync::OnceLock::new(),
+        }
     }
 
     /// Chooses the member that stores this byte range of an imported body. Prefers the key's owner, because requests go to the owner first.
@@ -80,7 +87,7 @@ impl HolderClient {
     }
 
     pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
-        let members = self.mirrors.origins.members.as_ref();
+        let members = self.origins.members.as_ref();
         let owner = members.and_then(|members| members.owner_id(&request.owner_key()));
         owner.map_or(Holder::Local, Holder::Member)
     }
@@ -106,7 +113,7 @@ impl HolderClient {
                 return Ok(Some(result));
             }
             let result = self.send(self.owner_of(request), request, &call, None).await;
-            let members = self.mirrors.origins.members.as_ref();
+            let members = self.origins.members.as_ref();
             // Try the other members that hold a copy, because a new owner may not have received its replica yet.
             if let Some(members) = members
                 && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
@@ -127,7 +134,7 @@ impl HolderClient {
 
     /// Returns this node and all other reachable members.
     pub fn all(&self) -> Vec<Holder> {
-        let members = self.mirrors.origins.members.iter();
+        let members = self.origins.members.iter();
         members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Local]).collect()
     }
 
@@ -197,7 +204,7 @@ impl HolderClient {
         call: &HolderCall,
         body: RequestBody,
     ) -> Result<Option<FoundBody>, TransferError> {
-        let origins = &self.mirrors.origins;
+        let origins = &self.origins;
         let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
         let member_info = members.name_and_route(member, &request.route.settings);
         let name = member_info

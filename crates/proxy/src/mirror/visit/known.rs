@@ -152,9 +152,7 @@ impl MirrorHandler<'_> {
         step: MirrorStep,
         headers: HeaderMap,
     ) -> ProxyRequest {
-        let mut request = reader.request(path, step, self.client_request.method.clone(), headers);
-        request.client.takes_mapped = self.client_request.client.takes_mapped;
-        request
+        reader.request_for_client(path, step, self.client_request.method.clone(), headers)
     }
 
     /// Parses the request as a model hub request. If an earlier `HEAD` has tied the download to a commit, uses that commit.

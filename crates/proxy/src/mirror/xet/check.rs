@@ -33,6 +33,7 @@ use crate::mirror::keys::hash;
 use crate::origin::error::MemberError;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
+use crate::origin::service::OriginService;
 use crate::store::ledger_files::WRITE_TIMEOUT;
 use crate::upstream::OriginError;
 
@@ -59,6 +60,7 @@ pub(super) struct XetFileVerifier {
     file_id: String,
     layout: XetTermLayout,
     bodies: Arc<BodyService>,
+    origins: Arc<OriginService>,
     state: watch::Sender<VerifierState>,
 }
 
@@ -108,7 +110,8 @@ impl XetFileVerifier {
             loss,
             task_round: None,
         };
-        Self { file_id, layout, bodies, state: watch::Sender::new(state) }
+        let origins = bodies.origins.clone();
+        Self { file_id, layout, bodies, origins, state: watch::Sender::new(state) }
     }
 
     /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
@@ -256,7 +259,7 @@ impl XetFileVerifier {
     async fn sync_with_members(self: &Arc<Self>) -> bool {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         let has_unreachable =
-            self.bodies.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
+            self.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
         let other_members = self.other_members();
         let calls: Vec<_> = other_members.iter().map(|id| self.sync_with_member(*id)).collect();
         let replies: Vec<_> = join_all(calls)
@@ -275,7 +278,7 @@ impl XetFileVerifier {
 
     /// Exchanges checksums with `member` until both sides agree. Returns the member's last message.
     async fn sync_with_member(&self, member: u64) -> Result<ChecksumSyncPage, MemberError> {
-        let members = self.bodies.origins.members.as_ref().ok_or(MemberError::NoMember)?;
+        let members = self.origins.members.as_ref().ok_or(MemberError::NoMember)?;
         let mut last_reply = None;
         for _ in 0..MAX_SYNC_CALLS {
             let sent_page = self.state.borrow().ledger.next_page(last_reply.as_ref());
@@ -296,7 +299,7 @@ impl XetFileVerifier {
     }
 
     fn other_members(&self) -> Vec<u64> {
-        self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
+        self.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
     /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `ledger_id` is the ID of the
