@@ -17,6 +17,8 @@ use crate::format::layout::{ENTRIES_PER_PAGE, SEGMENTS_PER_PAGE};
 use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::SegmentAllocator;
+use crate::state::catalog::Catalog;
+use crate::state::disk::Disk;
 
 /// Throttles checkpoints that would only save access counts, so that a large index is written less often. Such a checkpoint is delayed by
 /// `index entries / ENTRIES_PER_ROUND` times [`CHECK_INTERVAL`].
@@ -85,8 +87,13 @@ fn write_with(durable: &DurableState, may_have_orphans: bool) -> io::Result<()> 
         durable.disk.layout.checkpoint_offsets[usize::from(!number.is_multiple_of(2))];
     let failed_flushes = *durable.disk.failed_flushes.lock();
     let buffer = durable.disk.aligned_buffer(WRITE_BUFFER_BYTES)?;
-    let mut writer =
-        CheckpointWriter { durable, base_offset, next_page: 0, checkpoint_number: number, buffer };
+    let mut writer = CheckpointWriter {
+        disk: &durable.disk,
+        base_offset,
+        next_page: 0,
+        checkpoint_number: number,
+        buffer,
+    };
     let (segments, next_seq) = snapshot_segments(&durable.catalog.segments);
     let segment_count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
@@ -96,7 +103,7 @@ fn write_with(durable: &DurableState, may_have_orphans: bool) -> io::Result<()> 
     for page_rules in &rule_pages {
         writer.put_page(|number, page_no| encode_rules(number, page_no, page_rules))?;
     }
-    let entry_count = writer.put_index()?;
+    let entry_count = writer.put_index(&durable.catalog)?;
     writer.flush()?;
     durable.disk.flush_since(failed_flushes)?;
     let header = CheckpointHeader {
@@ -142,7 +149,7 @@ fn snapshot_segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
 const FULL_PAGE_ENTRIES: usize = ENTRIES_PER_PAGE as usize;
 
 struct CheckpointWriter<'a> {
-    durable: &'a DurableState,
+    disk: &'a Disk,
     base_offset: u64,
     next_page: u64,
     checkpoint_number: u64,
@@ -157,7 +164,7 @@ impl CheckpointWriter<'_> {
     ) -> io::Result<()> {
         let block = encode(self.checkpoint_number, self.next_page);
         self.next_page += 1;
-        if self.next_page >= u64::from(self.durable.disk.layout.checkpoint_blocks) {
+        if self.next_page >= u64::from(self.disk.layout.checkpoint_blocks) {
             return Err(io::Error::other("the checkpoint area is too small for the index"));
         }
         let offset = self.buffer.len();
@@ -170,20 +177,19 @@ impl CheckpointWriter<'_> {
         if !self.buffer.is_empty() {
             // Add one block for the checkpoint header, which precedes the first page.
             let end = self.base_offset + (self.next_page + 1) * BLOCK_BYTES;
-            self.durable.disk.device.write_at(&self.buffer, end - self.buffer.len() as u64)?;
+            self.disk.device.write_at(&self.buffer, end - self.buffer.len() as u64)?;
         }
         self.buffer.set_len(0).map_err(io::Error::other)
     }
 
-    fn put_index(&mut self) -> io::Result<u64> {
-        let durable = self.durable;
+    fn put_index(&mut self, catalog: &Catalog) -> io::Result<u64> {
         let mut entries: Vec<(u64, Location)> = Vec::new();
         let mut entry_count = 0;
-        for shard in 0..durable.catalog.index.shard_count() {
-            durable.catalog.index.copy_shard(shard, &mut entries);
-            entries.retain(|(_, location)| !durable.catalog.is_stale(*location));
+        for shard in 0..catalog.index.shard_count() {
+            catalog.index.copy_shard(shard, &mut entries);
+            entries.retain(|(_, location)| !catalog.is_stale(*location));
             // All pages but the last one must be full, because recovery relies on that.
-            let is_last_shard = shard + 1 == durable.catalog.index.shard_count();
+            let is_last_shard = shard + 1 == catalog.index.shard_count();
             let writable_count = if is_last_shard {
                 entries.len()
             } else {

@@ -14,12 +14,14 @@ use crate::meta::Version;
 use crate::observe::Removal;
 use crate::segment::reserve::PinnedReservation;
 use crate::segment::space::{Segment, SegmentClass};
+use crate::state::catalog::Catalog;
 use crate::state::description::ExtentDescription;
 use crate::write::pack::PackBuffer;
 
 /// Copies surviving objects out of a segment before the segment is freed.
 pub(crate) struct Evacuator<'a> {
     eviction: &'a Arc<EvictionContext>,
+    catalog: &'a Catalog,
     /// The write buffer that batches the copies of small objects.
     pack: PackBuffer,
 }
@@ -36,7 +38,11 @@ struct CopiedExtent {
 
 impl<'a> Evacuator<'a> {
     pub(crate) fn new(eviction: &'a Arc<EvictionContext>) -> io::Result<Self> {
-        Ok(Self { eviction, pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())? })
+        Ok(Self {
+            eviction,
+            catalog: &eviction.catalog,
+            pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())?,
+        })
     }
 
     /// Copies the data listed in `turn.copies` to other segments, and updates the index. Objects protected from eviction go to dedicated
@@ -81,7 +87,7 @@ impl<'a> Evacuator<'a> {
         let outcomes = owners.into_iter().zip(self.eviction.committer.commit_batch_blocking(moves));
         let moved_objects: HashSet<u64> =
             outcomes.filter_map(|(owner, was_applied)| owner.filter(|_| was_applied)).collect();
-        self.eviction.catalog.counters.reinsertions.add(moved_objects.len() as u64);
+        self.catalog.counters.reinsertions.add(moved_objects.len() as u64);
     }
 
     fn copy(
@@ -157,7 +163,7 @@ impl<'a> Evacuator<'a> {
     /// instead. An expired large object is also removed from the index.
     fn has_expired(&self, description: &ExtentDescription, location: Location) -> bool {
         let is_expired = |description: &ExtentDescription| {
-            description.meta.is_expired(self.eviction.catalog.clock.now_ms())
+            description.meta.is_expired(self.catalog.clock.now_ms())
                 && !description.annex.outlives_expiry
         };
         if location.role() != ExtentRole::Part {
@@ -167,11 +173,7 @@ impl<'a> Evacuator<'a> {
             self.eviction.owner_of(description).filter(|owner| is_expired(owner.description()));
         // The removal fails if the object's metadata was updated in the meantime. The object then does not count as expired.
         owner.is_some_and(|owner| {
-            self.eviction.catalog.drop_unusable(
-                owner.description(),
-                owner.location(),
-                Removal::Expired,
-            )
+            self.catalog.drop_unusable(owner.description(), owner.location(), Removal::Expired)
         })
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::evict::turn::SegmentEviction;
 use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
+use crate::segment::reserve::SegmentAllocator;
 use crate::segment::space::{Segment, SegmentClass};
 use crate::state::catalog::Catalog;
 use crate::state::description::ExtentDescription;
@@ -20,6 +21,7 @@ const SET_ASIDE_DIVISOR: u64 = 16;
 /// Tracks the segments that eviction skips because they are nearly full of kept (unevictable) objects.
 pub(super) struct KeptSegments<'a> {
     catalog: &'a Catalog,
+    segments: &'a SegmentAllocator,
     /// The keeps (eviction exemptions) as of the last [`Self::reload_keeps`] call, or `None` if there were no keeps.
     table: Option<Arc<KeepTable>>,
     by_first_region: HashMap<u32, KeptContent>,
@@ -48,6 +50,7 @@ impl<'a> KeptSegments<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
         Self {
             catalog,
+            segments: &catalog.segments,
             table: None,
             by_first_region: HashMap::new(),
             stem_weights: HashMap::new(),
@@ -93,7 +96,7 @@ impl<'a> KeptSegments<'a> {
     /// Whether segments excluded from eviction take more than 5/6 of the file. That is well above the 3/4 that may be reserved for
     /// protected objects.
     fn is_nearly_filling_file(&self) -> bool {
-        let map = &self.catalog.segments.space.lock().map;
+        let map = &self.segments.space.lock().map;
         let segments =
             self.by_first_region.keys().filter_map(|first_region| map.segment(*first_region));
         let regions: u64 = segments.map(|segment| u64::from(segment.region_count)).sum();
@@ -185,7 +188,7 @@ impl<'a> KeptSegments<'a> {
             self.set_weight(stem, self.weight_of(stem) + weight);
         }
         self.by_first_region.insert(first_region, content);
-        let map = &mut self.catalog.segments.space.lock().map;
+        let map = &mut self.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(first_region) {
             segment.kind = segment.kind.to_kept();
         }
@@ -196,7 +199,7 @@ impl<'a> KeptSegments<'a> {
     /// of the segment's first region. Used when the segment's objects have lost their protection, or are mixed with too many ordinary
     /// objects.
     pub(super) fn demote(&self, first_region: u32) {
-        let map = &mut self.catalog.segments.space.lock().map;
+        let map = &mut self.segments.space.lock().map;
         if let Some(segment) =
             map.segment_mut(first_region).filter(|segment| segment.kind.is_kept())
         {
@@ -239,7 +242,7 @@ impl<'a> KeptSegments<'a> {
         for (stem, weight) in content.stem_weights {
             self.set_weight(stem, self.weight_of(stem).saturating_sub(weight));
         }
-        self.catalog.segments.space.lock().map.contents.mark_changed(first_region);
+        self.segments.space.lock().map.contents.mark_changed(first_region);
     }
 
     /// Converts `footprint` into a single size in bytes. Protected objects have two limits: disk bytes and index entries. To make the two

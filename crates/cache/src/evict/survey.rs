@@ -6,12 +6,14 @@ use crate::evict::order::{ChoiceLimits, ReclaimChoice, ReclaimOrder, SegmentRank
 use crate::evict::owners::IndexEntry;
 use crate::evict::policy::{self, SegmentView};
 use crate::format::units::UNIT_BYTES;
+use crate::segment::reserve::SegmentAllocator;
 use crate::segment::space::{Segment, SegmentClass, SpaceMap};
 use crate::state::catalog::Catalog;
 
 /// Chooses the segments to free.
 pub(super) struct SegmentSelector<'a> {
     catalog: &'a Catalog,
+    segments: &'a SegmentAllocator,
     order: ReclaimOrder,
     pub(super) kept_segments: KeptSegments<'a>,
     /// Segments that were still being written at the last [`Self::refresh_order`]. They are added to `order` once they are closed.
@@ -48,6 +50,7 @@ impl<'a> SegmentSelector<'a> {
         }
         Self {
             catalog,
+            segments: &catalog.segments,
             order: ReclaimOrder::default(),
             kept_segments,
             open_segments: BTreeSet::new(),
@@ -105,7 +108,7 @@ impl<'a> SegmentSelector<'a> {
     /// Adds the sizes of an evicted object's `extents` to the `evicted_bytes` of their segments.
     pub(super) fn add_evicted_bytes(&mut self, extents: &[IndexEntry]) {
         for (_, location) in extents {
-            let map = &mut self.catalog.segments.space.lock().map;
+            let map = &mut self.segments.space.lock().map;
             if let Some(segment) = map.segment_of_mut(*location) {
                 self.history(segment).evicted_bytes += location.size_units() * UNIT_BYTES;
             }
@@ -114,7 +117,7 @@ impl<'a> SegmentSelector<'a> {
 
     /// Records that a segment could not be emptied, and moves it to the back of its eviction queue.
     pub(super) fn mark_stuck(&mut self, first_region: u32) {
-        let map = &mut self.catalog.segments.space.lock().map;
+        let map = &mut self.segments.space.lock().map;
         map.mark_newest(first_region);
         if let Some(segment) = map.segment(first_region) {
             self.history(segment).stuck_live_bytes = Some(segment.live_bytes);
@@ -124,14 +127,14 @@ impl<'a> SegmentSelector<'a> {
     fn choose_closed(&mut self, limits: ChoiceLimits) -> Option<ReclaimChoice> {
         self.refresh_order();
         self.catalog.ghosts.update_queues(self.order.queues());
-        let segments = &self.catalog.segments;
+        let segments = self.segments;
         self.order.choose(limits, |first_region| {
             !segments.pins.is_pinned(first_region) && !segments.pins.is_draining(first_region)
         })
     }
 
     fn close_idle(&self) {
-        let segments = &self.catalog.segments;
+        let segments = self.segments;
         let map = &mut segments.space.lock().map;
         for first_region in self
             .open_segments
@@ -146,7 +149,7 @@ impl<'a> SegmentSelector<'a> {
     /// Updates the eviction order for the segments that have changed since the last call. Locks once per segment, because the first call
     /// processes every segment.
     fn refresh_order(&mut self) {
-        let space = &self.catalog.segments.space;
+        let space = &self.segments.space;
         for first_region in std::mem::take(&mut self.open_segments) {
             space.lock().map.contents.mark_changed(first_region);
         }
