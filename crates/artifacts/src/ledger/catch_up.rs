@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use straightway_ledger::{Action, Change, ChangeStamp, Command, Ledger};
+use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
 
 use super::copy::{LedgerCopy, LedgerWriteGuard, json_line, log_write_failure, run_blocking};
@@ -31,6 +32,7 @@ const COPY_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Clone, Copy)]
 pub(super) struct MemberLedger<'a> {
     pub(super) copy: &'a LedgerCopy,
+    pub(super) responses: &'a ResponseStore,
     pub(super) follower: &'a LogFollower,
     pub(super) cluster: &'a Arc<dyn ClusterLink>,
 }
@@ -132,7 +134,7 @@ impl MemberLedger<'_> {
     /// serving. `standing` must be a sync state in which the member's ledger includes every purge. If the member has left that state, does
     /// nothing.
     async fn resolve_doubt(self, standing: LedgerSyncState) -> Result<(), KeepError> {
-        let responses = &self.copy.storage.responses;
+        let responses = self.responses;
         // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
         // pair a new `doubt` with an old sync state.
         let Some(doubt_marker) = responses.missed_purge_count() else { return Ok(()) };
@@ -192,7 +194,7 @@ impl MemberLedger<'_> {
     async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
         // Read `doubt_marker`, the marker for missed purges, before waiting for the log. It is set before a Raft snapshot is installed, so
         // the wait then covers that installation.
-        let doubt_marker = self.copy.storage.responses.missed_purge_count();
+        let doubt_marker = self.responses.missed_purge_count();
         self.await_log().await?;
         if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {
             let mut write_guard = self.copy.write_lock().await;
@@ -273,11 +275,11 @@ impl MemberLedger<'_> {
         {
             return Ok(());
         }
-        let doubt_marker = self.copy.storage.responses.missed_purge_count();
+        let doubt_marker = self.responses.missed_purge_count();
         self.replace(&mut write_guard, ledger, doubt_marker, false).await?;
         self.follower.become_current(&mut state, &mut write_guard, self.copy, index).await;
         if let Some(marker) = doubt_marker {
-            self.copy.storage.responses.clear_missed_purges(marker).await;
+            self.responses.clear_missed_purges(marker).await;
         }
         Ok(())
     }
@@ -310,7 +312,7 @@ impl MemberLedger<'_> {
         self.replace(&mut write_guard, ledger.await?, doubt_marker, true).await?;
         write_guard.protect_provisionally().await.unwrap_or_else(|error| log_write_failure(&error));
         if let Some(marker) = doubt_marker {
-            self.copy.storage.responses.clear_missed_purges(marker).await;
+            self.responses.clear_missed_purges(marker).await;
         }
         Ok(())
     }
@@ -326,7 +328,7 @@ impl MemberLedger<'_> {
     ) -> Result<(), KeepError> {
         if doubt_marker.is_some() {
             let spared_files = spared::unpurged_between(&self.copy.read(), &ledger);
-            self.copy.storage.responses.purge_all_except(spared_files).await?;
+            self.responses.purge_all_except(spared_files).await?;
         }
         write_guard.replace(ledger, is_provisional);
         Ok(())

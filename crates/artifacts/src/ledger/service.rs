@@ -12,8 +12,8 @@ use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
 use straightway_mirrors::Preset;
-use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::{Proxy, ResponseStore};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -55,6 +55,7 @@ const NO_MAJORITY_ERROR: KeepError = KeepError::Busy(
 #[derive(Debug)]
 pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
+    pub(crate) responses: ResponseStore,
     /// Applies Raft log entries to the ledger. `None` on a standalone node.
     follower: Option<LogFollower>,
     /// The link to the cluster, set once the node has joined.
@@ -114,6 +115,7 @@ impl SiteLedger {
                 recover_standalone(&copy).await?;
             }
             Ok(Arc::new(Self {
+                responses: copy.storage.responses.clone(),
                 copy,
                 follower,
                 cluster: OnceLock::new(),
@@ -232,7 +234,7 @@ impl SiteLedger {
     /// Makes one attempt to catch up with the cluster's ledger, unless this member is up to date.
     pub(crate) async fn catch_up(self: &Arc<Self>) {
         if self.sync_state() == LedgerSyncState::Current
-            && self.copy.storage.responses.missed_purge_count().is_none()
+            && self.responses.missed_purge_count().is_none()
         {
             return;
         }
@@ -469,7 +471,7 @@ impl SiteLedger {
         self.may_serve_without_majority.load(Ordering::Relaxed)
             && self.lacks_majority()
             && !self.is_behind()
-            && self.copy.storage.responses.missed_purge_count().is_none()
+            && self.responses.missed_purge_count().is_none()
     }
 
     /// Waits briefly for this member's ledger to catch up, if it is behind. Returns `false` if the ledger is still behind.
@@ -548,6 +550,7 @@ impl SiteLedger {
     fn member(&self) -> Option<MemberLedger<'_>> {
         Some(MemberLedger {
             copy: &self.copy,
+            responses: &self.responses,
             follower: self.follower.as_ref()?,
             cluster: self.cluster.get()?,
         })

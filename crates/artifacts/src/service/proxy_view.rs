@@ -26,7 +26,7 @@ pub(super) struct ProxyMembership {
 
 impl ProxyMembership {
     pub(super) fn new(cluster: Arc<dyn ClusterLink>, ledger: Arc<SiteLedger>) -> Self {
-        Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
+        Self { cluster, responses: ledger.responses.clone(), ledger }
     }
 
     /// Chooses the voter that fetches and stores the eviction-protected body or slice at `key`. Picks `preferred` if it has room. Otherwise
