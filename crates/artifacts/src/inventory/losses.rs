@@ -140,7 +140,7 @@ impl LossSearch<'_> {
         let to_file = |kept_path: &'a KeptRepositoryPath| {
             let name = kept_path.subject.file.as_ref().filter(|name| seen_names.insert(*name))?;
             let response = &kept_path.response;
-            let base = &self.repository.route.settings.path;
+            let base = self.repository.route_path();
             let blob = ResponseKey::parse(response.blob.as_deref().unwrap_or_default());
             let path = response.path.strip_prefix(base).filter(|_| kept_path.key.base == 0);
             Some(UnmeasuredFile {

@@ -85,6 +85,11 @@ impl StoredRepository {
         host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))
     }
 
+    /// The path under which the node serves the repository's mirror.
+    pub(super) fn route_path(&self) -> &str {
+        &self.route.settings.path
+    }
+
     pub(super) fn document(&self, key: &StoredKey) -> ArtifactDocument {
         ArtifactDocument { path: self.path_of(key), key: key.key.clone(), digest: None }
     }

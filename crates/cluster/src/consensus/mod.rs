@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raft::prelude::{
     ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot,
 };
-use raft::{Config, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{Config, ProgressState, RaftLog, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 use straightway_wire::raft::{Facts, Lane, Refusal, validate};
 
 use crate::error::ClusterError;
@@ -214,14 +214,18 @@ impl Core {
         self.raw_node.raft.state == StateRole::Leader
     }
 
+    fn raft_log(&self) -> &RaftLog<RaftStorage> {
+        &self.raw_node.raft.raft_log
+    }
+
     /// The last committed index that is known here.
     pub fn commit_index(&self) -> u64 {
-        self.raw_node.raft.raft_log.committed
+        self.raft_log().committed
     }
 
     /// The last index of the log.
     pub fn last_index(&self) -> u64 {
-        self.raw_node.raft.raft_log.last_index()
+        self.raft_log().last_index()
     }
 
     /// Returns `(member ID, matched index, recently active)` for each member. Empty unless this member is the leader.
@@ -248,7 +252,7 @@ impl Core {
     pub fn tick(&mut self) {
         // Skip the tick if this node is the sole voter, is not yet leader, and has unpersisted entries. The tick could elect it
         // immediately, and raft-rs asserts that a new leader's log is fully persisted.
-        let log = &self.raw_node.raft.raft_log;
+        let log = self.raft_log();
         let is_sole_voter = self.raw_node.raft.prs().is_singleton();
         if !(is_sole_voter && !self.is_leader() && log.persisted != log.last_index()) {
             self.raw_node.tick();
@@ -389,7 +393,7 @@ impl Core {
     /// Tells Raft that the state machine has applied the log through `index`. The value is capped at Raft's committed and persisted
     /// indexes. Those two can lag behind `index` after a snapshot is installed, so call this again when they advance.
     pub fn applied(&mut self, index: u64) {
-        let log = &self.raw_node.raft.raft_log;
+        let log = self.raft_log();
         let index = index.min(log.committed).min(log.persisted);
         if index > log.applied {
             self.raw_node.advance_apply_to(index);

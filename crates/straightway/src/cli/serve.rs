@@ -89,8 +89,9 @@ impl ServeArgs {
                 tracing::warn!("--{} has no effect on serve; {advice}", id.replace('_', "-"));
             }
         }
-        warn_of_unused_settings(&loaded_config.settings);
-        let routes = loaded_config.settings.live.routing.routes.clone();
+        let settings = &loaded_config.settings;
+        warn_of_unused_settings(settings);
+        let routes = settings.live.routing.routes.clone();
         if !sources.more_options.mirror.is_empty() {
             warn_of_mirrors(&routes, loaded_config.more_options.route.len());
         }
@@ -107,10 +108,10 @@ impl ServeArgs {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut summary_result = Ok(());
-        let tokens = Tokens::new(&loaded_config.settings.live.access);
-        let cache_file = loaded_config.settings.storage.path.clone();
+        let tokens = Tokens::new(&settings.live.access);
+        let cache_file = settings.storage.path.clone();
         let size_before = file_len(&cache_file);
-        let has_max_object = loaded_config.settings.storage.max_object.is_some();
+        let has_max_object = settings.storage.max_object.is_some();
         let node_future = node::run_from(loaded_config, sources, inherited_sockets, |ready| {
             let file_sizes = (size_before, file_len(&cache_file));
             let max_response =

@@ -19,7 +19,7 @@ const COLUMNS: [Column; 14] = [
     ("evictions", |now| now.cache.evictions),
     ("bytes_served", |now| now.zero_copy.bytes_served),
     ("bytes_copied", |now| now.zero_copy.bytes_copied),
-    ("route_bytes", |now| now.routes.served.total.sent_bytes.iter().sum()),
+    ("route_bytes", |now| now.routes.total().sent_bytes.iter().sum()),
     ("route_cached_bytes", cached_bytes),
     ("origin_bytes", |now| sum_over_origins(now, |origin| origin.received_bytes)),
     ("origin_requests", |now| sum_over_origins(now, |origin| origin.requests)),
@@ -46,7 +46,7 @@ fn server_errors(snapshot: &StatsSnapshot) -> u64 {
 
 fn cached_bytes(snapshot: &StatsSnapshot) -> u64 {
     let bytes_by_result =
-        ProxyCacheOutcome::ALL.into_iter().zip(snapshot.routes.served.total.sent_bytes);
+        ProxyCacheOutcome::ALL.into_iter().zip(snapshot.routes.total().sent_bytes);
     bytes_by_result
         .filter(|(cache_result, _)| cache_result.is_from_cache())
         .map(|(_, bytes)| bytes)
@@ -78,7 +78,7 @@ impl CounterValues {
             }
         }
         let columns = COLUMNS.iter().map(|(_, read)| read(snapshot));
-        let results = snapshot.routes.served.total.requests;
+        let results = snapshot.routes.total().requests;
         let mut counters = Self::default();
         let values = columns.chain(results).chain(snapshot.http.latency).chain(origin_latency);
         for (counter, value) in counters.0.iter_mut().zip(values) {

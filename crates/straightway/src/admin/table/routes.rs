@@ -71,9 +71,14 @@ impl RoutingStats {
         }
     }
 
+    /// The counts of all routes together.
+    pub(in crate::admin) fn total(&self) -> &RouteCounts {
+        &self.served.total
+    }
+
     /// Returns the request count and the bytes sent for each cache result, such as `hit` or `miss`.
     pub(in crate::admin) fn results(&self) -> Vec<(String, ResultCounts)> {
-        let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
+        let RouteCounts { requests, sent_bytes, .. } = self.total();
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());
         ProxyCacheOutcome::ALL
             .into_iter()
