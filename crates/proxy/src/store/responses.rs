@@ -387,7 +387,12 @@ impl ResponseStore {
     /// Prepares for a purge of `key` by removing the response's slices in the background. Slices are hidden from key scans, so the purge
     /// would leave them behind. Returns whether `key` holds a `VariantList`.
     pub(crate) async fn prepare_removal(&self, key: &str) -> bool {
-        let object = self.cache.open_expired(key).await.unwrap_or_default();
+        let object = self
+            .cache
+            .open_expired(key)
+            .await
+            .ok_or_log("a purged response cannot be read")
+            .flatten();
         let has_variants =
             matches!(object.as_ref().and_then(decode_cached), Some(DecodedAttributes::Variants(_)));
         if let Some(body) =

@@ -31,8 +31,7 @@ impl ResponseStore {
     pub async fn find_orphaned_slices(&self, stem: &str) -> Vec<OrphanedSlices> {
         let store = self.uncounted();
         let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
-        let keys =
-            store.cache.try_sorted_keys(&format!("{stem}#"), max_keys).await.unwrap_or_default();
+        let keys = store.cache.sorted_keys(&format!("{stem}#"), max_keys).await;
         let mut strays = Vec::new();
         for slices in group_by_body(keys) {
             if let Ok(head) = store.reopen(&slices.head_key).await

@@ -6,6 +6,7 @@ use super::key_locks::KeyLockGuard;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use super::timed::TimedWriter;
+use crate::logged::LoggedResult as _;
 
 impl ResponseStore {
     /// Locks a request's key, so that one task at a time reads its response and decides whether to replace it.
@@ -33,7 +34,12 @@ impl ResponseStore {
         cache_key: &str,
         slices: Option<SliceLayout>,
     ) -> Result<(), CacheError> {
-        let previous = self.uncounted().reopen(cache_key).await.unwrap_or_default();
+        let previous = self
+            .uncounted()
+            .reopen(cache_key)
+            .await
+            .ok_or_log("the response to be replaced cannot be read")
+            .flatten();
         let previous = previous.and_then(|entry| entry.sliced_body());
         writer.finish(None).await?;
         let body_id = slices.map(|slices| slices.body_id);

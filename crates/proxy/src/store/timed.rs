@@ -7,6 +7,7 @@ use straightway_cache::{
     RawDiskCache, StoreOptions,
 };
 
+use crate::logged::LoggedResult as _;
 use crate::store::error::StoreError;
 use crate::store::in_cache::PendingObjectReader;
 
@@ -129,7 +130,10 @@ impl TimedCache {
     /// Returns the first `max_keys` keys with `prefix`, in order. The list is empty if the disk fails, or while the key list is being
     /// rebuilt after a crash.
     pub(super) async fn sorted_keys(&self, prefix: &str, max_keys: usize) -> Vec<String> {
-        self.try_sorted_keys(prefix, max_keys).await.unwrap_or_default()
+        self.try_sorted_keys(prefix, max_keys)
+            .await
+            .ok_or_log("keys cannot be listed")
+            .unwrap_or_default()
     }
 
     /// Returns the first `max_keys` keys with `prefix`, in order. Fails if the disk is stalled or the key list is incomplete.

@@ -169,7 +169,11 @@ impl ResponseStore {
         {
             return self.remove_sliced(body).await;
         }
-        let slices = self.unverified_slices(body).await.unwrap_or_default();
+        let slices = self
+            .unverified_slices(body)
+            .await
+            .ok_or_log("the unverified slices cannot be listed")
+            .unwrap_or_default();
         let indices: Vec<_> = slices.into_iter().map(|(_, index)| index).collect();
         self.discard_slices(body, indices).await;
     }

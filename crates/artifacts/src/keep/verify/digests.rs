@@ -175,7 +175,11 @@ impl PartReader<'_> {
                 Ok(MemberAnswer::Fingerprint(Some(actual))) if actual.len == expected.len => {
                     corrupt_parts.extend((actual != *expected).then_some(part));
                 }
-                _ => return None,
+                Ok(_) => return None,
+                Err(error) => {
+                    tracing::debug!(member, %error, "a member does not hash its replica");
+                    return None;
+                }
             }
         }
         Some(corrupt_parts)
