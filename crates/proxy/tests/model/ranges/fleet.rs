@@ -10,15 +10,20 @@ use straightway_testing::Random;
 use super::site::{Body, DelegateTrouble, Fault, LEN, Site};
 use super::{finish_checks, settle};
 
-const SLICE: usize = 64 << 10;
-/// The owner of each slice. The surplus of member 0 includes the last slice and the wrong byte. Member 7 has to pass on slices before any
-/// range has reached its own.
-const OWNERS: [usize; 34] = [
+const SLICE: usize = 256 << 10;
+/// The owner of each slice. The slices 4 to 7, which include the wrong byte, have the delegates 3, 2, 1 and 3.
+const OWNERS: [usize; 9] = [0, 0, 3, 2, 0, 0, 0, 0, 1];
+const DELEGATE: usize = 3;
+const DELEGATES_OWN_SLICE: usize = 2;
+const DELEGATED_SLICE: usize = 4;
+const SECOND_DELEGATED_SLICE: usize = 7;
+const SMALL_SLICE: usize = 64 << 10;
+/// The owners at eight members. The surplus of member 0 includes the last slice. Member 7 has to pass on slices before any range has
+/// reached its own.
+const SMALL_SLICE_OWNERS: [usize; 34] = [
     0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 6, 1, 2, 3, 4, 5, 6, 1, 2, 3, 4, 5, 0, 0, 0, 6, 1, 2, 3, 4, 5, 6,
     7, 0,
 ];
-/// A slice of member 0 whose delegate is member 7.
-const DELEGATED_SLICE: usize = 22;
 const WAYS: [Way; 3] = [Way::Whole, Way::Ranges, Way::S3Ranges];
 const TROUBLES: [DelegateTrouble; 5] = [
     DelegateTrouble::OlderRelease,
@@ -35,13 +40,20 @@ enum Way {
     S3Ranges,
 }
 
+fn run_fleet(member_count: u64, test: impl AsyncFnOnce(&Site)) {
+    Site::run(member_count, SLICE as u64, async move |site| {
+        *site.owners.lock() = OWNERS.to_vec();
+        Box::pin(test(site)).await;
+    });
+}
+
 /// Reads the file at each of `members`, in step. Returns how many clients have completed it, and asserts that their bytes are right.
 async fn complete_reads(site: &Site, members: Range<usize>, way: Way) -> usize {
     let step = match way {
         Way::Whole => LEN,
-        Way::Ranges => SLICE,
+        Way::Ranges => SMALL_SLICE,
         // A member reads whole blocks of 256 KiB for an S3 client, so shorter ranges would move the same bytes several times.
-        Way::S3Ranges => 4 * SLICE,
+        Way::S3Ranges => 4 * SMALL_SLICE,
     };
     let mut files = vec![Vec::new(); members.len()];
     for start in (0..LEN).step_by(step) {
@@ -77,14 +89,14 @@ async fn stored_bytes(site: &Site) -> usize {
 
 fn assert_fetched_once(site: &Site) {
     let sent = *site.sent.lock();
-    assert!(sent < LEN + SLICE / 2, "{sent}");
+    assert!(sent < LEN + SMALL_SLICE / 2, "{sent}");
 }
 
 #[test]
 fn no_member_passes_on_more_than_one_and_a_half_copies() {
     for way in WAYS {
-        Site::run(8, SLICE as u64, async |site| {
-            *site.owners.lock() = OWNERS.to_vec();
+        Site::run(8, SMALL_SLICE as u64, async |site| {
+            *site.owners.lock() = SMALL_SLICE_OWNERS.to_vec();
             assert_eq!(complete_reads(site, 0..8, way).await, 8, "{way:?}");
             finish_checks(site).await;
             let passed_on = site.passed_on.lock().clone();
@@ -102,9 +114,8 @@ fn no_member_passes_on_more_than_one_and_a_half_copies() {
 
 #[test]
 fn a_lone_reader_and_readers_of_a_verified_file_cause_no_copy() {
-    Site::run(8, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
-        for members in [7..8, 0..8] {
+    run_fleet(4, async |site| {
+        for members in [3..4, 0..4] {
             assert_eq!(complete_reads(site, members.clone(), Way::Whole).await, members.len());
             finish_checks(site).await;
             assert_eq!(stored_bytes(site).await, LEN);
@@ -116,10 +127,9 @@ fn a_lone_reader_and_readers_of_a_verified_file_cause_no_copy() {
 #[test]
 fn the_owner_stands_in_for_a_delegate_that_fails() {
     for trouble in TROUBLES {
-        Site::run(8, SLICE as u64, async |site| {
-            *site.owners.lock() = OWNERS.to_vec();
+        run_fleet(4, async |site| {
             *site.delegate_trouble.lock() = Some(trouble);
-            assert_eq!(complete_reads(site, 6..8, Way::Whole).await, 2, "{trouble:?}");
+            assert_eq!(complete_reads(site, 1..3, Way::Whole).await, 2, "{trouble:?}");
             assert!(*site.delegate_requests.lock() > 0);
             assert_fetched_once(site);
         });
@@ -129,10 +139,9 @@ fn the_owner_stands_in_for_a_delegate_that_fails() {
 #[test]
 fn a_wrong_byte_in_a_delegated_slice_completes_no_download() {
     for way in [Way::Whole, Way::S3Ranges] {
-        Site::run(8, SLICE as u64, async |site| {
-            *site.owners.lock() = OWNERS.to_vec();
+        run_fleet(4, async |site| {
             *site.fault.lock() = Fault::Always;
-            assert_eq!(complete_reads(site, 5..8, way).await, 0, "{way:?}");
+            assert_eq!(complete_reads(site, 1..4, way).await, 0, "{way:?}");
             assert!(*site.delegate_requests.lock() > 0);
         });
     }
@@ -143,8 +152,9 @@ fn seeded_fleets_complete_only_right_files() {
     for seed in 0..straightway_testing::rounds(3, 60) {
         println!("seed {seed}");
         let mut random = Random::new(seed);
-        Site::run(5, SLICE as u64, async |site| {
-            let skewed = (10..OWNERS.len()).map(|_| random.one_of(&[0, 0, 0, 0, 0, 1, 1, 2, 3, 4]));
+        Site::run(5, SMALL_SLICE as u64, async |site| {
+            let skewed = (10..SMALL_SLICE_OWNERS.len())
+                .map(|_| random.one_of(&[0, 0, 0, 0, 0, 1, 1, 2, 3, 4]));
             *site.owners.lock() =
                 [0, 0, 0, 0, 0, 0, 1, 2, 3, 4].into_iter().chain(skewed).collect();
             *site.delegate_trouble.lock() = random.one_in(2).then(|| random.one_of(&TROUBLES));
@@ -164,15 +174,14 @@ fn seeded_fleets_complete_only_right_files() {
 
 #[test]
 fn a_delegate_that_cannot_store_does_not_ask_the_origin() {
-    Site::run(8, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
+    run_fleet(4, async |site| {
         *site.uncopyable_slice.lock() = Some(DELEGATED_SLICE);
-        for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (7, 32)] {
+        for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (DELEGATE, DELEGATES_OWN_SLICE)] {
             read_slice(site, at, index).await;
         }
         settle(site).await;
         let sent = *site.sent.lock();
-        for at in 5..8 {
+        for at in 1..4 {
             read_slice(site, at, DELEGATED_SLICE).await;
         }
         assert_eq!(*site.sent.lock(), sent);
@@ -181,10 +190,9 @@ fn a_delegate_that_cannot_store_does_not_ask_the_origin() {
 
 #[test]
 fn the_check_covers_a_copy_that_is_only_requested() {
-    Site::run(8, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
+    run_fleet(4, async |site| {
         for index in (0..OWNERS.len()).filter(|index| *index != DELEGATED_SLICE) {
-            read_slice(site, 7, index).await;
+            read_slice(site, DELEGATE, index).await;
         }
         *site.late_slice.lock() = Some(DELEGATED_SLICE);
         let read_at_owner = async {
@@ -192,10 +200,10 @@ fn the_check_covers_a_copy_that_is_only_requested() {
                 tokio::task::yield_now().await;
             }
             read_slice(site, 0, DELEGATED_SLICE).await;
-            // This range wakes the paused check of member 7.
-            read_slice(site, 7, 32).await;
+            // This range wakes the paused check of the delegate.
+            read_slice(site, DELEGATE, DELEGATES_OWN_SLICE).await;
         };
-        Box::pin(join(read_slice(site, 6, DELEGATED_SLICE), read_at_owner)).await;
+        Box::pin(join(read_slice(site, 2, DELEGATED_SLICE), read_at_owner)).await;
         finish_checks(site).await;
         assert_eq!(site.hashed_files(), 1);
     });
@@ -203,9 +211,10 @@ fn the_check_covers_a_copy_that_is_only_requested() {
 
 #[test]
 fn the_check_asks_no_delegate() {
-    Site::run(8, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
-        assert_eq!(complete_reads(site, 6..7, Way::Ranges).await, 1);
+    run_fleet(4, async |site| {
+        for index in 0..OWNERS.len() {
+            read_slice(site, 2, index).await;
+        }
         finish_checks(site).await;
         assert_eq!(site.hashed_files(), 1);
         assert_eq!(*site.copy_lookups.lock(), 0);
@@ -214,27 +223,25 @@ fn the_check_asks_no_delegate() {
 
 #[test]
 fn a_member_without_slices_asks_no_delegate_for_a_verified_file() {
-    Site::run(9, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
-        assert_eq!(complete_reads(site, 7..8, Way::Whole).await, 1);
+    run_fleet(5, async |site| {
+        assert_eq!(complete_reads(site, 3..4, Way::Whole).await, 1);
         finish_checks(site).await;
         *site.delegate_requests.lock() = 0;
-        assert_eq!(complete_reads(site, 8..9, Way::Whole).await, 1);
+        assert_eq!(complete_reads(site, 4..5, Way::Whole).await, 1);
         assert_eq!(*site.delegate_requests.lock(), 0);
     });
 }
 
 #[test]
 fn a_renewed_plan_remembers_the_other_readers() {
-    Site::run(8, SLICE as u64, async |site| {
-        *site.owners.lock() = OWNERS.to_vec();
-        read_slice(site, 7, 0).await;
-        read_slice(site, 6, DELEGATED_SLICE).await;
-        // Pause: it moves the clock of the test past the renewal.
-        tokio::time::sleep(Duration::from_secs(11)).await;
-        read_slice(site, 7, DELEGATED_SLICE + 1).await;
+    run_fleet(4, async |site| {
+        read_slice(site, DELEGATE, 0).await;
+        read_slice(site, 2, DELEGATED_SLICE).await;
         settle(site).await;
-        let (cache, slices) = &site.disks[7];
-        assert!(slices.lose(cache, 1 << (DELEGATED_SLICE + 1)).await, "the delegate has no copy");
+        tokio::time::advance(Duration::from_secs(11)).await;
+        read_slice(site, DELEGATE, SECOND_DELEGATED_SLICE).await;
+        settle(site).await;
+        let (cache, slices) = &site.disks[DELEGATE];
+        assert!(slices.lose(cache, 1 << SECOND_DELEGATED_SLICE).await, "the delegate has no copy");
     });
 }

@@ -95,7 +95,7 @@ pub(super) struct Site {
     pub(super) uncopyable_slice: Mutex<Option<usize>>,
     /// The owner's next answer with this slice comes half a second late.
     pub(super) late_slice: Mutex<Option<usize>>,
-    /// The internal reads of a slice that the asked member does not own and may not copy.
+    /// The internal reads of a slice that the asked member does not own.
     pub(super) copy_lookups: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
     folder: PathBuf,
@@ -269,8 +269,7 @@ impl Site {
         let role = role.unwrap_or_default().to_owned();
         let slice = role.split_once('=').and_then(|(_, index)| index.parse::<usize>().ok());
         let is_owner = slice.is_some_and(|index| self.owners.lock().get(index) == Some(&at));
-        *self.copy_lookups.lock() +=
-            usize::from(role.starts_with("fill=") && !is_owner && !is_for_delegate);
+        *self.copy_lookups.lock() += usize::from(role.starts_with("fill=") && !is_owner);
         let (mut head, mut body) = self.answer(at, parts, false).await.into_parts();
         if head.status != StatusCode::PARTIAL_CONTENT {
             return Response::from_parts(head, body);
