@@ -223,12 +223,9 @@ impl HttpCache {
             && self.prepare_copy(&plan, request).await
     }
 
-    /// Returns whether this member can store slices, has the head of the body, and the body is unverified. Without a head, a slice request
-    /// would go to the origin, so the member first gets the head by prefetching a slice that it owns.
+    /// Returns whether this member has the head of the body, and the body is unverified. Without a head, a slice request would go to the
+    /// origin, so the member first gets the head by prefetching a slice that it owns.
     async fn prepare_copy(self: &Arc<Self>, plan: &DelegatePlan, request: &ProxyRequest) -> bool {
-        if self.store.is_stalled() {
-            return false;
-        }
         if let Some(body) = self.local_sliced_body(request).await {
             return !has_passed_check(&body);
         }
