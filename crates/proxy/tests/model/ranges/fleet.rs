@@ -7,7 +7,7 @@ use http::Response;
 use http_body_util::BodyExt as _;
 use straightway_testing::Random;
 
-use super::site::{Body, DelegateTrouble, Fault, LEN, Site};
+use super::site::{Body, Fault, LEN, MemberTrouble, Site};
 use super::{finish_checks, settle};
 
 const SLICE: usize = 256 << 10;
@@ -25,12 +25,12 @@ const SMALL_SLICE_OWNERS: [usize; 34] = [
     7, 0,
 ];
 const WAYS: [Way; 3] = [Way::Whole, Way::Ranges, Way::S3Ranges];
-const TROUBLES: [DelegateTrouble; 5] = [
-    DelegateTrouble::OlderRelease,
-    DelegateTrouble::NotFound,
-    DelegateTrouble::Silence,
-    DelegateTrouble::Stall,
-    DelegateTrouble::Cut,
+const TROUBLES: [MemberTrouble; 5] = [
+    MemberTrouble::OlderRelease,
+    MemberTrouble::NotFound,
+    MemberTrouble::Silence,
+    MemberTrouble::Stall,
+    MemberTrouble::Cut,
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,11 +76,26 @@ async fn append(file: &mut Vec<u8>, response: Response<Body>) {
     }
 }
 
+fn slice_range(index: usize) -> Range<usize> {
+    index * SLICE..LEN.min((index + 1) * SLICE)
+}
+
 async fn read_slice(site: &Site, at: usize, index: usize) {
-    let range = index * SLICE..LEN.min((index + 1) * SLICE);
+    read_range(site, at, slice_range(index)).await;
+}
+
+async fn read_range(site: &Site, at: usize, range: Range<usize>) {
     let mut bytes = Vec::new();
     append(&mut bytes, site.get(at, Some(&range), false).await).await;
-    assert!(bytes == site.file[range], "slice {index} at member {at}");
+    assert!(bytes == site.file[range.clone()], "{range:?} at member {at}");
+}
+
+/// Afterwards the owner has [`DELEGATED_SLICE`], and its delegate has a plan and the head.
+async fn prepare_delegation(site: &Site) {
+    for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (DELEGATE, DELEGATES_OWN_SLICE)] {
+        read_slice(site, at, index).await;
+    }
+    settle(site).await;
 }
 
 async fn stored_bytes(site: &Site) -> usize {
@@ -176,10 +191,7 @@ fn seeded_fleets_complete_only_right_files() {
 fn a_delegate_that_cannot_store_does_not_ask_the_origin() {
     run_fleet(4, async |site| {
         *site.uncopyable_slice.lock() = Some(DELEGATED_SLICE);
-        for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (DELEGATE, DELEGATES_OWN_SLICE)] {
-            read_slice(site, at, index).await;
-        }
-        settle(site).await;
+        prepare_delegation(site).await;
         let sent = *site.sent.lock();
         for at in 1..4 {
             read_slice(site, at, DELEGATED_SLICE).await;
@@ -243,5 +255,52 @@ fn a_renewed_plan_remembers_the_other_readers() {
         settle(site).await;
         let (cache, slices) = &site.disks[DELEGATE];
         assert!(slices.lose(cache, 1 << SECOND_DELEGATED_SLICE).await, "the delegate has no copy");
+    });
+}
+
+#[test]
+fn the_reader_of_a_broken_copy_continues_at_the_owner() {
+    run_fleet(4, async |site| {
+        prepare_delegation(site).await;
+        *site.owner_trouble.lock() = Some(MemberTrouble::Cut);
+        *site.broken_ends.lock() = Some(Vec::new());
+        // The shorter range tells a request for this reader from the attempts to complete the copy.
+        let slice = slice_range(DELEGATED_SLICE);
+        read_range(site, 2, slice.start..slice.end - 100).await;
+        let mut ends = site.broken_ends.lock().take().expect("a list");
+        ends.dedup();
+        assert_eq!(ends, [slice.end]);
+    });
+}
+
+#[test]
+fn a_delegate_that_cannot_store_the_head_fetches_it_once() {
+    run_fleet(4, async |site| {
+        for (at, index) in [(0, 0), (0, DELEGATED_SLICE), (DELEGATE, 0)] {
+            read_slice(site, at, index).await;
+        }
+        settle(site).await;
+        site.disks[DELEGATE].0.close().await.expect("a closed cache");
+        for (at, asks_origin) in [(1, true), (2, false)] {
+            let sent = *site.sent.lock();
+            read_slice(site, at, DELEGATED_SLICE).await;
+            assert_eq!(*site.sent.lock() > sent, asks_origin, "member {at}");
+        }
+    });
+}
+
+#[test]
+fn a_stalled_copy_does_not_delay_the_check_beyond_the_last_range() {
+    run_fleet(4, async |site| {
+        read_range(site, 0, 2 * SLICE..LEN).await;
+        prepare_delegation(site).await;
+        let slice = slice_range(DELEGATED_SLICE);
+        *site.owner_trouble.lock() = Some(MemberTrouble::Stall);
+        // The delegate could otherwise complete its slow copy from the hub.
+        site.pauses_at.send_replace(Some(slice.end - 1));
+        let _stalled_response = site.get(2, Some(&slice), false).await;
+        assert_eq!(*site.owner_trouble.lock(), None);
+        read_slice(site, 0, 1).await;
+        assert_eq!(site.hashed_files(), 1);
     });
 }

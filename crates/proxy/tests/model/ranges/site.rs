@@ -56,9 +56,9 @@ pub(super) enum Fault {
     ShortRanges,
 }
 
-/// What a member does when it is asked as the delegate of a slice.
+/// What a member does when it is asked for a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DelegateTrouble {
+pub(super) enum MemberTrouble {
     OlderRelease,
     NotFound,
     Silence,
@@ -76,6 +76,8 @@ pub(super) struct Site {
     pub(super) withholds_end: watch::Sender<bool>,
     /// The hub stalls before the byte at this offset, and goes on once this is cleared.
     pub(super) pauses_at: watch::Sender<Option<usize>>,
+    /// While this is set, the hub breaks off before the first byte of each body, and records the offset at which it should have ended.
+    pub(super) broken_ends: Mutex<Option<Vec<usize>>>,
     /// The calls about ledgers between these members and the others get lost.
     pub(super) cut_off: Mutex<Vec<u64>>,
     /// Whether the members that are cut off know it.
@@ -89,8 +91,10 @@ pub(super) struct Site {
     pub(super) passed_on: Mutex<BTreeMap<usize, u64>>,
     /// The owners of the first slices. The other slices go round the members.
     pub(super) owners: Mutex<Vec<usize>>,
-    pub(super) delegate_trouble: Mutex<Option<DelegateTrouble>>,
+    pub(super) delegate_trouble: Mutex<Option<MemberTrouble>>,
     pub(super) delegate_requests: Mutex<usize>,
+    /// Affects only the next answer of a slice's owner.
+    pub(super) owner_trouble: Mutex<Option<MemberTrouble>>,
     /// No member can store a copy of this slice.
     pub(super) uncopyable_slice: Mutex<Option<usize>>,
     /// The owner's next answer with this slice comes half a second late.
@@ -153,6 +157,7 @@ impl Site {
             fault: Mutex::new(Fault::Never),
             withholds_end: watch::Sender::new(false),
             pauses_at: watch::Sender::new(None),
+            broken_ends: Mutex::default(),
             cut_off: Mutex::default(),
             is_cut_known: Mutex::default(),
             lost_calls: watch::Sender::new(0),
@@ -162,6 +167,7 @@ impl Site {
             owners: Mutex::default(),
             delegate_trouble: Mutex::default(),
             delegate_requests: Mutex::default(),
+            owner_trouble: Mutex::default(),
             uncopyable_slice: Mutex::default(),
             late_slice: Mutex::default(),
             copy_lookups: Mutex::default(),
@@ -261,7 +267,7 @@ impl Site {
         let is_for_delegate = directives.contains("straightway-delegate");
         *self.delegate_requests.lock() += usize::from(is_for_delegate);
         let trouble = self.delegate_trouble.lock().filter(|_| is_for_delegate);
-        if trouble == Some(DelegateTrouble::OlderRelease) {
+        if trouble == Some(MemberTrouble::OlderRelease) {
             let unknown = directives.replace("delegate", "unknown");
             parts.headers.insert(CACHE_CONTROL, unknown.try_into().expect("a field value"));
         }
@@ -286,22 +292,17 @@ impl Site {
             // Pause: it models a slow link on the clock of the test.
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
+        let trouble = trouble.or_else(|| self.owner_trouble.lock().take_if(|_| is_owner));
         match trouble {
-            None | Some(DelegateTrouble::OlderRelease) => {}
-            Some(DelegateTrouble::NotFound) => head.status = StatusCode::NOT_FOUND,
-            Some(DelegateTrouble::Silence) => pending::<()>().await,
-            Some(DelegateTrouble::Stall | DelegateTrouble::Cut) => {
+            None | Some(MemberTrouble::OlderRelease) => {}
+            Some(MemberTrouble::NotFound) => head.status = StatusCode::NOT_FOUND,
+            Some(MemberTrouble::Silence) => pending::<()>().await,
+            Some(MemberTrouble::Stall | MemberTrouble::Cut) => {
                 let bytes = body.collect().await.unwrap_or_default().to_bytes();
-                let half = Frame::data(bytes.slice(..bytes.len() / 2));
-                let rest = async move {
-                    // The server sends the first half only once the body has no more bytes ready.
-                    tokio::task::yield_now().await;
-                    if trouble == Some(DelegateTrouble::Stall) {
-                        pending::<()>().await;
-                    }
-                    Err(ProxyError::NotStored)
-                };
-                body = StreamBody::new(once(ready(Ok(half))).chain(once(rest))).boxed_unsync();
+                body = unfinished_body(
+                    bytes.slice(..bytes.len() / 2),
+                    trouble == Some(MemberTrouble::Stall),
+                );
             }
         }
         Response::from_parts(head, body)
@@ -332,7 +333,10 @@ impl Site {
         let mut withholds = self.withholds_end.subscribe();
         let mut pauses = self.pauses_at.subscribe();
         let pause_offset = *pauses.borrow();
-        let body = if bytes.end == LEN && *withholds.borrow() {
+        let body = if let Some(ends) = self.broken_ends.lock().as_mut() {
+            ends.push(bytes.end);
+            unfinished_body(Bytes::new(), false)
+        } else if bytes.end == LEN && *withholds.borrow() {
             body.truncate(body.len() - 1);
             let cut = async move {
                 drop(withholds.changed().await);
@@ -388,6 +392,19 @@ impl Site {
             None => self.answer_as_hub(&parts),
         })
     }
+}
+
+/// A body that stalls or breaks off after `start`.
+fn unfinished_body(start: Bytes, stalls: bool) -> Body {
+    let rest = async move {
+        // The server sends the start only once the body has no more bytes ready.
+        tokio::task::yield_now().await;
+        if stalls {
+            pending::<()>().await;
+        }
+        Err(ProxyError::NotStored)
+    };
+    StreamBody::new(once(ready(Ok(Frame::data(start)))).chain(once(rest))).boxed_unsync()
 }
 
 async fn listen() -> (TcpListener, String) {
