@@ -98,6 +98,8 @@ impl DigestCheckHandle {
             }
             state.whole_readers += usize::from(is_whole);
         });
+        // A member without slices has no verified head, so its ranges rely on the last check. A whole read asks the members instead.
+        source.is_known_verified.fetch_or(!is_whole && progress.borrow().has_passed, Relaxed);
         let failures_at_start = progress.borrow().failed_checks;
         Some(Self {
             source: source.clone(),
@@ -302,8 +304,8 @@ impl DigestCheckTask {
                 source.cache.query_held_slices(request, head, source.stripes).await.is_whole();
             if is_whole {
                 poll_delays = None;
-                Box::pin(self.verify()).await;
             }
+            let has_passed = is_whole && Box::pin(self.verify()).await.is_some();
             let delay = poll_delays.as_mut().and_then(Iterator::next).map(Duration::from_secs);
             self.progress.send_modify(|state| {
                 state.cooldown_until = Some(
@@ -311,6 +313,7 @@ impl DigestCheckTask {
                 );
                 self.is_running = delay.is_some() || state.checks_requested > checks_requested;
                 state.checks_answered = checks_requested;
+                state.has_passed = has_passed;
                 state.is_running = self.is_running;
                 state.stage =
                     if delay.is_some() { CheckStage::Pausing } else { CheckStage::PollingMembers };

@@ -13,6 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Extensions, HeaderValue, Method, StatusCode};
 use http_body::Body as _;
+use straightway_caching::Stored;
 use tokio::time::timeout;
 
 use super::source::{ACCEPT_ANY_AGE, ONLY_IF_CACHED_ANY_AGE, StripeSource, is_hit_at_sender};
@@ -54,7 +55,7 @@ impl StripeSource {
             return None;
         }
         let slice_len = self.stripes.slice_len;
-        let plan = self.delegate_plan(request).await?;
+        let plan = self.delegate_plan(request)?;
         let delegate = *plan.delegates.get(&(range.start / slice_len))?;
         if !self.cache.origins.has_other_owner(request)
             || self.should_read_locally(request, false).await
@@ -75,10 +76,10 @@ impl StripeSource {
         Some(self.clone().with_owner_fallback(slice, range.clone()))
     }
 
-    /// Returns the body's plan, if it has one. Makes or renews the plan while the body is unverified.
-    async fn delegate_plan(&self, request: &ProxyRequest) -> Option<Arc<DelegatePlan>> {
+    /// Returns the body's plan, if it has one. Makes or renews the plan unless the body was known as verified when the read began.
+    fn delegate_plan(&self, request: &ProxyRequest) -> Option<Arc<DelegatePlan>> {
         let cache = &self.cache;
-        if request.needs_verified || self.is_known_verified.load(Relaxed) {
+        if self.is_known_verified.load(Relaxed) {
             return cache
                 .plan_younger_than(request, PLAN_LIFETIME)
                 .filter(|_| self.may_use_delegates(request));
@@ -93,9 +94,6 @@ impl StripeSource {
         }
         if members.other_ids().len() + 1 < MIN_MEMBERS {
             return None;
-        }
-        if cache.local_sliced_body(request).await.is_some_and(|body| has_passed_check(&body)) {
-            return cache.plan_younger_than(request, PLAN_LIFETIME);
         }
         let owners: Vec<_> = (0..slice_count)
             .map(|index| members.owner_id(&request.slice_owner_key(index)))
@@ -227,7 +225,7 @@ impl HttpCache {
     /// origin, so the member first gets the head by prefetching a slice that it owns.
     async fn prepare_copy(self: &Arc<Self>, plan: &DelegatePlan, request: &ProxyRequest) -> bool {
         if let Some(body) = self.local_sliced_body(request).await {
-            return !has_passed_check(&body);
+            return !has_passed_check(&body.head);
         }
         let Some(index) = plan.first_owned_slice else { return false };
         let start = index * self.store.slice_len();
@@ -266,8 +264,8 @@ impl HttpCache {
     }
 }
 
-fn has_passed_check(body: &SlicedBody) -> bool {
-    body.head.headers().contains_key(VERIFIED_HEADER)
+pub(super) fn has_passed_check(head: &Stored) -> bool {
+    head.headers().contains_key(VERIFIED_HEADER)
 }
 
 /// Returns the request with which this member reads a slice as its delegate, with the same credentials.

@@ -12,6 +12,7 @@ use straightway_caching::Stored;
 use tokio::task::JoinHandle;
 
 use super::check::{DigestCheckHandle, remove_everywhere};
+use super::delegate::has_passed_check;
 use super::source::{SliceFetchError, StripeSource};
 use super::verified::VerifiedRead;
 use crate::body::delivery::stream::Delivery;
@@ -115,7 +116,7 @@ impl StripeReader {
             is_read_only,
             takes_mapped,
             is_digest_check: false,
-            is_known_verified: false.into(),
+            is_known_verified: (request.needs_verified || has_passed_check(head)).into(),
             has_fetched: false.into(),
             has_copied: false.into(),
         });

@@ -41,7 +41,7 @@ pub(super) struct StripeSource {
     pub(super) takes_mapped: bool,
     /// Whether the body is being read only to verify its digest. Such reads do not count towards a slice's popularity.
     pub(super) is_digest_check: bool,
-    /// Whether the members have reported every slice as verified.
+    /// Whether the read began after the digest check, as far as this member knows. Such a read plans no delegates.
     pub(super) is_known_verified: AtomicBool,
     /// Whether any slice request was a cache miss. Requests that copy a popular slice to this member do not count.
     pub(super) has_fetched: AtomicBool,

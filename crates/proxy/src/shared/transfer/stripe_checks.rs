@@ -16,6 +16,7 @@ pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 
 
 /// The state of the digest checks for one striped body.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct CheckProgress {
     /// The number of readers that are hashing the whole body as they send it.
     pub(crate) whole_readers: usize,
@@ -34,6 +35,8 @@ pub(crate) struct CheckProgress {
     pub(crate) has_new_slice: bool,
     /// Whether an unverified slice has been fetched from the origin since the body's last digest check.
     pub(crate) has_unhashed_slice: bool,
+    /// Whether the last check found the body complete and correct. This is only a hint, because slices may have been replaced since.
+    pub(crate) has_passed: bool,
     /// The end of the cooldown after a check. Until then, only a newly stored slice triggers another check.
     pub(crate) cooldown_until: Option<Instant>,
     /// The number of checks that have found wrong bytes.

@@ -304,3 +304,20 @@ fn a_stalled_copy_does_not_delay_the_check_beyond_the_last_range() {
         assert_eq!(site.hashed_files(), 1);
     });
 }
+
+#[test]
+fn ranges_of_a_verified_file_renew_no_plan() {
+    run_fleet(5, async |site| {
+        assert_eq!(complete_reads(site, 3..4, Way::Whole).await, 1);
+        finish_checks(site).await;
+        // Member 4 has no head, and learns the verdict from the check that its first range starts.
+        read_slice(site, 4, 0).await;
+        finish_checks(site).await;
+        tokio::time::advance(Duration::from_secs(61)).await;
+        *site.delegate_requests.lock() = 0;
+        for at in [2, 4] {
+            read_slice(site, at, DELEGATED_SLICE).await;
+            assert_eq!(*site.delegate_requests.lock(), 0, "member {at}");
+        }
+    });
+}
