@@ -115,6 +115,11 @@ fn no_member_passes_on_more_than_one_and_a_half_copies() {
             assert_eq!(complete_reads(site, 0..8, way).await, 8, "{way:?}");
             finish_checks(site).await;
             let passed_on = site.passed_on.lock().clone();
+            let busiest = passed_on.values().max().expect("a sender");
+            println!(
+                "{way:?}: the busiest member sends {:.2} copies",
+                *busiest as f64 / LEN as f64
+            );
             assert!(
                 passed_on.values().all(|bytes| *bytes <= LEN as u64 * 3 / 2),
                 "{way:?} {passed_on:?}"
