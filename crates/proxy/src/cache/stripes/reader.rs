@@ -21,6 +21,7 @@ use crate::body::origin_stream::OriginStream;
 use crate::body::progress::BodyProgress;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{StripeLayout, StripeRole};
 
@@ -86,7 +87,9 @@ impl HttpCache {
                 reader.verified_read = check.use_verified_checksums().await;
             }
             // Open the first slice before prefetching, because a prefetch might take the last connection that the origin allows.
-            reader.current_stream = Some(reader.open_slice().await.ok()?);
+            let first_slice =
+                reader.open_slice().await.ok_or_log("a striped body cannot be opened")?;
+            reader.current_stream = Some(first_slice);
             Some(reader.into_delivery())
         })
     }
