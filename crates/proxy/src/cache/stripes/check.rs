@@ -210,11 +210,7 @@ impl Drop for DigestCheckHandle {
             }
         });
         if starts_task {
-            source
-                .cache
-                .bodies
-                .background
-                .spawn(DigestCheckTask::new(source, self.progress.clone()).run());
+            source.background().spawn(DigestCheckTask::new(source, self.progress.clone()).run());
         }
     }
 }

@@ -297,7 +297,7 @@ impl Drop for CompletingReader {
         // The client is gone, so stop reading directly from the origin. No member would store those bytes.
         reader.current_stream = None;
         reader.may_ask_origin = false;
-        reader.source.cache.bodies.background.clone().spawn(async move {
+        reader.source.background().clone().spawn(async move {
             while let Ok(Some(_)) = reader.next().await {
                 tokio::task::coop::consume_budget().await;
             }

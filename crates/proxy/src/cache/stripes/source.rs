@@ -20,6 +20,7 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::stripe::{StripeLayout, StripeRole};
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
+use crate::shared::background::BackgroundTasks;
 
 /// The `Cache-Control` request value that accepts a cached slice of any age. This is safe because the response's freshness has already been
 /// checked, and each slice must have the same version as that response.
@@ -61,6 +62,10 @@ pub(super) enum SliceFetchError {
 }
 
 impl StripeSource {
+    pub(super) fn background(&self) -> &BackgroundTasks {
+        &self.cache.bodies.background
+    }
+
     /// Prefetches slice `index` on its owner by requesting the first byte. Returns whether the slice was already stored.
     pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceFetchError> {
         let start = index * self.stripes.slice_len;
@@ -134,7 +139,8 @@ impl StripeSource {
     /// Opens a range of a slice that is stored and verified locally. The stream fails instead of falling back to another source.
     pub(super) async fn open_verified(&self, range: &Range<u64>) -> Option<Delivery> {
         let mut request = Arc::into_inner(self.request(range, true, ONLY_IF_CACHED_ANY_AGE))?;
-        request.client.takes_mapped = self.fallback.request.client.takes_mapped;
+        let client_request = &self.fallback.request;
+        request.client.takes_mapped = client_request.client.takes_mapped;
         request.needs_verified = true;
         let response = self
             .cache
