@@ -163,7 +163,13 @@ fn a_member_without_a_majority_answers_at_once() {
 #[test]
 fn on_request_it_serves_what_is_kept_until_it_learns_of_a_removal() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[
+        Repository::Large,
+        Repository::Own,
+        Repository::Image,
+        Repository::Package,
+        Repository::Model,
+    ]);
     let mut site = Site::start(offline_site(3)).expect("a cluster");
     let kept = [Repository::Large, Repository::Own, Repository::Image, Repository::Package]
         .map(|kind| kind.version(0));

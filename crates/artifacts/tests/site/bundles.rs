@@ -1,6 +1,6 @@
 //! The bundles that sites import. They are made once: by a node that mirrors the service, and for the own model as `import --as` does.
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use straightway_artifacts::commands::ExportRequest;
@@ -14,30 +14,34 @@ use crate::site::Site;
 use crate::world::catalog::{Repository, Version, sha256};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
-static BUNDLES: LazyLock<BTreeMap<(Version, bool), Bytes>> = LazyLock::new(make_all);
+type Bundles = BTreeMap<(Version, bool), Bytes>;
+
+/// By repository, because making all of them takes longer than most tests.
+static BUNDLES: [OnceLock<Bundles>; Repository::ALL.len()] =
+    [const { OnceLock::new() }; Repository::ALL.len()];
 
 /// The updates of a site that keeps all versions of a repository, by the version that each adds.
 static KEPT_UPDATES: LazyLock<BTreeMap<Version, Bytes>> = LazyLock::new(make_kept_updates);
 
-/// Must be called before a site starts, because this starts one.
-pub(crate) fn prepare() {
-    LazyLock::force(&BUNDLES);
+/// Makes the bundles of these repositories. Must be called before a site starts, because this starts one for each version.
+pub(crate) fn prepare(repositories: &[Repository]) {
+    for repository in repositories.iter().filter(|other| **other != Repository::Gated) {
+        bundles_of(*repository);
+    }
 }
 
-/// As [`prepare`], and also makes the rarer bundles that these steps need.
+/// As [`prepare`], for the bundles that the commands of these steps import.
 pub(crate) fn prepare_for(steps: &[Step]) {
-    prepare();
-    let mut commands = steps.iter().copied().flat_map(Step::commands);
-    if commands.any(|command| matches!(command, Command::UpdateKept(_))) {
-        LazyLock::force(&KEPT_UPDATES);
+    for command in steps.iter().copied().flat_map(Step::commands) {
+        drop(for_command(command));
     }
 }
 
 /// `None`: the command is no import.
 pub(crate) fn for_command(command: Command) -> Option<Bytes> {
     match command {
-        Command::Import(version, _) => Some(BUNDLES[&(version, false)].clone()),
-        Command::Update(version, _) => Some(BUNDLES[&(version, true)].clone()),
+        Command::Import(version, _) => Some(bundle(version, false)),
+        Command::Update(version, _) => Some(bundle(version, true)),
         Command::UpdateKept(version) => Some(KEPT_UPDATES[&version].clone()),
         _ => None,
     }
@@ -45,7 +49,7 @@ pub(crate) fn for_command(command: Command) -> Option<Bytes> {
 
 /// Whether the update to a version leaves out a file. Otherwise it is the whole bundle, and has the same digest.
 pub(crate) fn has_shorter_update(version: Version) -> bool {
-    BUNDLES[&(version, true)] != BUNDLES[&(version, false)]
+    bundle(version, true) != bundle(version, false)
 }
 
 /// A version of the own model with these files in place of its usual ones.
@@ -55,34 +59,41 @@ pub(crate) fn with_files(version: Version, bodies: &[Vec<u8>]) -> Bytes {
     own_model(version, &files, BTreeSet::new()).bytes
 }
 
-fn make_all() -> BTreeMap<(Version, bool), Bytes> {
+fn bundles_of(repository: Repository) -> &'static Bundles {
+    BUNDLES[repository as usize].get_or_init(|| make_bundles(repository))
+}
+
+fn bundle(version: Version, is_update: bool) -> Bytes {
+    bundles_of(version.repository)[&(version, is_update)].clone()
+}
+
+fn make_bundles(repository: Repository) -> Bundles {
     let setup = Setup { members: 1, is_offline: false, network: None, variety: Variety::Uniform };
     let mut bundles = BTreeMap::new();
-    for repository in Repository::ALL.into_iter().filter(|other| *other != Repository::Gated) {
-        let mut earlier_files = BTreeSet::new();
-        for version in repository.versions() {
-            let source = Site::start(setup).expect("a node");
-            source.service.state().tags.insert(repository, version.number);
-            let make = |since| match repository {
-                Repository::Own => {
-                    let files = version.files().iter();
-                    let files: Vec<_> =
-                        files.map(|file| (file.name.to_owned(), &*file.bytes)).collect();
-                    own_model(version, &files, since)
-                }
-                _ => exported(&source, repository, since),
-            };
-            bundles.insert((version, true), make(earlier_files).bytes);
-            let whole = make(BTreeSet::new());
-            bundles.insert((version, false), whole.bytes);
-            earlier_files = whole.files;
-        }
+    let mut earlier_files = BTreeSet::new();
+    for version in repository.versions() {
+        let source = Site::start(setup).expect("a node");
+        source.service.state().tags.insert(repository, version.number);
+        let make = |since| match repository {
+            Repository::Own => {
+                let files = version.files().iter();
+                let files: Vec<_> =
+                    files.map(|file| (file.name.to_owned(), &*file.bytes)).collect();
+                own_model(version, &files, since)
+            }
+            _ => exported(&source, repository, since),
+        };
+        bundles.insert((version, true), make(earlier_files).bytes);
+        let whole = make(BTreeSet::new());
+        bundles.insert((version, false), whole.bytes);
+        earlier_files = whole.files;
     }
     bundles
 }
 
 fn make_kept_updates() -> BTreeMap<Version, Bytes> {
     let setup = Setup { members: 1, is_offline: true, network: None, variety: Variety::Uniform };
+    prepare(&Repository::WITH_KEPT_UPDATES);
     let mut updates = BTreeMap::new();
     for repository in Repository::WITH_KEPT_UPDATES {
         let source = Site::start(setup).expect("a node");

@@ -35,7 +35,7 @@ fn an_image_to_which_only_its_tag_leads_is_exported() {
 #[test]
 fn an_update_of_keeps_does_not_bring_back_a_version_that_a_cluster_has_removed() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Own]);
     let site = Site::start(offline_site(3)).expect("a cluster");
     let [old, new] = [0, 1].map(|number| Repository::Own.version(number));
     site.import(old);
@@ -59,7 +59,7 @@ fn an_update_of_keeps_does_not_bring_back_a_version_that_a_cluster_has_removed()
 #[test]
 fn an_export_of_keeps_names_a_lost_version() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Own, Repository::Image]);
     let site = Site::start(offline_site(1)).expect("a node");
     let lost = Repository::Own.version(0);
     site.import(lost);

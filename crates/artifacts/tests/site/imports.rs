@@ -78,7 +78,7 @@ fn an_import_relies_on_the_file_of_another_member_only_after_a_read_back() {
 #[test]
 fn an_import_with_a_keep_first_moves_the_stored_files_to_their_holders() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let version = Repository::Large.version(0);
     // Nothing has to move if the owners of all slices happen to be holders.
     let has_moved = sites_with(5, version).any(|site| {
@@ -93,7 +93,7 @@ fn an_import_with_a_keep_first_moves_the_stored_files_to_their_holders() {
 #[test]
 fn it_first_drops_a_body_that_lacks_slices_unless_an_absent_member_may_have_them() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let version = Repository::Large.version(0);
     for is_absent in [false, true] {
         let is_spread = |site: &Site| (1..3).all(|index| !site.slices(index).is_empty());
@@ -114,7 +114,7 @@ fn it_first_drops_a_body_that_lacks_slices_unless_an_absent_member_may_have_them
 #[test]
 fn warming_with_a_keep_first_moves_even_a_body_that_lacks_slices() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let version = Repository::Large.version(0);
     let has_moved = sites_with(5, version).any(|site| {
         let counts = || (0..5).map(|index| site.slices(index).len());
@@ -184,7 +184,7 @@ fn a_member_that_stood_in_for_the_holders_of_such_a_file_frees_its_room_when_the
 #[test]
 fn an_import_drops_no_body_that_another_one_has_completed_since_its_census() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let version = Repository::Large.version(0);
     let site = sites_with(3, version).find(|site| !site.slices(2).is_empty()).expect("a slice");
     site.lose_keys(2, site.slices(2).pop_first());

@@ -82,7 +82,7 @@ fn a_striped_file_is_imported_among_members_of_one_name() {
 #[test]
 fn imports_go_to_the_members_that_have_room_for_them() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let forever = Some(HoldTime::Forever);
     for (importer, time) in [(0, forever), (1, forever), (0, None), (1, None)] {
         // With five members, few files have the large one for their owner.
@@ -106,7 +106,7 @@ fn imports_go_to_the_members_that_have_room_for_them() {
 #[test]
 fn an_owner_takes_no_copy_of_what_an_import_has_stored_on_another_member() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Own, Repository::Package]);
     let mut site = site::Site::start(offline_site(3)).expect("a cluster");
     let kinds = [Repository::Model, Repository::Own, Repository::Package];
     let versions: Vec<_> = kinds.into_iter().flat_map(Repository::versions).collect();
@@ -171,6 +171,7 @@ fn passes(setup: Setup, steps: Vec<Step>) {
 
 fn search(shard: u64) {
     let _alone = ONE_TEST.lock();
+    bundles::prepare(&Repository::ALL);
     let first = variable("SITE_SEED").unwrap_or(0);
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count = variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { 200 });

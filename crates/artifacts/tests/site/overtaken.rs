@@ -40,7 +40,7 @@ fn an_import_outlasts_the_download_that_it_has_overtaken() {
 #[test]
 fn a_download_that_is_overtaken_while_it_probes_for_ranges_replaces_no_head() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let site = Site::start(online_site(3)).expect("a cluster");
     let version = Repository::Large.version(0);
     site.service.state().late_answer = Some(LateAnswer::SlowFile);
@@ -60,7 +60,7 @@ fn a_download_that_is_overtaken_while_it_probes_for_ranges_replaces_no_head() {
 #[test]
 fn no_slices_stay_of_an_import_that_is_overtaken_and_then_cut_off() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let site = Site::start(offline_site(3)).expect("a cluster");
     let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
     let bundle = bundles::for_command(import).expect("a bundle");
@@ -77,7 +77,7 @@ fn no_slices_stay_of_an_import_that_is_overtaken_and_then_cut_off() {
 #[test]
 fn the_slices_of_an_import_complete_those_under_the_head_of_a_broken_download() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let site = Site::start(online_site(3)).expect("a cluster");
     let version = Repository::Large.version(0);
     let weights = &version.files()[1];

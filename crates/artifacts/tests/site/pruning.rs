@@ -18,7 +18,7 @@ fn reasons(site: &Site, keep_last: Option<usize>, unused_for_ms: Option<u64>) ->
 #[test]
 fn prune_leaves_the_version_of_a_rollback_with_the_files_that_it_shares() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Own, Repository::Image]);
     for members in [1, 3] {
         let site = Site::start(offline_site(members)).expect("a site");
         for repository in [Repository::Model, Repository::Own, Repository::Image] {
@@ -45,7 +45,7 @@ fn prune_leaves_what_a_lock_holds() {
 #[test]
 fn prune_takes_what_no_member_has_served_lately() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model]);
     let site = Site::start(offline_site(3)).expect("a site");
     let versions = [0, 1, 2].map(|number| Repository::Model.version(number));
     for version in versions {
@@ -61,7 +61,7 @@ fn prune_takes_what_no_member_has_served_lately() {
 #[test]
 fn prune_does_not_take_unknown_pulls_for_none() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model]);
     let mut site = Site::start(offline_site(3)).expect("a site");
     let old = Repository::Model.version(0);
     site.import(old);
@@ -78,7 +78,7 @@ fn prune_does_not_take_unknown_pulls_for_none() {
 #[test]
 fn a_connected_site_prunes_by_count_while_a_member_is_away() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model]);
     let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a site");
     site.service.state().is_down = true;
     let versions = [0, 1].map(|number| Repository::Model.version(number));

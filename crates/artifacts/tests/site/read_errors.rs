@@ -53,7 +53,7 @@ unsafe extern "C" fn pread64(
 #[test]
 fn kept_files_outlast_reads_that_fail_for_a_while() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Large]);
     let site = Site::start(offline_site(1)).expect("a node");
     let versions = [Repository::Model, Repository::Large].map(|kind| kind.version(0));
     for version in versions {
@@ -77,7 +77,7 @@ fn kept_files_outlast_reads_that_fail_for_a_while() {
 #[test]
 fn a_ledger_that_cannot_be_read_does_not_pass_for_an_empty_one() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model]);
     let site = Site::start(offline_site(1)).expect("a node");
     site.import(Repository::Model.version(0));
     site.timeline.rest();

@@ -77,7 +77,7 @@ fn answers_are_remembered_until_the_ledger_changes_or_their_lifetime_ends() {
 #[test]
 fn answers_without_a_service_are_remembered_for_a_second_or_until_the_cache_changes() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Image, Repository::Package, Repository::Own]);
     for repository in [Repository::Model, Repository::Image, Repository::Package, Repository::Own] {
         let is_offline = repository != Repository::Own;
         let site = Site::start(Setup { is_offline, ..offline_site(1) }).expect("a node");
@@ -98,7 +98,7 @@ fn answers_without_a_service_are_remembered_for_a_second_or_until_the_cache_chan
 #[test]
 fn a_member_remembers_a_page_until_it_hears_of_a_purge_and_for_two_seconds_at_most() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Package]);
     let site = Site::start(offline_site(3)).expect("a cluster");
     run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
     let first = page(&site);
@@ -118,7 +118,7 @@ fn a_member_remembers_a_page_until_it_hears_of_a_purge_and_for_two_seconds_at_mo
 #[test]
 fn a_page_is_made_from_records_once_until_a_file_is_gone() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Package]);
     let site = Site::start(offline_site(1)).expect("a node");
     run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
     run(&site, Command::Import(Repository::Package.version(1), None));

@@ -28,7 +28,7 @@ fn lease(site: &Site) {
 #[test]
 fn a_new_keep_frees_the_slices_of_a_killed_import_but_not_those_of_a_running_one() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     for members in [1, 3] {
         let mut site = Site::start(offline_site(members)).expect("a site");
         let importer = members - 1;
@@ -52,7 +52,7 @@ fn a_new_keep_frees_the_slices_of_a_killed_import_but_not_those_of_a_running_one
 #[test]
 fn a_new_keep_waits_for_the_keys_that_are_collected_after_the_crash() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let mut site = Site::start(offline_site(1)).expect("a node");
     let bundle = bundles::for_command(Command::Import(LARGE, None)).expect("a bundle");
     let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
@@ -72,7 +72,7 @@ fn a_new_keep_waits_for_the_keys_that_are_collected_after_the_crash() {
 #[test]
 fn slices_stay_while_another_member_has_their_head_or_is_away() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let mut site = sites_with(3, LARGE).find(|site| !site.slices(2).is_empty()).expect("a slice");
     (0..2).for_each(|index| lose_head(&site, index));
     let slices = |site: &Site| [0, 1].map(|index| site.slices(index));
@@ -89,7 +89,7 @@ fn slices_stay_while_another_member_has_their_head_or_is_away() {
 #[test]
 fn the_slices_of_a_kept_file_without_a_head_stay_until_a_whole_body_replaces_them() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let site = Site::start(offline_site(1)).expect("a node");
     site.import(LARGE);
     let stored = site.slices(0);

@@ -23,7 +23,7 @@ fn oldest_check(site: &Site) -> Duration {
 #[test]
 fn damage_is_named_soon_after_a_start_or_two_weeks_after_the_last_check() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Large]);
     let mut site = Site::start(offline_site(1)).expect("a node");
     let [model, large] = [Repository::Model, Repository::Large].map(|kind| kind.version(0));
     site.import(model);
@@ -54,7 +54,7 @@ fn a_file_outlasts_the_damage_of_each_replica_in_turn() {
 #[test]
 fn an_import_mends_each_replica_of_the_files_that_it_would_skip() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Large, Repository::Package]);
     for members in [1, 3] {
         for repository in [Repository::Model, Repository::Large, Repository::Package] {
             let mut site = Site::start(offline_site(members)).expect("a site");
@@ -81,7 +81,7 @@ fn an_import_mends_each_replica_of_the_files_that_it_would_skip() {
 #[test]
 fn an_export_without_a_member_takes_only_what_is_kept() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Model, Repository::Package]);
     let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a cluster");
     let [kept, pulled] = [Repository::Model, Repository::Package].map(|kind| kind.version(0));
     site.import(kept);

@@ -28,7 +28,7 @@ fn verify(site: &Site, version: Version, expected: CheckState) -> VerifyReport {
 #[test]
 fn the_one_sound_replica_mends_the_others_wherever_it_lies() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&KINDS);
     for version in KINDS.map(|kind| kind.version(0)) {
         let mut site = Site::start(offline_site(3)).expect("a cluster");
         site.import(version);
@@ -52,7 +52,7 @@ fn the_one_sound_replica_mends_the_others_wherever_it_lies() {
 #[test]
 fn without_a_sound_copy_the_service_or_an_import_mends_a_file() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&KINDS);
     for version in KINDS.map(|kind| kind.version(0)) {
         for (members, is_offline) in [(1, true), (1, false), (3, true), (3, false)] {
             println!("{members} members, offline: {is_offline}");
@@ -78,7 +78,7 @@ fn without_a_sound_copy_the_service_or_an_import_mends_a_file() {
 #[test]
 fn no_slice_is_dropped_while_an_absent_member_may_have_the_sound_one() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Large]);
     let version = Repository::Large.version(0);
     let mut site = Site::start(offline_site(3)).expect("a cluster");
     site.import(version);
@@ -123,7 +123,7 @@ fn the_service_mends_the_documents_and_files_of_a_version_without_a_keep() {
 #[test]
 fn an_imported_image_with_two_tags_must_be_complete() {
     let _alone = ONE_TEST.lock();
-    bundles::prepare();
+    bundles::prepare(&[Repository::Image]);
     let image = Repository::Image;
     let version = image.version(0);
     let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a node");
