@@ -1,4 +1,6 @@
 //! The content that a crash would leave in a file that is still being written.
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use crate::waiting::wait_until;
@@ -15,4 +17,20 @@ pub fn crash_image(path: &Path) -> Vec<u8> {
         image == read()
     });
     image
+}
+
+/// Gives an existing file this content. Only the parts that differ are written, so that the next flush is short.
+pub fn restore_image(path: &Path, image: &[u8]) {
+    const PART_BYTES: usize = 64 << 10;
+    let mut file = File::options().read(true).write(true).open(path).expect("opened");
+    file.set_len(image.len() as u64).expect("resized");
+    let mut buffer = vec![0; PART_BYTES];
+    for (number, wanted) in image.chunks(PART_BYTES).enumerate() {
+        let found = &mut buffer[..wanted.len()];
+        file.read_exact(found).expect("read");
+        if *found != *wanted {
+            file.seek(SeekFrom::Start((number * PART_BYTES) as u64)).expect("an offset");
+            file.write_all(wanted).expect("written");
+        }
+    }
 }

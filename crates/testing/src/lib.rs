@@ -32,7 +32,7 @@ mod waiting;
 
 pub use allocations::{CountingAllocator, Watch, allocations, allocations_and_bytes};
 pub use bodies::DescribedBody;
-pub use crash::crash_image;
+pub use crash::{crash_image, restore_image};
 #[cfg(unix)]
 pub use disk::Disk;
 #[cfg(feature = "servers")]

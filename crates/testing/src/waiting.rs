@@ -6,6 +6,9 @@ pub const PATIENCE: Duration = Duration::from_mins(1);
 /// How long a test waits for one event, such as a response. It is below a node's default `send_timeout` and `idle_timeout`, so that
 /// neither passes for the event.
 pub const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two checks grows with the wait, because a check may cost several requests or a process.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Blocks until `holds` returns `true`. Panics after [`PATIENCE`] with `what` it waited for.
 pub fn wait_until(what: &str, holds: impl FnMut() -> bool) {
@@ -14,13 +17,14 @@ pub fn wait_until(what: &str, holds: impl FnMut() -> bool) {
 
 /// Blocks until `holds` returns `true`. Returns whether it did so in time.
 pub fn holds_within(timeout: Duration, mut holds: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
+    let began = Instant::now();
     while !holds() {
-        if Instant::now() > deadline {
+        let waited = began.elapsed();
+        if waited > timeout {
             return false;
         }
         // Pause: the condition belongs to another thread or process, which gets the processor meanwhile.
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep((waited / 10).clamp(FIRST_PAUSE, LONGEST_PAUSE));
     }
     true
 }

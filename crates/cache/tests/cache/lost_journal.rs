@@ -2,7 +2,7 @@
 //! objects, or start empty, but it never returns an older version or a removed object.
 use std::collections::BTreeMap;
 
-use straightway_testing::crash_image;
+use straightway_testing::{crash_image, restore_image};
 
 use crate::support::{KIB, MIB, Scratch, body};
 
@@ -107,7 +107,7 @@ async fn a_lost_block_costs_objects_and_never_brings_back_older_ones() {
         for place in places {
             damaged[*place..place + BLOCK].fill(0);
         }
-        std::fs::write(scratch.path(), &damaged).expect("written");
+        restore_image(&scratch.path(), &damaged);
         let cache = scratch.cache(64 * MIB).await;
         let mut found = 0;
         for key in 0..12u64 {

@@ -70,9 +70,13 @@ fn ranged(asked: &Asked, whole: &[u8]) -> Reply {
 }
 
 fn reply(asked: &Asked, version: u32) -> Reply {
-    ranged(asked, &body(&asked.target, version))
-        .with(format!("etag: \"{version}\""))
-        .with("cache-control: max-age=600")
+    let described = DescribedBody::new(&asked.target, version);
+    Reply::ranged(asked.field("range"), LEN.try_into().unwrap(), |part| {
+        described.part(part.start as u64, part.len())
+    })
+    .with("accept-ranges: bytes")
+    .with(format!("etag: \"{version}\""))
+    .with("cache-control: max-age=600")
 }
 
 pub(crate) fn config(routes: &str) -> NamedTempFile {

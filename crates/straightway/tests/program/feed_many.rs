@@ -24,7 +24,9 @@ fn subscribe(node: &Node) -> TcpStream {
     );
     stream.write_all(request.as_bytes()).expect("written");
     let mut head = [0; 4096];
-    let mut have = 0;
+    // No head is shorter. The rest is read byte by byte, so that no frame is taken.
+    let mut have = 100;
+    stream.read_exact(&mut head[..have]).expect("an answer");
     while !head[..have].ends_with(b"\r\n\r\n") {
         let read = stream.read(&mut head[have..=have]).expect("an answer");
         assert!(read > 0, "closed");

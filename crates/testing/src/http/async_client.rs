@@ -87,7 +87,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncClient<T> {
                 return Err(std::mem::take(&mut self.pending));
             }
         }
-        reply.body = self.pending.drain(..len).collect();
+        let rest = self.pending.split_off(len);
+        reply.body = std::mem::replace(&mut self.pending, rest);
         Ok(reply)
     }
 

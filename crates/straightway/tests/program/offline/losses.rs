@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use straightway_cache::{Purge, RawDiskCache};
+use straightway_testing::restore_image;
 
 use super::{KEEP, rows, start};
 use crate::origins::releases::Source;
@@ -40,7 +41,7 @@ fn lose_each_response(source: Source) {
     let mut disagreements = Vec::new();
     for lost in keys.into_iter().map(responses_like) {
         site.restart_with_cache_file(|file| {
-            fs::write(file, &whole_file).unwrap();
+            restore_image(file, &whole_file);
             with_cache(file, async |cache| cache.purge(lost.clone()).await.unwrap());
         });
         let is_served =

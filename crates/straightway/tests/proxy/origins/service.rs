@@ -272,7 +272,7 @@ impl State {
         // As most stores do, it ignores several ranges.
         let range = asked.field("range").filter(|range| is_current && !range.contains(','));
         let len = whole.len();
-        let mut body = whole.to_vec();
+        let mut part = 0..len;
         let mut content_range = None;
         if let Some((first, last)) = range.and_then(|range| range["bytes=".len()..].split_once('-'))
         {
@@ -281,9 +281,10 @@ impl State {
             if first >= len {
                 return Reply::status(416).with(format!("content-range: bytes */{len}"));
             }
-            body = whole[first..end].to_vec();
+            part = first..end;
             content_range = Some(format!("content-range: bytes {first}-{}/{len}", end - 1));
         }
+        let mut body = whole[part].to_vec();
         let is_download = asked.method == "GET" && range != Some("bytes=0-0");
         if is_download && self.wrong_downloads > 0 {
             self.wrong_downloads -= 1;
