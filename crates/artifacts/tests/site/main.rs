@@ -4,7 +4,7 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `SITE_SEED` | 0 | the first seed; each further scenario has the next |
-//! | `SITE_SEEDS` | 200 | the number of seeds |
+//! | `SITE_SEEDS` | 40, or 200 with `STRAIGHTWAY_ALL` | the number of seeds |
 //! | `SITE_MINUTES` | | runs seeds for this time instead |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
@@ -43,6 +43,7 @@ use run::{Failure, run};
 use scenario::generate::generate;
 use scenario::shrink::shrink;
 use scenario::{Command, HoldTime, Interruption, Scenario, Setup, Step, Target, Variety};
+use straightway_testing::rounds;
 use world::catalog::Repository;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
@@ -67,7 +68,7 @@ fn kept_content_outlasts_the_scenarios_of_odd_seeds() {
 fn a_striped_file_is_served_by_the_members_that_are_receiving_its_slices() {
     let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
     // The order of threads decides which copies a client meets.
-    for leaver in 0..4 {
+    for leaver in 0..rounds(2, 4) {
         passes(offline_site(4), vec![Step::Run(0, import), Step::RemoveMember(leaver)]);
     }
 }
@@ -84,7 +85,8 @@ fn imports_go_to_the_members_that_have_room_for_them() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&[Repository::Large]);
     let forever = Some(HoldTime::Forever);
-    for (importer, time) in [(0, forever), (1, forever), (0, None), (1, None)] {
+    let cases = [(1, forever), (1, None), (0, forever), (0, None)];
+    for (importer, time) in cases.into_iter().take(rounds(2, 4)) {
         // With five members, few files have the large one for their owner.
         let setup =
             Setup { variety: Variety::OneLarge, is_offline: time.is_some(), ..offline_site(5) };
@@ -134,7 +136,7 @@ fn an_owner_takes_no_copy_of_what_an_import_has_stored_on_another_member() {
 fn a_striped_file_outlasts_the_import_that_another_one_has_overtaken() {
     let import = Command::Import(Repository::Large.version(1), Some(HoldTime::Forever));
     // Around these, the first import stands between its last slice and its heads.
-    for events in [40, 46, 52, 58, 64] {
+    for events in (40..=64).step_by(rounds(12, 6)) {
         let overtaking = Interruption::Run(0, import);
         passes(offline_site(3), vec![Step::Interrupt(1, import, events, overtaking)]);
     }
@@ -174,7 +176,8 @@ fn search(shard: u64) {
     bundles::prepare(&Repository::ALL);
     let first = variable("SITE_SEED").unwrap_or(0);
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
-    let count = variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { 200 });
+    let count =
+        variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(40, 200) });
     let began = Instant::now();
     let mut failed = Vec::new();
     let mut seeds_run = 0;

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use straightway_artifacts::commands::{CheckState, VerifyReport};
+use straightway_testing::rounds;
 
 use crate::run::{falsify_body, flip_body};
 use crate::scenario::{Command, Setup, Target};
@@ -54,7 +55,9 @@ fn without_a_sound_copy_the_service_or_an_import_mends_a_file() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&KINDS);
     for version in KINDS.map(|kind| kind.version(0)) {
-        for (members, is_offline) in [(1, true), (1, false), (3, true), (3, false)] {
+        let cases = [(1, true), (3, false), (1, false), (3, true)];
+        let count = if version.repository == Repository::Model { 4 } else { rounds(2, 4) };
+        for (members, is_offline) in cases.into_iter().take(count) {
             println!("{members} members, offline: {is_offline}");
             let mut site =
                 Site::start(Setup { is_offline, ..offline_site(members) }).expect("a site");

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use straightway_testing::Disk;
+use straightway_testing::{Disk, rounds};
 
 use crate::nodes::{Nodes, PATIENCE, Setup};
 use crate::process::body_of;
@@ -100,6 +100,11 @@ impl Written {
     }
 }
 
+fn pause_between_puts() {
+    // Pause: several PUTs still meet each stall, and all of them are read back from each node.
+    std::thread::sleep(Duration::from_millis(rounds(50, 0)));
+}
+
 /// Tags of 4,000 bytes, which each object adds to the log and the catalogue.
 fn tags() -> String {
     let tag = |n: usize| format!("{n:0>100}");
@@ -159,6 +164,7 @@ fn a_blocked_disk_does_not_stall_other_nodes() {
     let stalls = disk.stall(0.4, 8, 0.1);
     while !stalls.is_finished() {
         written.put(&nodes, written.paths.len() % 2, "slow");
+        pause_between_puts();
     }
     stalls.join().expect("the disk stalled");
     println!("a follower's disk slow: {}", written.figures());
@@ -181,6 +187,7 @@ fn a_blocked_disk_does_not_stall_other_nodes() {
             let status = answer.expect("an answer").status;
             assert!([404, 503].contains(&status), "purged, and answered with {status}");
         }
+        pause_between_puts();
     }
     stall.join().expect("the disk stalled");
     println!("the leader's disk still for 5 s: {}", still.figures());

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
+use straightway_testing::rounds;
+
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Answer, Client, body_of};
 
@@ -114,7 +116,9 @@ fn begin(nodes: &Nodes, at: usize, path: &str, range: &str) -> Client {
 #[test]
 fn readers_that_do_not_read_do_not_block_others() {
     let paths: [_; 6] = std::array::from_fn(|n| format!("/slow/{n}"));
-    let (nodes, bodies) = start(paths.each_ref().map(|path| (path.as_str(), LARGE)));
+    // A socket that is never read takes about 4 MiB, and the window of a transfer 1 MiB.
+    let len = rounds(8_000_000, LARGE);
+    let (nodes, bodies) = start(paths.each_ref().map(|path| (path.as_str(), len)));
     // More than there are transfers at a time, from one member to another.
     let mut slow = Vec::new();
     for (at, path) in paths.iter().enumerate() {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use straightway_testing::Random;
+use straightway_testing::{Random, rounds};
 
 use crate::linearize::{Action, Operation, Value, Verdict, check};
 use crate::nodes::{Nodes, PATIENCE};
@@ -24,7 +24,7 @@ const READERS: u64 = 5;
 const REMOVAL: Duration = Duration::from_secs(4);
 const PUT: Duration = Duration::from_millis(1500);
 const GET: Duration = Duration::from_millis(800);
-/// Time during which faults are injected. It is extended until more than `LEAST` operations are recorded, up to `PATIENCE`.
+/// Time during which a full run injects faults. It is extended until more than `LEAST` operations are recorded, up to `PATIENCE`.
 const TROUBLE: Duration = Duration::from_secs(16);
 const LEAST: usize = 300;
 
@@ -180,7 +180,11 @@ fn trouble(nodes: &mut Nodes, shared: &Shared) -> (u32, u32) {
         std::thread::sleep(Duration::from_millis(from + random.below(to - from)));
     };
     let too_little = || shared.operations() <= LEAST && began.elapsed() < PATIENCE;
-    while began.elapsed() < TROUBLE || killed < 2 || stopped < 2 || too_little() {
+    while began.elapsed() < rounds(TROUBLE / 2, TROUBLE)
+        || killed < 2
+        || stopped < 2
+        || too_little()
+    {
         pause(&mut random, 200, 1000);
         let any = usize::try_from(random.below(3)).expect("small");
         let victim = match random.below(2) {

@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use straightway_testing::rounds;
+
 use crate::nodes::{Nodes, PATIENCE};
 use crate::process::{Client, body_of};
 
@@ -29,6 +31,8 @@ pub struct Acknowledged {
 #[derive(Default)]
 struct Progress {
     stopped: bool,
+    /// When the test last waited for writes.
+    awaited: Option<Instant>,
     /// The address of each node, or `None` for a node that must get no requests.
     addresses: Vec<Option<SocketAddr>>,
     acknowledged: Vec<Acknowledged>,
@@ -82,6 +86,7 @@ impl Load {
     pub fn wait(&self, at: usize, since: Instant, count: usize) -> Instant {
         let deadline = Instant::now() + PATIENCE;
         loop {
+            lock(&self.progress).awaited = Some(Instant::now());
             let mut answered: Vec<_> = lock(&self.progress)
                 .acknowledged
                 .iter()
@@ -117,6 +122,12 @@ impl Load {
 
 fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
     progress.lock().expect("no client panics")
+}
+
+/// A fault that follows [`Load::wait`] meets the full load. Then the usual run slows down, because each object is read back from each node.
+fn pause_after_answer(progress: &Mutex<Progress>) -> Duration {
+    let since_wait = lock(progress).awaited.as_ref().map_or(Duration::ZERO, Instant::elapsed);
+    (since_wait / 4).clamp(PAUSE / 2, rounds(PAUSE * 25, PAUSE / 2))
 }
 
 fn write(progress: &Mutex<Progress>, at: usize, name: usize) {
@@ -163,7 +174,7 @@ fn write(progress: &Mutex<Progress>, at: usize, name: usize) {
         }
         // Leaves processor time to the nodes, and backs off after an error.
         // Pause: other processes are asked, and must have something of the processor.
-        std::thread::sleep(if status.is_ok() { PAUSE / 2 } else { PAUSE * 2 });
+        std::thread::sleep(if status.is_ok() { pause_after_answer(progress) } else { PAUSE * 2 });
     }
 }
 

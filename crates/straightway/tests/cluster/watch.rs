@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use straightway_testing::rounds;
+
 use crate::process::{Answer, Client};
 
 /// The result of one read.
@@ -64,7 +66,7 @@ impl Watch {
                     looks.lock().expect("whole").push(look);
                     // Leaves processor time to the nodes under test.
                     // Pause: another process is asked again.
-                    std::thread::sleep(Duration::from_millis(2));
+                    std::thread::sleep(Duration::from_millis(rounds(20, 2)));
                 }
             })
         });

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use straightway::codec::ws::{FrameReader, Incoming, Limits, Role};
+use straightway_testing::rounds;
 
 use crate::process::Node;
 
 const SUBSCRIBERS: usize = 10_000;
-const EVENTS: u64 = 20;
 /// User memory that an idle subscriber may take, in bytes.
 const MOST_BYTES: u64 = 2048;
 
@@ -52,14 +52,14 @@ fn all_gone(node: &Node) {
 }
 
 /// Reads up to the last event. Returns the number of events received, and the number reported as missed.
-fn hear_all(stream: &mut TcpStream) -> (u64, u64) {
+fn hear_all(stream: &mut TcpStream, events: u64) -> (u64, u64) {
     let mut reader =
         FrameReader::new(Role::Client, Limits { max_message: 1 << 16, max_fragments: 1 }, false);
     let mut chunk = vec![0; 16 * 1024];
     let mut next = 1;
     let mut heard = 0;
     let mut missed = 0;
-    while next <= EVENTS {
+    while next <= events {
         let read = stream.read(&mut chunk).expect("events");
         assert!(read > 0, "closed after {heard}");
         let mut at = 0;
@@ -103,17 +103,18 @@ fn ten_thousand_subscribers_receive_every_event() {
     println!("{per_subscriber} bytes of user memory a subscriber");
     assert!(per_subscriber <= MOST_BYTES, "{per_subscriber} bytes a subscriber");
     let mut client = node.client();
-    for n in 0..EVENTS {
+    let events: u64 = rounds(4, 20);
+    for n in 0..events {
         assert_eq!(client.put(&format!("/k/{n}"), b"x").expect("stored"), 201);
     }
     let mut heard = 0;
     let mut missed = 0;
     for subscriber in &mut subscribers {
-        let (one_heard, one_missed) = hear_all(subscriber);
+        let (one_heard, one_missed) = hear_all(subscriber, events);
         heard += one_heard;
         missed += one_missed;
     }
-    assert_eq!(heard + missed, SUBSCRIBERS as u64 * EVENTS);
+    assert_eq!(heard + missed, SUBSCRIBERS as u64 * events);
     println!("{heard} events heard, {missed} told to be missing");
     // One more than there is room for is refused, and there is room again when one has gone.
     let mut refused = TcpStream::connect(node.admin).expect("connected");

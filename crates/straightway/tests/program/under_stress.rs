@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use straightway_testing::wait_until;
+use straightway_testing::{rounds, wait_until};
 
 use crate::process::{Client, Node, body_of};
 
@@ -118,7 +118,8 @@ fn a_file_truncated_under_a_running_node_costs_responses_and_not_the_node() {
 #[test]
 fn memory_stays_bounded_while_five_times_the_cache_goes_through() {
     let slow = std::env::var_os("STRAIGHTWAY_SLOW").is_some();
-    let (size, total) = if slow { ("1GiB", 5 * 1024) } else { ("128MiB", 640) };
+    let (size, total) =
+        if slow { ("1GiB", 5 * 1024) } else { rounds(("64MiB", 320), ("128MiB", 640)) };
     let dir = scratch();
     let node = Node::start(&dir.path().join("memory.cache"), &["--size", size]);
     let object = body_of("memory", 1, 8 * MIB);

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use raft::StateRole;
 use raft::prelude::*;
 use raft::storage::MemStorage;
+use straightway_testing::rounds;
 use straightway_wire::raft::Severity;
 
 use crate::nodes::{Node, snapshot};
@@ -234,5 +235,8 @@ proptest! {
 }
 
 fn cases() -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(60)
+    std::env::var("PROPTEST_CASES")
+        .ok()
+        .and_then(|cases| cases.parse().ok())
+        .unwrap_or(rounds(20, 60))
 }

@@ -1,5 +1,6 @@
 //! Flushed data that has changed is refused, or dropped with its whole batch, but never accepted.
 use proptest::prelude::*;
+use straightway_testing::rounds;
 
 use super::*;
 use crate::log::header::{HEADER_BYTES, SegmentHeader};
@@ -179,7 +180,7 @@ fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: rounds(500, 2000), ..ProptestConfig::default() })]
 
     #[test]
     fn arbitrary_bytes_never_panic(

@@ -75,7 +75,7 @@ fn kept_models_outlast_random_steps() {
     let first = setting("LIFE_SEED", 1);
     for seed in first..first + setting("LIFE_RUNS", rounds(1, 4)) {
         let mut random = Random::new(!seed);
-        live(seed, &[(); 20].map(|()| random.one_of(STEPS)));
+        live(seed, &[(); 20].map(|()| random.one_of(STEPS))[..rounds(10, 20)]);
     }
 }
 

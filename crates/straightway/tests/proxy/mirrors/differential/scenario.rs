@@ -1,10 +1,8 @@
 //! Sequences of requests and of changes at a service.
-use straightway_testing::Random;
+use straightway_testing::{Random, rounds};
 
 use crate::origins::kinds::Kind;
 use crate::origins::service::{ANN, BOB, EVE};
-
-const STEPS: usize = 50;
 
 pub(super) struct Scenario {
     pub(super) kind: Kind,
@@ -99,7 +97,7 @@ impl Scenario {
             (5, _) if is_private && always_asks && random.one_in(2) => Step::Revoke,
             _ => Step::Ask(Ask::generate(kind, releases, random)),
         };
-        Self { kind, is_private, always_asks, steps: (0..STEPS).map(|_| next()).collect() }
+        Self { kind, is_private, always_asks, steps: (0..rounds(30, 50)).map(|_| next()).collect() }
     }
 }
 
