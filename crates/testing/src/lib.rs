@@ -44,7 +44,7 @@ pub use ports::HeldPort;
 pub use ports::quiet_port;
 pub use processes::{Process, process_status};
 pub use random::{Random, random_bytes};
-pub use rounds::rounds;
+pub use rounds::{rounds, skips_long_test};
 #[cfg(unix)]
 pub use undo::Undo;
 pub use waiting::{EVENT_TIMEOUT, PATIENCE, holds_within, wait_until};

@@ -1,5 +1,6 @@
 //! Names in a cluster, where the list, the names and the files of one model lie on different members.
 use serde_json::{Value, json};
+use straightway_testing::skips_long_test;
 
 use crate::nodes::Nodes;
 use crate::replicas::site::eventually;
@@ -60,6 +61,10 @@ fn an_rm_of_pulled_versions_frees_their_files_when_the_absent_member_returns() {
 
 #[test]
 fn an_rm_of_kept_versions_needs_no_repeat_for_a_member_that_is_away() {
+    // In the usual run, `replicas` and the simulated site remove kept versions without a member.
+    if skips_long_test() {
+        return;
+    }
     remove_without_a_member(true);
 }
 

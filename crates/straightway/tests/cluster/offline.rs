@@ -1,4 +1,6 @@
 //! The members of an offline cluster agree on the tags of imported artifacts.
+use straightway_testing::skips_long_test;
+
 use crate::nodes::Nodes;
 use crate::scripted::pulls::Puller;
 use crate::scripted::releases::{Services, Source};
@@ -6,6 +8,10 @@ use crate::scripted::site::Site;
 
 #[test]
 fn a_member_that_missed_an_import_has_the_same_tags_as_the_others() {
+    // In the usual run, the simulated site compares the tags of members that were away.
+    if skips_long_test() {
+        return;
+    }
     let services = Services::start();
     let settings = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&settings, services.routes()).unwrap();

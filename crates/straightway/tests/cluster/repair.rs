@@ -2,6 +2,8 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::time::{Duration, Instant};
 
+use straightway_testing::skips_long_test;
+
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
 
@@ -78,6 +80,10 @@ fn objects_of_a_removed_member_are_copied_to_another() {
 
 #[test]
 fn objects_of_an_unreachable_member_are_copied_to_another() {
+    // In the usual run, `node::repairs` of the cluster crate covers an unreachable member.
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start_with(3, &["--copies", "2", "--repair-after", "6s"]);
     let paths = put_some(&nodes);
     nodes.kill(2);

@@ -1,4 +1,6 @@
 //! Commands that change many entries.
+use straightway_testing::skips_long_test;
+
 use super::*;
 
 const MANY: u64 = 100_000;
@@ -28,6 +30,10 @@ fn filled(catalogue: &Catalogue) {
 
 #[test]
 fn a_hundred_thousand_entries_are_purged_at_once() {
+    // In the usual run, the next test purges thousands of entries.
+    if skips_long_test() {
+        return;
+    }
     let folder = tempfile::tempdir().expect("a folder");
     let catalogue = started(Catalogue::open(folder.path()).expect("a catalogue"));
     filled(&catalogue);

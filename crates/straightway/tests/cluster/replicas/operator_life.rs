@@ -1,7 +1,7 @@
 //! The operator of an offline cluster takes each kind of step once, with real processes. The simulated site tries their combinations.
 //!
 //! After each step, and while a member is away, all members serve each kept artifact and none that was removed.
-use straightway_testing::{Random, rounds};
+use straightway_testing::{Random, skips_long_test};
 
 use super::site::{ClusterSite, Shipment, eventually};
 use crate::nodes::wipe;
@@ -42,8 +42,11 @@ struct ClusterLife {
 
 #[test]
 fn kept_artifacts_outlast_members_that_come_and_go() {
-    let steps = [Kill, Remove, Import, LoseDisk, Learner, Replace, LoseMachine, Stop];
-    live(&steps[..rounds(4, steps.len())]);
+    // In the usual run, the simulated site covers members that come and go.
+    if skips_long_test() {
+        return;
+    }
+    live(&[Kill, Remove, Import, LoseDisk, Learner, Replace, LoseMachine, Stop]);
 }
 
 fn live(steps: &[Step]) {

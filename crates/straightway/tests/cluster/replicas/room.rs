@@ -1,6 +1,6 @@
 //! Members that have no room for all replicas.
 use bytes::Bytes;
-use straightway_testing::rounds;
+use straightway_testing::{rounds, skips_long_test};
 
 use super::site::{ClusterSite, eventually, printed};
 use crate::nodes::{Setup, insist};
@@ -86,8 +86,7 @@ fn flood(site: &ClusterSite, mib: usize) {
 #[test]
 fn a_file_larger_than_a_member_is_warmed_and_imported_with_fewer_replicas() {
     // Only files above 32 MiB are spread, which takes too long for each run.
-    if rounds(true, false) {
-        println!("SKIP long test: a file larger than a member needs --all");
+    if skips_long_test() {
         return;
     }
     let hub = Publisher::start();
@@ -109,6 +108,10 @@ fn a_file_larger_than_a_member_is_warmed_and_imported_with_fewer_replicas() {
 
 #[test]
 fn a_model_is_kept_although_a_small_member_owns_more_files_than_it_can_hold() {
+    // In the usual run, the simulated site covers owners without room.
+    if skips_long_test() {
+        return;
+    }
     let hub = Publisher::start();
     let setups = ["128MiB", "16MiB", "16MiB"].map(|size| Setup { size, ..Setup::default() });
     let site = ClusterSite::start_each(&hub.routes(), setups.into(), &["--copies", "1"]);
