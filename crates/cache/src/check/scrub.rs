@@ -44,7 +44,6 @@ pub(crate) fn run(reads: &Arc<ReadContext>, control: &ScrubControl, rate: u64) {
         let started = Instant::now();
         let mut verified_bytes = 0u64;
         while let Some(object) = objects.next_pinned_blocking() {
-            let Ok(object) = object else { continue };
             // This callback runs for each verified piece of the body, so the rate limit and a stop request take effect within a large
             // object. `verify_blocking` itself counts, logs and drops damaged objects.
             let mut should_continue = true;

@@ -128,11 +128,20 @@ impl ObjectIter {
         }
     }
 
-    /// Pins and returns the next object. Blocks, so it is meant for the cache's background threads.
-    pub(crate) fn next_pinned_blocking(&mut self) -> Option<Result<Object, CacheError>> {
-        let (hash, location) = self.peek()?;
+    /// Pins and returns the next readable object. Blocks, so it is meant for the cache's background threads.
+    pub(crate) fn next_pinned_blocking(&mut self) -> Option<Object> {
+        loop {
+            let (hash, location) = self.peek()?;
+            if let Some(object) = self.advance_and_pin(hash, location) {
+                return Some(object);
+            }
+        }
+    }
+
+    /// Advances past the entry that [`Self::peek`] returned, and pins its object even if eviction has moved it since. Blocks.
+    fn advance_and_pin(&mut self, hash: u64, location: Location) -> Option<Object> {
         self.advance_past(hash);
-        Some(Object::pin_blocking(&self.reads, hash, location).map(Object::with_pinned_parts))
+        Object::pin_latest(&self.reads, hash, location).map(Object::with_pinned_parts)
     }
 
     /// Returns the next index entry without advancing. Call [`Self::advance_past`] to advance.
@@ -252,6 +261,21 @@ mod tests {
         assert_eq!(pin_latest(reads, hash, freed_location).expect("followed").0, version);
         assert!(cache.remove("moved").await.expect("removed"));
         assert!(pin_latest(reads, hash, freed_location).is_none());
+    }
+
+    #[tokio::test]
+    async fn the_scrubber_gets_an_object_that_moved_after_its_lookup() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let cache = builder.open().await.expect("opens");
+        cache.store("moved", "body".into()).await.expect("stored");
+        let mut objects = cache.iter();
+        let (hash, location) = objects.peek().expect("an entry");
+        let version = pin(&cache.engine().reads, location).expect("pinned").0;
+        let freed_location = Location::new(version.unit + 1, version.seq + 100, 1);
+        let object = objects.advance_and_pin(hash, freed_location).expect("followed");
+        assert_eq!(object.description().version, version);
+        assert!(objects.next_pinned_blocking().is_none());
     }
 
     #[tokio::test]

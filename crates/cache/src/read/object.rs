@@ -129,7 +129,7 @@ impl Object {
     }
 
     /// Pins and opens the object stored at `location`. Blocks if the object's header must be read from disk.
-    pub(crate) fn pin_blocking(
+    fn pin_blocking(
         reads: &Arc<ReadContext>,
         hash: u64,
         location: Location,
