@@ -10,7 +10,8 @@ use crate::structured::{self, Value};
 /// The cache directives of a response.
 ///
 /// A directive that is malformed, or repeated with conflicting values, gets its strictest meaning (RFC 9111 §4.2.1). A duration becomes 0,
-/// and `private` or `no-cache` applies to the whole response. An argument is ignored if its directive takes none.
+/// and `private` or `no-cache` applies to the whole response. An argument is ignored if its directive takes none. In a targeted field, an
+/// `s-maxage` that is not an integer is ignored if there is a `max-age` (RFC 9213 §2.1).
 ///
 /// ```
 /// use std::time::Duration;
@@ -120,7 +121,12 @@ impl ResponseDirectives {
         let text = lines.join(&b", "[..]);
         let members = structured::dictionary(&text).filter(|members| !members.is_empty())?;
         let mut found = Self { targeted: true, ..Self::default() };
+        let has_max_age = members.iter().any(|(name, _)| *name == b"max-age");
         for (name, value) in members {
+            // Without `max-age`, a malformed `s-maxage` counts as 0, so that the response gets no heuristic lifetime.
+            if has_max_age && name == b"s-maxage" && !matches!(value, Value::Integer(_)) {
+                continue;
+            }
             let argument = match value {
                 Value::Boolean(false) => continue,
                 Value::Boolean(true) => None,
@@ -290,6 +296,23 @@ mod tests {
         ] {
             let found = of(&format!("Cache-Control: max-age=1\n{lines}"));
             assert_eq!((found.targeted, found.max_age), (targeted, expected), "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_targeted_s_maxage_of_another_type_does_not_hide_max_age() {
+        for (text, expected) in [
+            ("max-age=60, s-maxage=1.5", 60),
+            ("s-maxage=\"5\", max-age=60", 60),
+            ("s-maxage, max-age=60", 60),
+            ("s-maxage=5, max-age=60", 5),
+            ("s-maxage=0, max-age=60", 0),
+            ("s-maxage=-1, max-age=60", 0),
+            ("s-maxage=1.5", 0),
+        ] {
+            let found = of(&format!("CDN-Cache-Control: {text}"));
+            let lifetime = found.s_maxage.or(found.max_age);
+            assert_eq!(lifetime, Some(Duration::from_secs(expected)), "{text}");
         }
     }
 

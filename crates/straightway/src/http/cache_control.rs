@@ -40,8 +40,8 @@ fn cdn_cache_control_ttl(headers: &HeaderMap) -> Option<u64> {
     let members = structured::dictionary(&text).filter(|members| !members.is_empty())?;
     let seconds = |name: &[u8]| {
         let (_, value) = members.iter().find(|(key, _)| *key == name)?;
-        // Treat a value that is not an integer as 0, which means that it sets no TTL.
-        Some(if let Value::Integer(seconds) = value { *seconds } else { 0 })
+        // A value of another type is ignored (RFC 9213 §2.1).
+        if let Value::Integer(seconds) = value { Some(*seconds) } else { None }
     };
     let seconds = seconds(b"s-maxage").or_else(|| seconds(b"max-age")).unwrap_or(0);
     Some(u64::try_from(seconds).unwrap_or(0))
@@ -143,6 +143,9 @@ mod tests {
             ("max-age=60", "max-age=600;x=1", Some(600)),
             ("max-age=60", "public\nmax-age=600", Some(600)),
             ("no-store", "max-age=600, s-maxage=6", Some(6)),
+            ("max-age=60", "max-age=600, s-maxage=6.5", Some(600)),
+            ("max-age=60", "s-maxage=\"6\", max-age=600", Some(600)),
+            ("max-age=60", "s-maxage=0, max-age=600", None),
             ("max-age=60", "no-store", None),
             ("max-age=60", "max-age=\"600\"", None),
             ("max-age=60", "max-age=-1", None),
