@@ -92,12 +92,12 @@ impl Filter {
         let Some(subject) = slot.subject() else { return true };
         let matches_tag = |tag: &str| self.tags.iter().any(|filter_tag| filter_tag == tag);
         match subject.purge_scope() {
-            // A purge is sent to each subscriber whose filter can match one of the purged objects.
-            Some(Scope::All) => true,
+            // A purge is sent to each subscriber whose filter can match one of the purged objects. An object with the purged tag can have
+            // any key and any other tag.
+            Some(Scope::All | Scope::Tag) => true,
             Some(Scope::Prefix) => {
                 subject.key().starts_with(&self.prefix) || self.prefix.starts_with(subject.key())
             }
-            Some(Scope::Tag) => self.tags.is_empty() || matches_tag(subject.key()),
             Some(Scope::Key) => subject.key().starts_with(&self.prefix),
             None => {
                 subject.key().starts_with(&self.prefix)

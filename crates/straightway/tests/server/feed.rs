@@ -108,6 +108,22 @@ async fn kinds_prefixes_and_tags_choose() {
 }
 
 #[tokio::test]
+async fn a_subscriber_of_one_tag_gets_the_purge_of_its_objects_by_another() {
+    let node = TestNode::start().await;
+    let mut red = Raw::json(&node, "?tag=red&kind=purged").await;
+    subscribed(&node, 1).await;
+    node.client().await.put("ball", "Cache-Tag: red, round\r\n", b"x").await;
+    assert_eq!(post(&node, "/api/purge", r#"{"tag": "round"}"#).await["purged"], 1);
+    assert_eq!(post(&node, "/api/purge", r#"{"tag": "red"}"#).await["purged"], 0);
+    for tag in ["round", "red"] {
+        let event = red.event().await;
+        assert_eq!(event["scope"], "tag");
+        assert_eq!(event["key"], tag);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_subscriber_resumes_at_every_offset_or_gets_a_gap() {
     let node = TestNode::start_with(|settings| settings.feed.history_events = 10).await;
     let mut client = node.client().await;
