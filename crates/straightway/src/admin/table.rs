@@ -180,7 +180,7 @@ pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Gauge rtt_us "microseconds" "Round-trip time to it, as the mesh measures it; 0: not known." |p| p.rtt_us;
     Gauge loss_permille "" "Heartbeats of the last 64 that it did not answer, in thousandths." |p| p.loss_permille;
     Gauge lanes_connected "" "Lanes to it that are connected, of two. Two learners need only one." |p| p.both(|lane| u64::from(lane.connected));
-    Gauge control_rtt_us "microseconds" "Round-trip time of the last ping on the control lane, including the time that the member took to answer. Pings are usually sent only after a second or more without messages, so there are few between a leader and the others; 0: none on this connection." |p| p.control.rtt_us();
+    Gauge control_rtt_us "microseconds" "Round-trip time of the last ping on the control lane, including the time that the member took to answer; 0: none on this connection." |p| p.control.rtt_us();
     Gauge append_rtt_us "microseconds" "Round-trip time of the last ping on the append lane; 0: none on this connection." |p| p.append.rtt_us();
     Gauge queued_bytes "bytes" "Bytes that wait to be sent to it." |p| p.both(|lane| lane.queued_bytes as u64);
     Counter sent "" "Messages sent to it." |p| p.both(|lane| lane.sent);
