@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::replace::replace_file;
+use super::replace::{read_json_or_default, replace_file};
 use super::timed::DISK_TIMEOUT;
 
 /// Maximum number of upstream Straightway nodes to remember. Only configured origins are recorded.
@@ -24,8 +24,8 @@ pub(crate) struct CentreFile {
 impl CentreFile {
     /// Reads the file at `path`. A damaged file counts as empty, because each upstream node is detected again when it responds.
     pub(super) async fn open(path: PathBuf) -> Self {
-        let text = tokio::fs::read(&path).await.unwrap_or_default();
-        let addresses = Mutex::new(serde_json::from_slice(&text).unwrap_or_default());
+        let consequence = "origins that are nodes are only recognized once they respond";
+        let addresses = Mutex::new(read_json_or_default(&path, consequence).await);
         Self { addresses, path: Mutex::new(Some(path)) }
     }
 

@@ -1,7 +1,25 @@
-//! Atomically replaces small files in the node's data folder.
+//! Reads and atomically replaces small files in the node's data folder.
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
+
+use serde::de::DeserializeOwned;
+
+/// Reads a JSON file, or returns the default value if that fails. Unless the file is absent, logs a warning that names the `consequence`.
+pub(super) async fn read_json_or_default<T: DeserializeOwned + Default>(
+    path: &Path,
+    consequence: &str,
+) -> T {
+    let bytes = tokio::fs::read(path).await;
+    let parsed: io::Result<T> =
+        bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::other));
+    parsed.unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(path = %path.display(), %error, "a file is unreadable or damaged, so {consequence}; check its permissions, or restore or delete it");
+        }
+        T::default()
+    })
+}
 
 /// Replaces a file durably. A crash leaves the old one or the new one.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {

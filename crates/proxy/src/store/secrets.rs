@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::key_secret::KeySecret;
-use super::replace::replace_file;
+use super::replace::{read_json_or_default, replace_file};
 use super::responses::ResponseStore;
 use crate::clock::now_ms;
 
@@ -18,8 +18,8 @@ impl ResponseStore {
     /// Loads the cluster's [`KeySecret`]s from `path`, and saves later additions there.
     #[must_use]
     pub async fn with_secrets(self, path: PathBuf) -> Self {
-        let bytes = tokio::fs::read(&path).await.unwrap_or_default();
-        self.add_secrets(serde_json::from_slice(&bytes).unwrap_or_default()).await;
+        let consequence = "responses that were stored with credentials may be misses";
+        self.add_secrets(read_json_or_default(&path, consequence).await).await;
         *self.secrets.file.lock().await = Some(path);
         self
     }

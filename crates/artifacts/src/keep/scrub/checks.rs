@@ -29,8 +29,16 @@ pub(super) struct CheckLog {
 impl CheckLog {
     /// Reads the log. A file that cannot be read counts as empty.
     pub(super) async fn open(path: PathBuf) -> Self {
-        let bytes = fs::read(&path).await.unwrap_or_default();
+        let bytes = fs::read(&path).await.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %path.display(), %error, "a file cannot be read, so all kept files are checked again; check its permissions, or delete it");
+            }
+            Vec::new()
+        });
         let (records, rest) = bytes.as_chunks::<RECORD_BYTES>();
+        if !rest.is_empty() {
+            tracing::warn!(path = %path.display(), "a file ends in a partial record, so some kept files may be checked again; unless the node has crashed, check the disk of --data-dir");
+        }
         let check_times = records.iter().filter_map(decode).collect();
         let saved_bytes = Some(bytes.len()).filter(|len| *len > 0 && rest.is_empty());
         Self { path, times: check_times, unsaved: Vec::new(), saved_bytes, has_warned: false }
