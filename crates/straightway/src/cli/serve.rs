@@ -254,16 +254,16 @@ fn log_to_stderr(json: bool) -> TracingHandle {
     }
 }
 
-/// Returns the length of the cache file, or 0 if it does not exist or is a block device.
-fn file_len(path: &Path) -> u64 {
-    std::fs::metadata(path).map_or(0, |file| file.len())
+/// Returns the length of the cache file, which is 0 for a block device, or `None` if it is missing.
+fn file_len(path: &Path) -> Option<u64> {
+    std::fs::metadata(path).ok().map(|file| file.len())
 }
 
 /// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `file_sizes` is the cache
 /// file's length before and after startup. `max_response` is the size limit for caching a response of known length.
 fn print_startup_summary(
     ready: &Ready,
-    file_sizes: (u64, u64),
+    file_sizes: (Option<u64>, Option<u64>),
     max_response: u64,
     routes: &[RouteSettings],
     tokens: &Tokens,
@@ -292,11 +292,12 @@ fn print_startup_summary(
     let cache = &ready.cache;
     let storage_text = match file_sizes {
         _ if ready.disk_count > 1 => count_with_noun(ready.disk_count, "disk"),
-        (_, 0) => "block device".to_owned(),
-        (old_len, new_len) if old_len > 0 && old_len < new_len => {
+        (_, None) => "1 disk".to_owned(),
+        (_, Some(0)) => "block device".to_owned(),
+        (Some(old_len), Some(new_len)) if old_len > 0 && old_len < new_len => {
             format!("{} file, grown from {}", human_bytes(new_len), human_bytes(old_len))
         }
-        (_, new_len) => format!("{} file", human_bytes(new_len)),
+        (_, Some(new_len)) => format!("{} file", human_bytes(new_len)),
     };
     let response_note = if max_response > cache.max_object {
         format!(", responses of known length up to {}", human_bytes(max_response))
