@@ -19,6 +19,7 @@ use straightway_cache::{
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{MissedPurgeCause, ResponseStore, TimedWriter};
 
+use crate::config::disks::default_data_dir;
 use crate::config::groups::{self, Settings};
 use crate::config::settings::DiskSettings;
 
@@ -164,9 +165,10 @@ impl Storage {
         let storage = Self { disk_watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);
         storage.restore_soft_purges().await;
-        if !has_same_first_disk
-            && storage_settings.data_dir == storage_settings.path.with_extension("data")
-        {
+        let data_dir = &storage_settings.data_dir;
+        let is_beside_first_disk = *data_dir == storage_settings.path.with_extension("data")
+            || default_data_dir(&storage_settings.disks, is_member).as_ref() == Some(data_dir);
+        if !has_same_first_disk && is_beside_first_disk {
             storage.replace_data_folder(storage_settings).await?;
         }
         Ok(storage)

@@ -1,5 +1,5 @@
 //! Parses the values of `--cache`, each of which names a cache file or block device.
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::settings::DiskSettings;
 use super::units::size;
@@ -38,6 +38,15 @@ fn parse_disk(line: &str) -> DiskSettings {
     }
 }
 
+/// Returns the default data directory, which is beside the first of `disks` whose folder exists. Creating it in a missing folder would
+/// make the next start create a cache file there, in place of a disk that may only be unmounted.
+///
+/// A member always uses the first disk, because another directory would give it another identity, or an outdated Raft log.
+pub(crate) fn default_data_dir(disks: &[DiskSettings], is_member: bool) -> Option<PathBuf> {
+    let disk = disks.iter().find(|disk| is_member || disk.path.with_file_name(".").exists())?;
+    Some(disk.path.with_extension("data"))
+}
+
 fn is_same_path(first: &Path, other: &Path) -> bool {
     let [first, other] = [first, other].map(|path| {
         let resolved = path.canonicalize().or_else(|_| std::path::absolute(path));
@@ -57,5 +66,12 @@ mod tests {
         let expected = [("a,b", None), ("c", Some(2 << 20)), ("d=1", None), ("e=f", None)];
         assert_eq!(read, expected.map(|(path, size)| (Some(path), size)));
         assert!(parse_disks("a\n./a=1GiB").is_err_and(|why| why.contains("twice")));
+    }
+
+    #[test]
+    fn only_a_single_node_moves_its_data_directory_off_a_missing_disk() {
+        let disks = parse_disks("unmounted/a\nb").expect("disks");
+        assert_eq!(default_data_dir(&disks, false), Some(PathBuf::from("b.data")));
+        assert_eq!(default_data_dir(&disks, true), Some(PathBuf::from("unmounted/a.data")));
     }
 }

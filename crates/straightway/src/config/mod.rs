@@ -14,7 +14,7 @@
 //! `file` module parses the configuration file, including its routes, and reports its errors. The `sources` module merges flags, variables
 //! and the file at startup and on each reload.
 mod bucket_key;
-mod disks;
+pub(crate) mod disks;
 pub(crate) mod file;
 pub(crate) mod groups;
 pub(crate) mod idle;

@@ -8,7 +8,7 @@ use straightway_wire::Compression;
 
 use super::ConfigError;
 use super::declare::{Setting, SettingText, TakesEffect, options, read};
-use crate::config::disks::parse_disks;
+use crate::config::disks::{default_data_dir, parse_disks};
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
 use crate::config::token_file;
 use crate::config::units::{duration, parse_percent, size};
@@ -164,7 +164,10 @@ impl ServeOptions {
         let mut settings = NodeSettings::default();
         read(Self::ALL, self, &mut settings)?;
         if self.data_dir.is_none() {
-            settings.data_dir = settings.cache.with_extension("data");
+            let disks = self.cache.as_deref().and_then(|text| parse_disks(text).ok());
+            settings.data_dir = disks
+                .and_then(|disks| default_data_dir(&disks, settings.cluster.is_some()))
+                .unwrap_or_else(|| settings.cache.with_extension("data"));
         }
         if self.size.as_ref().is_some_and(|text| text.contains(char::is_alphabetic)) {
             // Decimal units and fractions seldom give whole blocks. A plain number of bytes is taken as it is.
