@@ -114,8 +114,7 @@ fn a_disk_that_vanishes_costs_its_share_and_brings_back_nothing_that_was_purged_
             node.client().delete(&format!("/deleted/{number}")).unwrap();
         }
         node.kill();
-        // The node may have made its data folder there.
-        drop(fs::remove_dir_all(site.path(gone)));
+        assert!(!site.path(gone).exists(), "the next start would create a cache file there");
         site.rename("away", gone);
 
         let node = site.start("abc", &[]);
@@ -123,6 +122,21 @@ fn a_disk_that_vanishes_costs_its_share_and_brings_back_nothing_that_was_purged_
         let found = [("purged", 1), ("deleted", 1), ("replaced", 2), ("left", 1)];
         assert_eq!(found.map(|(name, version)| count(&node, name, version)), [0, 0, OBJECTS, left]);
     }
+}
+
+#[test]
+fn unusable_files_in_the_data_folder_are_reported_and_absent_ones_are_not() {
+    let site = Site::new();
+    let paths = ["key-secrets", "centres"].map(|name| site.path("a/cache.data").join(name));
+    let reported = || {
+        Node::start_logged(&site.path("a/cache"), &["--size", "32MiB"], &site.path("log")).kill();
+        let log = fs::read_to_string(site.path("log")).unwrap();
+        paths.each_ref().map(|path| log.contains(path.to_str().unwrap()))
+    };
+    assert_eq!(reported(), [false; 2]);
+    fs::create_dir_all(&paths[0]).unwrap();
+    fs::write(&paths[1], "{").unwrap();
+    assert_eq!(reported(), [true; 2]);
 }
 
 #[test]
@@ -167,6 +181,26 @@ fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
     node.kill();
     let checked = program().args(["fsck", &a, &b]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&checked.stdout).matches(": clean").count(), 2);
+}
+
+#[test]
+fn a_node_without_its_first_disk_reports_one_disk_and_revalidates_responses() {
+    let site = Site::new();
+    let origin = Origin::start();
+    let flags = ["--origin", &origin.url()];
+    let serve = |version: &'static str| {
+        origin.otherwise(move |_| Reply::ok(version).with("cache-control: max-age=3600"));
+        let mut node = site.start("ab", &flags);
+        for number in 0..OBJECTS {
+            assert_eq!(node.client().get(&format!("/{number}")).unwrap().body, version.as_bytes());
+        }
+        node.child.terminate();
+        node.lines.join("\n")
+    };
+    serve("old");
+    site.rename("a", "away");
+    let summary = serve("new");
+    assert!(summary.contains("cache 1 disk,"), "{summary}");
 }
 
 #[test]
