@@ -57,11 +57,7 @@ const STEPS: &[Step] = &[
         tally.cargo("fmt", &["fmt", "--all", "--check"], &[]);
     }),
     step("tidy", Some(Level::Ci), 5, |tally, _| tally.note("tidy", crate::tidy::run(false))),
-    step("clippy", Some(Level::Ci), 30, |tally, _| {
-        let args =
-            ["clippy", "--workspace", "--all-features", "--all-targets", "--", "-D", "warnings"];
-        tally.cargo("clippy", &args, &[]);
-    }),
+    step("clippy", Some(Level::Ci), 45, |tally, _| clippy(tally)),
     step("tests", Some(Level::Tests), 70, tests),
     step("doctests", Some(Level::Tests), 30, |tally, _| {
         tally.cargo("doctests", &[&["test", "--doc"][..], WHICH].concat(), &[]);
@@ -226,6 +222,18 @@ fn install(tally: &mut Tally, step: &'static str, programs: &[(&str, &str, &str)
         let list = failed.join(" ");
         tally.skips.insert(format!("SKIP {list}: could not be installed; see what apt-get said"));
     }
+}
+
+/// Lints all code. In `.ci/run`, clippy is the compiler, so the build of the tests is the check. The step `tests` adds the examples.
+fn clippy(tally: &mut Tally) {
+    let compiler_lints =
+        std::env::var("RUSTC_WORKSPACE_WRAPPER").is_ok_and(|path| path.ends_with(".ci/clippy"));
+    let args: &[&str] = if compiler_lints {
+        &["test", "--no-run", "--workspace", "--all-features", "--tests", "--benches"]
+    } else {
+        &["clippy", "--workspace", "--all-features", "--all-targets", "--", "-D", "warnings"]
+    };
+    tally.cargo("clippy", args, &[]);
 }
 
 /// The packages and features that tests are built with. The program that they start and kill is built with them, by the same
