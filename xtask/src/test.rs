@@ -52,12 +52,12 @@ const fn step(
 }
 
 const STEPS: &[Step] = &[
-    step("packages", Some(Level::Tests), 20, |tally, _| install(tally, "packages", PROGRAMS)),
     step("fmt", Some(Level::Ci), 5, |tally, _| {
         tally.cargo("fmt", &["fmt", "--all", "--check"], &[]);
     }),
     step("tidy", Some(Level::Ci), 5, |tally, _| tally.note("tidy", crate::tidy::run(false))),
     step("clippy", Some(Level::Ci), 45, |tally, _| clippy(tally)),
+    step("packages", Some(Level::Tests), 20, |tally, _| install(tally, "packages", PROGRAMS)),
     step("tests", Some(Level::Tests), 70, tests),
     step("doctests", Some(Level::Tests), 30, |tally, _| {
         tally.cargo("doctests", &[&["test", "--doc"][..], WHICH].concat(), &[]);
