@@ -252,8 +252,8 @@ fn tests(tally: &mut Tally, level: Level) {
     let which = [WHICH, &["--no-fail-fast"]].concat();
     // Both runners are asked to show what passing tests print: the SKIP lines are among it.
     if answers("cargo-nextest", "--version").is_some() {
-        // One more than there are cores, because tests also wait for timers and the disk.
-        let threads = (std::thread::available_parallelism().map_or(1, usize::from) + 1).to_string();
+        // Two more than there are cores, because tests also wait for timers and the disk.
+        let threads = (std::thread::available_parallelism().map_or(1, usize::from) + 2).to_string();
         let options = ["--success-output", "final", "--test-threads", &threads];
         let args = [&["nextest", "run"][..], &which, &options].concat();
         tally.tests("tests", &args, &environment);
