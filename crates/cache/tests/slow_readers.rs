@@ -1,4 +1,4 @@
-//! Thousands of stalled readers take no thread and no descriptor from the process, and hold up no other work.
+//! Many stalled readers take no thread and no descriptor from the process, and hold up no other work.
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 mod support;
@@ -12,6 +12,7 @@ use std::time::Instant;
 use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use straightway_cache::RawDiskCache;
+use straightway_testing::rounds;
 use support::{KIB, MIB, PATIENCE, Scratch, body, nothing_is_pinned};
 use tokio::runtime::Builder;
 
@@ -25,7 +26,7 @@ const BODY_BYTES: usize = 80 * KIB;
 
 /// One test, because it counts for the whole process.
 #[test]
-fn five_thousand_stalled_readers_hold_up_nothing_and_get_their_bytes() {
+fn many_stalled_readers_hold_up_nothing_and_get_their_bytes() {
     let needed = 2 * READERS as u64 + SPARE_DESCRIPTORS;
     let limit = getrlimit(Resource::Nofile);
     if setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit }).is_err() {
@@ -50,7 +51,7 @@ async fn stall_and_resume() {
     let threads = count_threads();
 
     let mut stalled = Vec::new();
-    for number in 0..READERS {
+    for number in 0..rounds(READERS / 5, READERS) {
         let (reader, writer) = connect(&listener, number);
         sockopt::set_socket_send_buffer_size(&writer, BUFFER_BYTES).expect("a small buffer");
         let key = (number % bodies.len()).to_string();

@@ -68,7 +68,7 @@ fn kept_content_outlasts_the_scenarios_of_odd_seeds() {
 fn a_striped_file_is_served_by_the_members_that_are_receiving_its_slices() {
     let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
     // The order of threads decides which copies a client meets.
-    for leaver in 0..rounds(2, 4) {
+    for leaver in 0..rounds(1, 4) {
         passes(offline_site(4), vec![Step::Run(0, import), Step::RemoveMember(leaver)]);
     }
 }
@@ -177,7 +177,7 @@ fn search(shard: u64) {
     let first = variable("SITE_SEED").unwrap_or(0);
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count =
-        variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(40, 200) });
+        variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { rounds(20, 200) });
     let began = Instant::now();
     let mut failed = Vec::new();
     let mut seeds_run = 0;

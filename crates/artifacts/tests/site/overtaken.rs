@@ -2,6 +2,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use straightway_testing::rounds;
+
 use crate::node::commands::Outcome;
 use crate::node::machine::Machine;
 use crate::scenario::{Command, HoldTime, Setup, Step};
@@ -28,7 +30,9 @@ fn sliced_bodies(site: &Site) -> Vec<BTreeMap<String, BTreeSet<u64>>> {
 #[test]
 fn an_import_outlasts_the_download_that_it_has_overtaken() {
     for members in [1, 3] {
-        for repository in [Repository::Large, Repository::Image, Repository::Package] {
+        let repositories = [Repository::Image, Repository::Large, Repository::Package];
+        let count = if members == 1 { 3 } else { rounds(1, 3) };
+        for repository in repositories.into_iter().take(count) {
             for answer in [LateAnswer::Status(403), LateAnswer::BrokenFile] {
                 let step = Step::Overtake(0, 1, repository.version(0), answer);
                 passes(online_site(members), vec![step]);

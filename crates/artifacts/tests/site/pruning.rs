@@ -99,7 +99,7 @@ fn a_connected_site_prunes_by_count_while_a_member_is_away() {
 fn a_rollback_or_a_kill_during_a_prune_breaks_no_invariant() {
     let import =
         |number| Command::Import(Repository::Model.version(number), Some(HoldTime::Forever));
-    for events in [20, 60, 2].into_iter().take(rounds(2, 3)) {
+    for events in [20, 60, 2].into_iter().take(rounds(1, 3)) {
         for how in [Interruption::Run(0, import(0)), Interruption::Kill(1)] {
             let imports = [0, 1, 2].map(|number| Step::Run(0, import(number)));
             let prune = Step::Interrupt(1, Command::Prune(Repository::Model), events, how);

@@ -62,7 +62,7 @@ fn an_update_skips_the_version_that_was_removed_before_it() {
 
 #[test]
 fn an_rm_during_an_update_breaks_no_invariant() {
-    for repository in Repository::WITH_KEPT_UPDATES {
+    for repository in Repository::WITH_KEPT_UPDATES.into_iter().take(rounds(1, usize::MAX)) {
         for (members, events) in [(1, 8), (3, 30)] {
             let update = Command::UpdateKept(repository.version(2));
             let remove = Interruption::Run(1, Command::Remove(repository.version(0)));
@@ -83,7 +83,7 @@ fn an_old_version_stays_removed_wherever_rm_overtakes_an_update() {
     for members in [1, 3] {
         let site = Site::start(offline_site(members)).expect("a site");
         // The update chooses its versions and takes its lease within the first events, so each of those is tried.
-        for events in (1..10).chain((10..MAX_EVENTS).step_by(rounds(16, 1))) {
+        for events in (1..10).chain((10..MAX_EVENTS).step_by(rounds(48, 1))) {
             site.import(old);
             site.import(new);
             let bundle = bundles::for_command(update);

@@ -2,6 +2,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use straightway_testing::rounds;
+
 use crate::run::flip_body;
 use crate::scenario::{Command, HoldTime, Setup, Step};
 use crate::site::Site;
@@ -44,7 +46,8 @@ fn damage_is_named_soon_after_a_start_or_two_weeks_after_the_last_check() {
 
 #[test]
 fn a_file_outlasts_the_damage_of_each_replica_in_turn() {
-    for repository in [Repository::Model, Repository::Image, Repository::Package] {
+    let repositories = [Repository::Model, Repository::Image, Repository::Package];
+    for repository in repositories.into_iter().take(rounds(1, 3)) {
         let version = repository.version(0);
         let import = Step::Run(0, Command::Import(version, Some(HoldTime::Forever)));
         passes(offline_site(3), vec![import, Step::Decay(version)]);
@@ -56,7 +59,8 @@ fn an_import_mends_each_replica_of_the_files_that_it_would_skip() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&[Repository::Model, Repository::Large, Repository::Package]);
     for members in [1, 3] {
-        for repository in [Repository::Model, Repository::Large, Repository::Package] {
+        let repositories = [Repository::Model, Repository::Large, Repository::Package];
+        for repository in repositories.into_iter().take(rounds(1, 3)) {
             let mut site = Site::start(offline_site(members)).expect("a site");
             let version = repository.version(0);
             site.import(version);

@@ -30,7 +30,7 @@ fn verify(site: &Site, version: Version, expected: CheckState) -> VerifyReport {
 fn the_one_sound_replica_mends_the_others_wherever_it_lies() {
     let _alone = ONE_TEST.lock();
     bundles::prepare(&KINDS);
-    for version in KINDS.map(|kind| kind.version(0)) {
+    for version in KINDS.map(|kind| kind.version(0)).into_iter().take(rounds(2, KINDS.len())) {
         let mut site = Site::start(offline_site(3)).expect("a cluster");
         site.import(version);
         verify(&site, version, CheckState::Sound);

@@ -280,7 +280,7 @@ impl<'a> ExtentReader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use straightway_testing::{flip_on_disk, offset_of, random_bytes};
+    use straightway_testing::{flip_on_disk, offset_of, random_bytes, rounds};
 
     use super::*;
     use crate::RawDiskCache;
@@ -305,7 +305,8 @@ mod tests {
         cache.store("empty", Vec::new().into()).await.expect("stored");
         assert_eq!(read_back(&cache, "empty").await.expect("sound"), 0);
         let places = ["key", "first byte", "last byte", "checksum"];
-        let cases = LENGTHS.into_iter().flat_map(|len| places.map(|place| (len, place)));
+        let lengths = LENGTHS.into_iter().step_by(rounds(3, 1));
+        let cases = lengths.flat_map(|len| places.map(|place| (len, place)));
         for (seed, (len, place)) in (1..).zip(cases) {
             let key = format!("the {place} of {len} bytes");
             let body = random_bytes(seed, len);

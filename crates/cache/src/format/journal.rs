@@ -211,6 +211,7 @@ mod tests {
     use crate::format::checks;
     use crate::format::rule::RuleScope;
     use proptest::prelude::*;
+    use straightway_testing::rounds;
 
     fn any_record() -> impl Strategy<Value = JournalRecord> {
         let place = (1..1u64 << 38, any::<u64>(), 0..1u64 << 30)
@@ -249,6 +250,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(rounds(32, 256)))]
+
         #[test]
         fn records_come_back_in_order(records in proptest::collection::vec(any_record(), 0..300), epoch: u64, seq: u64, synced: u64) {
             let mut builder = BlockBuilder::new(epoch, seq, synced);

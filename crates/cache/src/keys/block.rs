@@ -225,6 +225,7 @@ mod tests {
 
     use super::*;
     use proptest::prelude::*;
+    use straightway_testing::rounds;
 
     fn read(bytes: &[u8], blob: u64) -> io::Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
@@ -239,6 +240,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(rounds(32, 256)))]
+
         #[test]
         fn names_come_back(names in proptest::collection::btree_set("[ab]{0,3}[a-z]{0,4}|a{0,99}", 1..300), blob in 0..1u64 << 56) {
             let mut blocks = NameBlockBuilder::default();

@@ -34,7 +34,7 @@ struct Site {
 #[tokio::test]
 async fn a_disk_that_returns_has_its_kept_objects_and_nothing_purged_or_replaced() {
     let first = setting("SIM_SEED").unwrap_or(1);
-    for seed in first..first + setting("SIM_SETS").unwrap_or(rounds(3, 20)) {
+    for seed in first..first + setting("SIM_SETS").unwrap_or(rounds(1, 20)) {
         let mut site = Site::new(seed);
         let mut disks = site.open(&["a", "b"]).await.expect("opens");
         let mut away = None;

@@ -1,5 +1,6 @@
 //! What eviction copies and counts. The tests of which objects stay are in `src/tests/eviction.rs`.
 use straightway_cache::StoreOptions;
+use straightway_testing::skips_long_test;
 
 use crate::support::{KIB, MIB, Scratch, body};
 
@@ -30,6 +31,9 @@ async fn unused_objects_are_not_copied() {
 
 #[tokio::test]
 async fn all_evictions_for_a_full_index_are_counted() {
+    if skips_long_test() {
+        return;
+    }
     for (len, count) in [(16 * KIB, 1400), (64 * KIB, 700)] {
         let scratch = Scratch::new();
         let builder = scratch.builder(2 * SIZE).index_memory(1000 * 18);

@@ -2,7 +2,7 @@
 //! objects, or start empty, but it never returns an older version or a removed object.
 use std::collections::BTreeMap;
 
-use straightway_testing::{crash_image, restore_image};
+use straightway_testing::{crash_image, restore_image, rounds};
 
 use crate::support::{KIB, MIB, Scratch, body};
 
@@ -53,7 +53,7 @@ async fn a_displaced_version_does_not_come_back_after_its_key_was_stored_again()
         }
     }
     assert!(displaced.len() > 100, "{displaced:?}");
-    for key in displaced.into_iter().step_by(8) {
+    for key in displaced.into_iter().step_by(rounds(32, 8)) {
         // An overwrite flushes all that was journaled so far.
         for _ in 0..2 {
             cache.store("flush", body(key, KIB)).await.expect("stored");
@@ -102,7 +102,8 @@ async fn a_lost_block_costs_objects_and_never_brings_back_older_ones() {
     assert!(blocks.len() >= 20 && blocks.values().all(|places| places.len() == 2), "{blocks:?}");
     let mut empty = 0;
     let mut partial = 0;
-    for places in blocks.values() {
+    // From the end, because only the loss of the last blocks gives a partial start.
+    for places in blocks.values().rev().step_by(rounds(5, 1)) {
         let mut damaged = image.clone();
         for place in places {
             damaged[*place..place + BLOCK].fill(0);

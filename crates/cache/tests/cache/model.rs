@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
 use straightway_cache::{CacheError, Expect, RawDiskCache, StoreOptions};
+use straightway_testing::rounds;
 
 use crate::support::{KIB, MIB, Scratch, body, nothing_is_pinned};
 
@@ -132,7 +133,7 @@ async fn run(ops: Vec<Op>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: rounds(6, 24), ..ProptestConfig::default() })]
     #[test]
     fn any_sequence_gives_what_a_map_would(ops in proptest::collection::vec(op(), 1..40)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -212,7 +213,7 @@ fn versioned(key: usize, version: u64, len: usize) -> bytes::Bytes {
 async fn eviction_respects_the_size_and_never_serves_wrong_bytes() {
     let scratch = Scratch::new();
     let cache = scratch.cache(16 * MIB).await;
-    for round in 0..3u64 {
+    for round in rounds(1, 0)..3u64 {
         for key in 0..300u64 {
             let len = usize::try_from((key * 7919 + round * 104_729) % (300 * KIB as u64))
                 .expect("small");

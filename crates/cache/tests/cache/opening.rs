@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use straightway_cache::{CacheError, ManualClock, RawDiskCache, StoreOptions};
+use straightway_testing::skips_long_test;
 
 use crate::support::{KIB, MIB, Scratch, body};
 
@@ -84,6 +85,9 @@ async fn a_larger_size_makes_room_and_keeps_every_object() {
 
 #[tokio::test]
 async fn an_index_with_less_memory_than_before_holds_the_newest_objects() {
+    if skips_long_test() {
+        return;
+    }
     let scratch = Scratch::new();
     let cache = scratch.builder(64 * MIB).open().await.expect("opened");
     cache.store("large", body(0, MIB * 2)).await.expect("stored");

@@ -424,7 +424,7 @@ fn raft_guarantees_hold_under_random_faults() {
     let seeds = std::env::var("SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok())
-        .unwrap_or(rounds(SEEDS / 5, SEEDS));
+        .unwrap_or(rounds(SEEDS / 10, SEEDS));
     let mut committed = 0;
     for seed in 1..=seeds {
         let ended = std::panic::catch_unwind(|| run(seed));

@@ -4,6 +4,7 @@ use straightway_ledger::{
     Action, Addition, Command, File, HistoryEntry, Hold, HoldOwner, HoldSelector, Item, ItemId,
     Precondition, Purge, Removal, TagEntry, VersionVector,
 };
+use straightway_testing::rounds;
 
 use crate::kit::{
     Options as _, Site, adding, freed, id, item, lock, purging, renewing, repository,
@@ -96,7 +97,7 @@ fn is_subsequence(part: &[&str], whole: &[&str]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(rounds(24, 128)))]
 
     #[test]
     fn the_latest_copy_of_a_ledger_wins_in_any_order_of_joining(

@@ -19,7 +19,7 @@ use straightway_proxy::{
     ClientInfo, OriginClient, Proxy, ProxyRequest, ResponseStore, Routes, tls_config,
 };
 use straightway_testing::origin::{Asked, Origin, Reply};
-use straightway_testing::{PATIENCE, Random};
+use straightway_testing::{PATIENCE, Random, rounds};
 
 use crate::clients::HOST;
 use crate::{threads, variable};
@@ -94,7 +94,7 @@ fn kept_models_reach_exactly_their_readers_and_are_fetched_once() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let first = variable("MODEL_SEED", 0);
-        let count = variable("MODEL_SCENARIOS", MODELS).min(200);
+        let count = variable("MODEL_SCENARIOS", rounds(MODELS / 2, MODELS)).min(200);
         let mut randoms: Vec<_> = (first..first + count).map(Random::new).collect();
         let mut mirror = Mirror::start(&folder.path().join("cache")).await;
         for (seed, random) in (first..).zip(&mut randoms) {

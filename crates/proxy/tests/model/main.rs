@@ -3,7 +3,7 @@
 //! | variable | default | meaning |
 //! |---|---|---|
 //! | `MODEL_SEED` | 0 | the seed of the first scenario; each further one has the next |
-//! | `MODEL_SCENARIOS` | 60 to 500 | the number of scenarios of each test |
+//! | `MODEL_SCENARIOS` | 30 to 500 | the number of scenarios of each test |
 //! | `MODEL_REPEATS` | 1 | the runs of each scenario, to find a race again |
 //! | `MODEL_FAILURES` | 1 | the number of failures after which the test stops |
 //! | `MODEL_SHRINK` | 60 | the seconds after which a failing scenario is not made smaller any more |
@@ -56,7 +56,7 @@ fn every_client_gets_what_the_origin_would_give_it() {
 #[test]
 fn fills_give_every_client_what_the_origin_would_give_it() {
     let expected = [fills::SITUATIONS.as_slice(), &[Situation::ChangeBetweenRanges]].concat();
-    run_series(fills::generate, FILL_SCENARIOS).check(&expected);
+    run_series(fills::generate, rounds(FILL_SCENARIOS / 2, FILL_SCENARIOS)).check(&expected);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn crashes_and_lost_slices_never_join_two_versions() {
 
 #[test]
 fn every_member_gives_its_clients_what_the_origin_would() {
-    run_series(cluster::generate, 2 * SHORT_SERIES).check(&cluster::SITUATIONS);
+    run_series(cluster::generate, rounds(40, 2 * SHORT_SERIES)).check(&cluster::SITUATIONS);
 }
 
 fn run_series(generate: fn(u64) -> Scenario, count: u64) -> Tally {
@@ -100,7 +100,7 @@ fn run_series(generate: fn(u64) -> Scenario, count: u64) -> Tally {
 fn scenarios_that_have_shown_faults_pass() {
     let mut bench = Bench::new();
     for (name, scenario) in found::scenarios() {
-        for _ in 0..rounds(REPEATS / 4, REPEATS) {
+        for _ in 0..rounds(REPEATS / 10, REPEATS) {
             let history = bench.run(&scenario);
             let verdict = judge(&scenario, &history, &Tally::default());
             assert!(verdict.is_ok(), "{name}: {verdict:?}\n{history}");

@@ -56,6 +56,9 @@ fn each_member_lists_a_model_whole_and_removes_it_from_all() {
 
 #[test]
 fn an_rm_of_pulled_versions_frees_their_files_when_the_absent_member_returns() {
+    if skips_long_test() {
+        return;
+    }
     remove_without_a_member(false);
 }
 

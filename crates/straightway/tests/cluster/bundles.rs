@@ -2,6 +2,8 @@
 #[path = "../program/bundles/sample.rs"]
 mod sample;
 
+use straightway_testing::skips_long_test;
+
 use self::sample::{NAMES, SAMPLE, UPDATE, assert_served, assert_updated, exported, offline};
 use crate::nodes::Nodes;
 use crate::scripted::Origin;
@@ -32,6 +34,9 @@ fn a_bundle_that_one_member_imports_is_served_and_exported_by_all() {
 
 #[test]
 fn an_export_without_the_answer_of_a_member_needs_partial() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     let mut nodes = Nodes::start_with(3, &offline(&origin.url()).each_ref().map(String::as_str));
     nodes.wait_until_all_hear_each_other();

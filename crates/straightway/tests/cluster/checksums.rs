@@ -1,4 +1,6 @@
 //! A file is hashed when it enters the cluster. Afterwards checksums protect it between the members.
+use straightway_testing::skips_long_test;
+
 use crate::nodes::Nodes;
 use crate::scripted::kinds::Kind;
 use crate::scripted::service::Service;
@@ -56,6 +58,9 @@ fn pull_everywhere(nodes: &Nodes, path: &str, file: &[u8]) {
 
 #[test]
 fn a_stored_file_is_not_hashed_again_for_other_members_their_copies_or_a_restart() {
+    if skips_long_test() {
+        return;
+    }
     let service = Service::start(Kind::Docker, b"");
     let config = config(&(service.route() + LIMIT));
     let mut nodes = start(&config, Vec::new());

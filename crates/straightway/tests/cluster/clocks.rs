@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
+use straightway_testing::skips_long_test;
+
 use crate::nodes::{Nodes, PATIENCE, Setup, insist};
 
 const DAY: i64 = 86_400;
@@ -75,6 +77,9 @@ fn is_ahead(nodes: &Nodes, at: usize, jump: i64) {
 
 #[test]
 fn wall_clocks_that_jump() {
+    if skips_long_test() {
+        return;
+    }
     let folder = tempfile::tempdir().expect("a folder");
     let Some(library) = wall_clock(folder.path()) else { return };
     let clocks: Vec<_> = (0..3).map(|at| folder.path().join(format!("clock{at}"))).collect();

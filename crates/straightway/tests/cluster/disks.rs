@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use straightway_testing::{Disk, rounds};
+use straightway_testing::{Disk, rounds, skips_long_test};
 
 use crate::nodes::{Nodes, PATIENCE, Setup};
 use crate::process::body_of;
@@ -156,6 +156,9 @@ fn a_full_disk_ends_one_node_and_no_other() {
 
 #[test]
 fn a_blocked_disk_does_not_stall_other_nodes() {
+    if skips_long_test() {
+        return;
+    }
     let Some(disk) = Disk::new("still", 260) else { return };
     let nodes = start(&disk);
     // Under a follower: slow for a while.

@@ -3,6 +3,8 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::time::{Duration, Instant};
 
+use straightway_testing::skips_long_test;
+
 use crate::load::{Load, serves};
 use crate::nodes::Nodes;
 use crate::process::body_of;
@@ -66,6 +68,9 @@ fn a_leader_killed_under_load_is_replaced_and_nothing_is_lost() {
 
 #[test]
 fn a_stopping_leader_hands_over() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start(3);
     let leader = nodes.wait_for_leader();
     let load = Load::start(&nodes, &[0, 1, 2], 1);
@@ -97,6 +102,9 @@ fn a_stopping_leader_hands_over() {
 
 #[test]
 fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start_with(3, &["--log-entries", "50"]);
     let leader = nodes.wait_for_leader();
     let away = others(leader)[0];

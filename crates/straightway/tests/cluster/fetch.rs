@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
-use straightway_testing::rounds;
+use straightway_testing::{rounds, skips_long_test};
 
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Answer, Client, body_of};
@@ -115,6 +115,9 @@ fn begin(nodes: &Nodes, at: usize, path: &str, range: &str) -> Client {
 
 #[test]
 fn readers_that_do_not_read_do_not_block_others() {
+    if skips_long_test() {
+        return;
+    }
     let paths: [_; 6] = std::array::from_fn(|n| format!("/slow/{n}"));
     // A socket that is never read takes about 4 MiB, and the window of a transfer 1 MiB.
     let len = rounds(8_000_000, LARGE);
@@ -140,6 +143,9 @@ fn readers_that_do_not_read_do_not_block_others() {
 
 #[test]
 fn a_holder_that_goes_in_the_middle_is_followed_by_another() {
+    if skips_long_test() {
+        return;
+    }
     let (mut nodes, [body]) = start([("/long", LARGE)]);
     // Whichever of the two it comes from.
     for gone in [1, 0] {
@@ -172,6 +178,9 @@ impl<R: std::io::BufRead> FillSome for R {
 
 #[test]
 fn a_lost_object_is_reported_before_an_answer_begins() {
+    if skips_long_test() {
+        return;
+    }
     let (mut nodes, _) = start([("/lost", 300_000)]);
     for at in [0, 1] {
         nodes.kill(at);
@@ -207,6 +216,9 @@ fn a_lost_object_is_reported_before_an_answer_begins() {
 
 #[test]
 fn several_ranges_of_an_object_that_does_not_fit_return_all_of_it() {
+    if skips_long_test() {
+        return;
+    }
     let nodes = start_limited("1MiB");
     let body = put(&nodes, 0, "/film", 3_000_000);
     assert!(!nodes.holds(2, "/film"));

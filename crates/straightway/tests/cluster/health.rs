@@ -1,5 +1,6 @@
 //! What members say about their cluster: the verdict, the space, and the metrics that the alert rules need.
 use serde_json::Value;
+use straightway_testing::skips_long_test;
 
 use crate::nodes::{Nodes, insist};
 use crate::process::Client;
@@ -37,6 +38,9 @@ pub(crate) fn check_metrics_of_alerts(nodes: &Nodes, has_tls: bool) {
 
 #[test]
 fn a_member_counts_the_space_of_all_and_misses_those_that_are_gone() {
+    if skips_long_test() {
+        return;
+    }
     let service = Service::start(Kind::Docker, &pattern(0, LEN));
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, service.route()).unwrap();

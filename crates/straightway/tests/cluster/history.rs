@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use straightway_testing::{Random, rounds};
+use straightway_testing::{Random, rounds, skips_long_test};
 
 use crate::linearize::{Action, Operation, Value, Verdict, check};
 use crate::nodes::{Nodes, PATIENCE};
@@ -312,6 +312,9 @@ fn histories_of_killed_and_stopped_nodes_are_linearizable() {
 
 #[test]
 fn a_voter_that_starts_again_alone_knows_that_it_is_one_of_three() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start(3);
     (0..3).for_each(|at| nodes.kill(at));
     // The first one was alone once, and decided alone.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use straightway_testing::Process;
+use straightway_testing::{Process, skips_long_test};
 
 use crate::nodes::{Nodes, Setup};
 use crate::process::{Node, body_of};
@@ -88,6 +88,9 @@ fn objects_that_cannot_be_imported_are_dropped_for_good() {
 
 #[test]
 fn an_interrupted_import_is_resumed() {
+    if skips_long_test() {
+        return;
+    }
     let folder = tempfile::tempdir().expect("a folder");
     let paths: Vec<_> = (0..300).map(|n| format!("/own/{n}")).collect();
     let uploads: Vec<_> = paths.iter().map(|path| (path.as_str(), 100_000)).collect();
@@ -143,6 +146,9 @@ fn evictions_during_the_import_of_a_full_cache_are_reported() {
 
 #[test]
 fn a_members_own_default_lifetime_ends_nothing_that_others_put() {
+    if skips_long_test() {
+        return;
+    }
     let short = Setup { args: vec!["--ttl".to_owned(), "1s".to_owned()], ..Setup::default() };
     let nodes = Nodes::start_as(3, &[], vec![Setup::default(), Setup::default(), short]);
     assert_eq!(nodes.client(0).put("/for-ever", b"kept").expect("an answer"), 201);

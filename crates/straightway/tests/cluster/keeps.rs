@@ -1,5 +1,6 @@
 //! Every member holds every keep, and kept files follow their owners.
 use serde_json::{Value, json};
+use straightway_testing::skips_long_test;
 
 use crate::nodes::{Nodes, insist};
 use crate::process::Client;
@@ -82,6 +83,9 @@ fn keeps_outlast_the_loss_of_members_and_a_member_that_returns_undoes_nothing() 
 
 #[test]
 fn an_error_while_the_owner_is_away_does_not_hide_its_kept_files() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     origin.otherwise(|_| Reply::ok(vec![7; LEN]).with("cache-control: max-age=3600"));
     let mut nodes = Nodes::start_with(3, &["--origin", &origin.url(), "--copies", "1"]);
@@ -100,6 +104,9 @@ fn an_error_while_the_owner_is_away_does_not_hide_its_kept_files() {
 
 #[test]
 fn a_snapshot_spares_kept_files_and_undoes_no_purge() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     let version =
         |byte| move |_: &_| Reply::ok(vec![byte; LEN]).with("cache-control: max-age=3600");
@@ -149,6 +156,9 @@ fn a_snapshot_spares_kept_files_and_undoes_no_purge() {
 
 #[test]
 fn keeps_outlast_a_start_without_the_disk_and_a_move_to_another_cluster() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     origin.otherwise(|_| Reply::ok(vec![7; LEN]).with("cache-control: max-age=3600"));
     let flags = ["--origin", &origin.url()];

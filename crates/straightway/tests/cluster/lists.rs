@@ -3,7 +3,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
-use straightway_testing::wait_until;
+use straightway_testing::{skips_long_test, wait_until};
 
 use crate::nodes::{Nodes, insist};
 use crate::process::Client;
@@ -28,6 +28,9 @@ fn listed(nodes: &Nodes, at: usize, limit: usize) -> Vec<String> {
 
 #[test]
 fn each_response_is_listed_and_counted_once_and_a_silent_member_is_named() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     origin.otherwise(|asked| {
         let len = if asked.target.starts_with("/r/large") { 20_000 } else { 4 };

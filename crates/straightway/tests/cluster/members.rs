@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use serde_json::Value;
 use straightway_cluster::net::TicketSecret;
 use straightway_cluster::{ClusterId, JoinRole, Ticket};
-use straightway_testing::{Node, PATIENCE, holds_within};
+use straightway_testing::{Node, PATIENCE, holds_within, skips_long_test};
 
 use crate::load::{Load, serves};
 use crate::nodes::{Nodes, insist, wipe};
@@ -59,6 +59,9 @@ fn wait_for_voters(nodes: &Nodes, at: usize, count: usize) {
 
 #[test]
 fn from_one_to_three_to_five_to_three_under_load() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start(1);
     let mut load = Load::start(&nodes, &[0], 2);
     load.wait(0, Instant::now(), 20);

@@ -1,6 +1,7 @@
 //! Three nodes that joined with one ticket: all of them serve an object that was put on any one, and none serves a removed one.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use straightway_testing::skips_long_test;
 
 use crate::nodes::Nodes;
 use crate::process::body_of;
@@ -98,6 +99,9 @@ fn put_anywhere_get_everywhere_purge_for_good() {
 
 #[test]
 fn a_node_that_must_ask_a_majority_for_everything_is_not_ready() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start(3);
     nodes.wait_for("it is ready", |nodes| nodes.ready(0) == Some(200));
     nodes.kill(1);

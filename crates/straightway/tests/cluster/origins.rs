@@ -3,8 +3,8 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use straightway_testing::Disk;
 use straightway_testing::origin::{Asked, Origin, Reply};
+use straightway_testing::{Disk, skips_long_test};
 
 use crate::nodes::{Nodes, Setup};
 
@@ -95,6 +95,9 @@ fn one_member_asks_for_all() {
 
 #[test]
 fn a_purge_holds_on_each_member() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Counting::start();
     let mut nodes = Nodes::start_with(3, &["--origin", &origin.url]);
     let holds = |what: &str, purge: &dyn Fn() -> u16| {
@@ -156,6 +159,9 @@ fn a_purge_that_the_cache_of_a_member_refused_holds_after_its_restart() {
 
 #[test]
 fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     let fresh = |body| Reply::ok(body).with("Cache-Control: max-age=600");
     let (old, earlier) = fresh("old").held();
@@ -216,6 +222,9 @@ fn a_response_that_its_owner_began_before_a_purge_is_not_used_after_it() {
 
 #[test]
 fn a_request_to_a_frozen_member_is_given_up_before_its_time_limit() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Counting::start();
     let file = tempfile::NamedTempFile::new().expect("a file");
     let route = format!("[[route]]\norigin = {:?}\nresponse_timeout = \"1h\"\n", origin.url);

@@ -5,6 +5,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use straightway_testing::skips_long_test;
+
 use crate::namespaces::World;
 use crate::nodes::{Nodes, PATIENCE, insist};
 use crate::process::{Client, body_of};
@@ -132,6 +134,9 @@ fn a_leader_that_is_cut_off() {
 
 #[test]
 fn a_follower_that_is_cut_off() {
+    if skips_long_test() {
+        return;
+    }
     let Some(world) = World::start("follow", 3) else { return };
     let leader = world.nodes.wait_for_leader();
     let follower = (leader + 1) % 3;
@@ -150,6 +155,9 @@ fn a_follower_that_is_cut_off() {
 
 #[test]
 fn a_one_way_partition() {
+    if skips_long_test() {
+        return;
+    }
     let Some(world) = World::start("oneway", 3) else { return };
     let leader = world.nodes.wait_for_leader();
     let follower = (leader + 1) % 3;
@@ -173,6 +181,9 @@ fn a_one_way_partition() {
 
 #[test]
 fn a_node_that_sleeps_through_a_purge() {
+    if skips_long_test() {
+        return;
+    }
     let nodes = Nodes::start(3);
     for round in ["follower", "leader", "again"] {
         let leader = nodes.wait_for_leader();

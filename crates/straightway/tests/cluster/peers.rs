@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use straightway_testing::{Process, quiet_port, wait_until};
+use straightway_testing::{Process, quiet_port, skips_long_test, wait_until};
 
 use crate::nodes::insist;
 use crate::process::{Client, Node};
@@ -110,6 +110,9 @@ fn put(node: &Node) {
 
 #[test]
 fn a_node_grows_into_a_cluster_that_outlasts_the_loss_of_its_volume() {
+    if skips_long_test() {
+        return;
+    }
     let site = Site::new();
     let single = Node::start(&site.file(1, "cache"), &["--size", "64MiB"]);
     put(&single);
@@ -139,6 +142,9 @@ fn a_node_grows_into_a_cluster_that_outlasts_the_loss_of_its_volume() {
 
 #[test]
 fn members_find_each_other_after_all_have_moved_or_swapped_addresses() {
+    if skips_long_test() {
+        return;
+    }
     let mut site = Site::new();
     let mut nodes = site.start([0, 1, 2]);
     put(&nodes[0]);
@@ -153,6 +159,9 @@ fn members_find_each_other_after_all_have_moved_or_swapped_addresses() {
 
 #[test]
 fn a_ready_replacement_has_the_kept_model_and_can_bring_it_into_a_new_cluster() {
+    if skips_long_test() {
+        return;
+    }
     let site = Site::new();
     let [first, second, lost] = site.start([0, 1, 2]);
     let model = tempfile::tempdir().unwrap();

@@ -3,8 +3,8 @@ use std::io::Read as _;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use straightway_testing::DescribedBody;
 use straightway_testing::origin::{Asked, Origin, Reply};
+use straightway_testing::{DescribedBody, skips_long_test};
 
 use crate::nodes::Nodes;
 use crate::process::Answer;
@@ -184,6 +184,9 @@ fn a_download_in_ranges_leaves_slices_only_with_the_owner() {
 
 #[test]
 fn a_relayed_body_without_a_validator_outlives_its_owner() {
+    if skips_long_test() {
+        return;
+    }
     for signal in ["KILL", "STOP"] {
         let cluster = Fixture::start();
         let path = format!("/stalls/{LARGE}");

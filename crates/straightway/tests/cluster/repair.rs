@@ -92,6 +92,9 @@ fn objects_of_an_unreachable_member_are_copied_to_another() {
 
 #[test]
 fn objects_on_a_lost_disk_of_a_member_are_copied_again() {
+    if skips_long_test() {
+        return;
+    }
     let folder = tempfile::tempdir().expect("a folder");
     let disk = folder.path().join("second").display().to_string();
     let setups = vec![Setup { args: vec!["--cache".into(), disk.clone()], ..Setup::default() }];
@@ -110,6 +113,9 @@ fn objects_on_a_lost_disk_of_a_member_are_copied_again() {
 
 #[test]
 fn a_purge_of_everything_frees_what_a_killed_put_has_left() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = Nodes::start(3);
     let stored = |nodes: &Nodes| nodes.stats(0)["cache"]["objects"].as_u64();
     // The others cannot take their copies, so the object is stored but never announced.

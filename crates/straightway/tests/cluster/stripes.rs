@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use serde_json::{Value, json};
-use straightway_testing::DescribedBody;
+use straightway_testing::{DescribedBody, skips_long_test};
 use tempfile::NamedTempFile;
 
 use crate::nodes::{Nodes, Setup, insist};
@@ -164,6 +164,9 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
 
 #[test]
 fn a_purge_and_a_new_version_reach_all_slices() {
+    if skips_long_test() {
+        return;
+    }
     let files = Files::start();
     let path = "/file";
     let nodes = files.nodes(Vec::new());
@@ -193,6 +196,9 @@ fn a_purge_and_a_new_version_reach_all_slices() {
 
 #[test]
 fn a_lost_member_costs_only_its_share() {
+    if skips_long_test() {
+        return;
+    }
     let files = Files::start();
     let path = "/file";
     let mut nodes = files.nodes(Vec::new());
@@ -209,6 +215,9 @@ fn a_lost_member_costs_only_its_share() {
 
 #[test]
 fn a_download_outlives_a_member_that_dies_during_the_fill() {
+    if skips_long_test() {
+        return;
+    }
     for signal in ["KILL", "STOP"] {
         let files = Files::start();
         let path = "/file";
@@ -283,6 +292,9 @@ fn a_body_stays_with_its_owner_if_its_ranges_are_of_other_versions() {
 
 #[test]
 fn a_member_that_joins_takes_its_share_from_the_former_owners() {
+    if skips_long_test() {
+        return;
+    }
     let files = Files::start();
     let mut nodes = files.nodes(Vec::new());
     let short: Vec<_> = (0..32).map(|number| format!("/short{number}")).collect();
@@ -331,6 +343,9 @@ fn a_wrong_digest_cuts_the_download_and_removes_all_slices() {
 
 #[test]
 fn each_member_stores_the_verdict_on_its_slices() {
+    if skips_long_test() {
+        return;
+    }
     let whole = pattern(1, 4 << 20);
     let service = Service::start(Kind::HuggingFace, &whole);
     let config = config(&(service.route() + LIMIT));
@@ -347,6 +362,9 @@ fn each_member_stores_the_verdict_on_its_slices() {
 
 #[test]
 fn slices_that_ranges_fetch_again_are_verified() {
+    if skips_long_test() {
+        return;
+    }
     // Only the first member knows the checksums of the slices, from its download.
     for at in [0, 1] {
         let whole = pattern(1, 4 << 20);
@@ -392,6 +410,9 @@ fn no_member_gives_a_slice_of_a_private_file_to_strangers() {
 
 #[test]
 fn a_striped_model_is_warmed_listed_exported_and_kept() {
+    if skips_long_test() {
+        return;
+    }
     let hub = Publisher::start();
     let whole = pattern(1, 4 << 20);
     let commit = hub.push_model("org/model", &[("weights.bin", &whole)]);
@@ -436,6 +457,9 @@ fn a_striped_model_is_warmed_listed_exported_and_kept() {
 
 #[test]
 fn the_owner_collects_a_striped_body_that_is_kept_later() {
+    if skips_long_test() {
+        return;
+    }
     let files = Files::start();
     let path = "/file";
     let nodes = files.nodes(Vec::new());

@@ -1,5 +1,7 @@
 //! The size of a cache file and the memory of its index, from one start to the next.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
+use straightway_testing::skips_long_test;
+
 use crate::process::{Client, Node};
 
 #[test]
@@ -58,6 +60,9 @@ fn a_share_of_the_free_space_grows_a_cache_and_never_erases_it() {
 
 #[test]
 fn the_newest_object_is_kept_when_the_index_is_full() {
+    if skips_long_test() {
+        return;
+    }
     let dir = tempfile::tempdir().expect("a folder");
     // Room for less than 4,000 objects.
     let flags = ["--size", "64MiB", "--index-memory", "64KiB"];

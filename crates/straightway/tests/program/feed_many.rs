@@ -1,4 +1,4 @@
-//! Ten thousand subscribers of one node: each gets every event or a report of the gap, and an idle one takes little memory.
+//! Up to ten thousand subscribers of one node: each gets every event or a report of the gap, and an idle one takes little memory.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test that cannot go on says so")]
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -83,7 +83,7 @@ fn hear_all(stream: &mut TcpStream, events: u64) -> (u64, u64) {
 }
 
 #[test]
-fn ten_thousand_subscribers_receive_every_event() {
+fn many_subscribers_receive_every_event() {
     let max_files = getrlimit(Resource::Nofile).maximum;
     if max_files.is_some_and(|max_files| max_files < SUBSCRIBERS as u64 + 100) {
         println!("SKIP ten thousand subscribers: the system allows {max_files:?} open files");
@@ -92,16 +92,22 @@ fn ten_thousand_subscribers_receive_every_event() {
     setrlimit(Resource::Nofile, Rlimit { current: max_files, maximum: max_files })
         .expect("allowed");
     let dir = tempfile::tempdir().expect("a folder");
-    let node = Node::start(&dir.path().join("c"), &["--size", "64MiB", "--feed-heartbeat", "10m"]);
+    let count = rounds(SUBSCRIBERS / 20, SUBSCRIBERS);
+    let limit = count.to_string();
+    let arguments = ["--size", "64MiB", "--feed-heartbeat", "10m", "--feed-subscribers", &limit];
+    let node = Node::start(&dir.path().join("c"), &arguments);
     // Whatever is allocated once is there before it is measured.
     drop((0..100).map(|_| subscribe(&node)).collect::<Vec<_>>());
     // There is room for as many as will come, and no more.
     all_gone(&node);
     let before = node.anonymous_bytes();
-    let mut subscribers: Vec<TcpStream> = (0..SUBSCRIBERS).map(|_| subscribe(&node)).collect();
-    let per_subscriber = (node.anonymous_bytes() - before) / SUBSCRIBERS as u64;
-    println!("{per_subscriber} bytes of user memory a subscriber");
-    assert!(per_subscriber <= MOST_BYTES, "{per_subscriber} bytes a subscriber");
+    let mut subscribers: Vec<TcpStream> = (0..count).map(|_| subscribe(&node)).collect();
+    // With few subscribers, the node's other allocations would outweigh theirs.
+    if count == SUBSCRIBERS {
+        let per_subscriber = (node.anonymous_bytes() - before) / SUBSCRIBERS as u64;
+        println!("{per_subscriber} bytes of user memory a subscriber");
+        assert!(per_subscriber <= MOST_BYTES, "{per_subscriber} bytes a subscriber");
+    }
     let mut client = node.client();
     let events: u64 = rounds(4, 20);
     for n in 0..events {
@@ -114,7 +120,7 @@ fn ten_thousand_subscribers_receive_every_event() {
         heard += one_heard;
         missed += one_missed;
     }
-    assert_eq!(heard + missed, SUBSCRIBERS as u64 * events);
+    assert_eq!(heard + missed, count as u64 * events);
     println!("{heard} events heard, {missed} told to be missing");
     // One more than there is room for is refused, and there is room again when one has gone.
     let mut refused = TcpStream::connect(node.admin).expect("connected");

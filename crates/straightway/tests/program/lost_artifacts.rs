@@ -1,6 +1,7 @@
 //! Kept artifacts that lack files or lists: what the commands show, and what `rm` removes and spares.
 use serde_json::json;
 use straightway_cache::{Purge, RawDiskCache};
+use straightway_testing::skips_long_test;
 
 use crate::artifacts::{code_and_output, json_of, rows};
 use crate::mirrors::Setup;
@@ -115,6 +116,9 @@ fn rm_knows_from_the_records_which_kept_version_a_lost_branch_has_named() {
 
 #[test]
 fn an_offline_import_names_what_it_has_evicted_and_warns_without_a_keep() {
+    if skips_long_test() {
+        return;
+    }
     let hub = Publisher::start();
     let [source, site] = [&[][..], &["--offline"]].map(|flags| Setup::start(&hub.routes(), flags));
     let bundle = source.dir.path().join("bundle.tar").display().to_string();

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use straightway_testing::{Node, Process, Undo, random_bytes, wait_until};
+use straightway_testing::{Node, Process, Undo, random_bytes, skips_long_test, wait_until};
 
 use crate::behind_routes::run;
 
@@ -218,6 +218,9 @@ fn with_tmpfs(folder: &str) -> Option<[&str; 6]> {
 
 #[test]
 fn slow_clients_that_hold_all_frames_do_not_pin_the_headroom_too() {
+    if skips_long_test() {
+        return;
+    }
     let Some(group) = Group::new("stalled") else { return };
     let folder = folder_on_disk();
     let node = group.node(folder.path(), &[], &[]);
@@ -226,6 +229,9 @@ fn slow_clients_that_hold_all_frames_do_not_pin_the_headroom_too() {
 
 #[test]
 fn a_hidden_limit_is_measured_for_all_disks_and_counts_the_pages_in_sockets() {
+    if skips_long_test() {
+        return;
+    }
     let Some(wrapper) = with_tmpfs("/sys/fs/cgroup") else { return };
     let Some(group) = Group::new("hidden") else { return };
     let folder = folder_on_disk();

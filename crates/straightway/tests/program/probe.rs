@@ -11,6 +11,7 @@ use serde_json::Value;
 use straightway::packet::MacAddr;
 use straightway::packet::overlay::{Control, Heartbeat, Message, PacketType};
 use straightway::probe::{Options, Tally, listen, probe};
+use straightway_testing::skips_long_test;
 
 use crate::netns::{Pair, run};
 
@@ -106,6 +107,9 @@ fn a_good_path_loses_nothing_and_programs_get_every_number() {
 
 #[test]
 fn losses_and_late_answers_are_counted() {
+    if skips_long_test() {
+        return;
+    }
     with_listener("127.0.0.1:0", |listener| {
         // Between the two: drops every fifth long answer, and lets every seventh pass the one before it.
         let front = UdpSocket::bind("127.0.0.1:0").unwrap();

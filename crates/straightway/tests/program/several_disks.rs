@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use straightway_testing::origin::{Origin, Reply};
-use straightway_testing::{random_bytes, wait_until};
+use straightway_testing::{random_bytes, skips_long_test, wait_until};
 
 use crate::process::{Client, Node, body_of};
 
@@ -205,6 +205,9 @@ fn a_node_without_its_first_disk_reports_one_disk_and_revalidates_responses() {
 
 #[test]
 fn a_large_body_loses_only_the_slices_of_a_lost_disk() {
+    if skips_long_test() {
+        return;
+    }
     let whole = random_bytes(1, usize::try_from(SLICES << 23).expect("small"));
     let origin = Origin::start();
     let served = bytes::Bytes::from(whole.clone());

@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use straightway_testing::{rounds, wait_until};
+use straightway_testing::{rounds, skips_long_test, wait_until};
 
 use crate::process::{Client, Node, body_of};
 
@@ -40,6 +40,9 @@ fn only_the_long_buffers_may_lie_in_huge_pages() {
 
 #[test]
 fn a_slow_reader_gets_the_right_bytes_while_eviction_laps_the_cache() {
+    if skips_long_test() {
+        return;
+    }
     let dir = scratch();
     let node = Node::start(&dir.path().join("slow.cache"), &["--size", "32MiB"]);
     let object = body_of("slow", 1, 7 * MIB);

@@ -1,5 +1,6 @@
 //! `warm --keep` keeps all that it was asked for or nothing, and `--keep 0` releases it.
 use serde_json::{Value, json};
+use straightway_testing::skips_long_test;
 
 use crate::origins::Reply;
 use crate::origins::kinds::sha256;
@@ -20,6 +21,9 @@ fn version(model: &str) -> String {
 
 #[test]
 fn what_is_kept_outlasts_other_traffic_and_a_kill_until_it_is_released() {
+    if skips_long_test() {
+        return;
+    }
     let site = Site::start("", &[]);
     site.publish("a/m", &[("w", 1, 2 * MIB), ("c", 2, 5)]);
     site.publish("a/path", &[("w", 3, MIB)]);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use straightway_testing::{flip_on_disk, offset_of, wait_until};
+use straightway_testing::{flip_on_disk, offset_of, skips_long_test, wait_until};
 
 use crate::origins::{Front, Origin, Reply, is_hit};
 use crate::ranges::{DATE, FRESH, File, MIB, TAG};
@@ -187,6 +187,9 @@ fn a_client_that_is_behind_a_miss_outlasts_a_purge_and_the_reuse_of_space() {
 /// Takes ten seconds, after which pins are overdue.
 #[test]
 fn readers_that_stop_give_up_their_space_and_go_on_from_the_origin() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     let file = File::new(11, 10 * MIB, &[FRESH, TAG]);
     let node = Front::start_with(&origin, |settings, _| settings.size = 64 << 20);

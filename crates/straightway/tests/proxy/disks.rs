@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use straightway_testing::{Disk, wait_until};
+use straightway_testing::{Disk, skips_long_test, wait_until};
 
 use crate::origins::{Origin, Reply, is_hit};
 use crate::process::{Answer, Client, Node, body_of};
@@ -178,6 +178,9 @@ fn requests_pass_by_a_frozen_disk_and_all_recovers_after_the_thaw() {
 
 #[test]
 fn an_idle_node_notices_a_frozen_disk() {
+    if skips_long_test() {
+        return;
+    }
     let Some(disk) = Disk::new("an idle frozen disk", 128) else { return };
     let site = Site::new(&disk);
     let node = site.start(&[]);

@@ -1,4 +1,4 @@
-//! A thousand clients that ask for a large object which is not stored yet.
+//! Up to a thousand clients that ask for a large object which is not stored yet.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 use std::sync::mpsc::channel;
 use std::thread;
@@ -19,7 +19,7 @@ const ONE_IN_COMPARES: usize = 250;
 const ONE_IN_STAYS: usize = 25;
 
 #[test]
-fn a_thousand_clients_cost_one_request_and_little_memory() {
+fn many_clients_cost_one_request_and_little_memory() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();
@@ -33,6 +33,7 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
     let arguments = ["--size", "512MiB", "--origin", &origin.url()];
     let node = Node::start(&dir.path().join("herd.cache"), &arguments);
 
+    let clients = rounds(CLIENTS / 5, CLIENTS);
     let one_in = if std::env::var_os("STRAIGHTWAY_SLOW").is_some() {
         1
     } else {
@@ -41,7 +42,7 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
     let (begun, first_bytes) = channel();
     let (ended, ends) = channel();
     let peak = thread::scope(|scope| {
-        for client in 0..CLIENTS {
+        for client in 0..clients {
             let begun = begun.clone();
             let ended = ended.clone();
             let body = &body;
@@ -64,12 +65,12 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
             });
         }
         drop((begun, ended));
-        for _ in 0..CLIENTS {
+        for _ in 0..clients {
             first_bytes.recv_timeout(PATIENCE).expect("a first byte while the rest is held back");
         }
         let mut peak = node.anonymous_bytes();
         hold.release();
-        for _ in 0..CLIENTS {
+        for _ in 0..clients {
             ends.recv().unwrap();
             peak = peak.max(node.anonymous_bytes());
         }

@@ -4,6 +4,7 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use straightway::config::settings::{MoreSettings, Protocol, RouteSettings, Secret};
 use straightway::node::Node;
+use straightway_testing::skips_long_test;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
@@ -183,6 +184,9 @@ async fn bazel_gets_a_result_only_with_all_its_outputs() {
 
 #[tokio::test]
 async fn bazel_keeps_the_outputs_of_results_that_are_read() {
+    if skips_long_test() {
+        return;
+    }
     let (node, mut client, _dir) = start(Protocol::Bazel).await;
     let action = format!("own/ac/{}", "1".repeat(64));
     let output = format!("own/cas/{}", sha256(b"object"));

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use straightway::cache::ZeroCopyConfig;
 use straightway::node::Node;
+use straightway_testing::skips_long_test;
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{Client, TestNode, mapped, pattern, settings, within};
@@ -173,6 +174,9 @@ async fn an_object_replaced_while_it_is_sent_is_sent_as_it_was_or_breaks_off() {
 
 #[tokio::test]
 async fn a_reader_overtaken_by_eviction_gets_the_right_bytes_or_too_few() {
+    if skips_long_test() {
+        return;
+    }
     for config in [mapped(true), mapped(false)] {
         let node = TestNode::start().await;
         node.set_zero_copy(config);

@@ -6,6 +6,7 @@ use straightway::client::{Client as NodeClient, ClientError, FeedClient};
 use straightway::codec::Encoding;
 use straightway::codec::event::Subscribe;
 use straightway::codec::ws::{FrameReader, Incoming, Limits, Opcode, Role, accept_key, frame_head};
+use straightway_testing::skips_long_test;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -131,6 +132,9 @@ async fn an_idle_node_is_pinged_and_kept() {
 /// restart.
 #[tokio::test]
 async fn a_reader_of_json_learns_that_the_node_was_restarted() {
+    if skips_long_test() {
+        return;
+    }
     for heard_before in [2, 0] {
         let addresses = Addresses::hold();
         let node = TestNode::start_with(|settings| addresses.give(settings)).await;

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use straightway_testing::skips_long_test;
 use tokio::io::AsyncWriteExt;
 
 use crate::support::TestNode;
@@ -10,6 +11,9 @@ use crate::websocket::{Heard, PATIENCE, Raw, post, subscribed};
 
 #[tokio::test]
 async fn a_stalled_subscriber_costs_others_nothing_and_gets_a_gap_or_is_closed() {
+    if skips_long_test() {
+        return;
+    }
     let node = TestNode::start_with(|settings| {
         settings.feed.max_lag = 100;
         settings.feed.history_events = 100_000;
@@ -60,6 +64,9 @@ async fn a_stalled_subscriber_costs_others_nothing_and_gets_a_gap_or_is_closed()
 
 #[tokio::test]
 async fn a_purge_overtakes_what_a_slow_subscriber_has_not_taken() {
+    if skips_long_test() {
+        return;
+    }
     let node = TestNode::start().await;
     let mut slow = Raw::json(&node, "?kind=stored,purged").await;
     subscribed(&node, 1).await;
@@ -141,6 +148,9 @@ async fn an_unmasked_frame_ends_the_connection() {
 
 #[tokio::test]
 async fn heartbeats_detect_dead_subscribers() {
+    if skips_long_test() {
+        return;
+    }
     let node = TestNode::start_with(|settings| {
         settings.feed.heartbeat = Duration::from_secs(1);
         // Long enough to answer in, on a busy machine as well.

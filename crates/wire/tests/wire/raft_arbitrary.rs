@@ -3,6 +3,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raft::prelude::*;
+use straightway_testing::rounds;
 use straightway_wire::raft::{
     deserialize_raft_message_fast, encode_conf_change_v2, serialize_raft_message_fast,
 };
@@ -224,5 +225,8 @@ fn no_run_of_messages_makes_a_node_panic() {
 }
 
 fn cases() -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(1000)
+    std::env::var("PROPTEST_CASES")
+        .ok()
+        .and_then(|cases| cases.parse().ok())
+        .unwrap_or(rounds(250, 1000))
 }

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use proptest::prelude::*;
+use straightway_testing::rounds;
 
 use super::blobs::memory::{MemoryBlobs, MemoryObjects};
 use super::fresh::MissingSince;
@@ -120,7 +121,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(rounds(16, 64)))]
 
     #[test]
     fn scans_find_all_objects_in_order(ops in ops()) {

@@ -1,5 +1,6 @@
 //! Damaged, foreign and random bytes in place of commands.
 use proptest::prelude::*;
+use straightway_testing::rounds;
 
 use super::super::command::{self, HEADER_BYTES, VERSION};
 use super::super::op::examples;
@@ -138,7 +139,7 @@ fn state() -> TestLog {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: rounds(64, 256), ..ProptestConfig::default() })]
 
     #[test]
     fn damaged_commands_are_refused_alike(

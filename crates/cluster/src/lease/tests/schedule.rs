@@ -4,6 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
+use straightway_testing::rounds;
 
 use super::super::{Ask, BootTime, Grant, LeaseHolder, LeaseTable, Wait};
 use crate::ids::RaftId;
@@ -440,7 +441,7 @@ impl World {
 
 proptest! {
     // To shrink a failing schedule to a few steps takes more attempts than the default.
-    #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: rounds(100, 400), max_shrink_iters: 20_000, ..ProptestConfig::default() })]
     #[test]
     fn purged_objects_are_never_served((clocks, acts) in schedule(1099)) {
         prop_assert_eq!(World::new(&clocks).run(&acts), Ok(()));

@@ -1,6 +1,7 @@
 //! Crashes at any moment: a batch is there completely or not at all, and the log continues.
 use proptest::prelude::*;
 use rustix::io::Errno;
+use straightway_testing::rounds;
 
 use super::*;
 
@@ -65,7 +66,7 @@ fn a_write_that_stopped_after_any_byte_is_cut() {
             usize::try_from(log.stats().file_bytes).unwrap()
         };
         assert!(total > 3 * 257);
-        for room in 0..total {
+        for room in (0..total).step_by(rounds(11, 1)) {
             let disk = disk.copy();
             let (mut log, _) = open(&disk).unwrap();
             log.settle();
@@ -192,7 +193,7 @@ fn any_tail_is_cut() {
     let after = held(&disk.copy());
     let full = usize::try_from(64 + log.stats().file_bytes).unwrap();
     drop(log);
-    for cut in end..full {
+    for cut in (end..full).step_by(rounds(5, 1)) {
         for tail in [0, 0xff, 0x5a] {
             let disk = disk.copy();
             disk.edit(&name, |bytes| bytes[cut..].fill(tail));

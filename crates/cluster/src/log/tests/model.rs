@@ -1,5 +1,6 @@
 //! Compares the log with a list of entries, under everything that Raft may do and with a restart at any moment.
 use proptest::prelude::*;
+use straightway_testing::rounds;
 
 use super::*;
 
@@ -105,7 +106,7 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: rounds(50, 200), ..ProptestConfig::default() })]
 
     #[test]
     fn the_log_matches_a_list_model(steps in steps()) {

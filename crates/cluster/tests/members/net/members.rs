@@ -12,7 +12,7 @@ use straightway_cluster::net::{
     Handlers, Identity, Lane, LocalNode, MemberAddress, NetConfig, Network, Refusal,
 };
 use straightway_cluster::{Cluster, ClusterConfig, ClusterError, JoinRole, Start, Ticket};
-use straightway_testing::{quiet_port, until};
+use straightway_testing::{quiet_port, skips_long_test, until};
 use tokio::sync::mpsc;
 
 use super::support::{Answers, Door, LONG, NoBulk, message, soon};
@@ -228,6 +228,9 @@ async fn a_node_that_did_not_hear_the_answer_joins_again_as_the_same_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn purges_that_wait_leave_a_leader_room_for_other_calls() {
+    if skips_long_test() {
+        return;
+    }
     let folders = folders();
     let members = three(&folders).await;
     // They wait until its lease has expired.

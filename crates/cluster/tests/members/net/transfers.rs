@@ -13,7 +13,7 @@ use straightway_cluster::transfer::{
     ChunkSource, OpenSnapshot, ReaderSource, SnapshotMark, SnapshotStore, TransferServer, Transfers,
 };
 use straightway_cluster::{BoxFuture, ClusterError, ObjectId, ObjectInfo, ObjectStore, StoreError};
-use straightway_testing::{random_bytes, until};
+use straightway_testing::{random_bytes, skips_long_test, until};
 use tokio::sync::mpsc;
 
 use super::support::{Node, Start, cluster, soon};
@@ -148,6 +148,9 @@ fn channel() -> (mpsc::Sender<Result<Bytes, StoreError>>, ChannelSource) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_arrives_as_it_was_both_ways_and_is_copied_once() {
     const LEN: usize = 64 << 20;
+    if skips_long_test() {
+        return;
+    }
     let pair = pair().await;
     let ours = MemoryStore::new();
     let bytes = body(LEN);

@@ -8,7 +8,7 @@ use straightway_cluster::catalogue::Entry;
 use straightway_cluster::memory::Fault;
 use straightway_cluster::transfer::TransferStats;
 use straightway_cluster::{Arriving, ClusterError, Fetched, ObjectId, ObjectStore, StoreError};
-use straightway_testing::until;
+use straightway_testing::{skips_long_test, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -54,6 +54,9 @@ async fn an_object_passes_through_a_full_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_reader_does_not_wait_for_the_first_ones_bytes_to_be_stored() {
+    if skips_long_test() {
+        return;
+    }
     let nodes = three().await;
     let len = 9_000_000;
     let entry = put_on_two(&nodes, "film", len).await;
@@ -199,6 +202,9 @@ async fn begin(node: &Node, entry: &Arc<Entry>) -> Arriving {
 async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
     /// `MAX_HEDGED_TRANSFERS` in `node/objects/fetch.rs`.
     const AT_A_TIME: usize = 64;
+    if skips_long_test() {
+        return;
+    }
     let nodes = three().await;
     let (other, entry, mut first) = standing_fetch(&nodes).await;
     let passing = Arc::new(AtomicUsize::new(0));
@@ -236,6 +242,9 @@ async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_passage_waits_for_the_fetch_if_no_other_member_has_the_bytes() {
+    if skips_long_test() {
+        return;
+    }
     let nodes = three().await;
     let (other, entry, mut first) = standing_fetch(&nodes).await;
     // The first continues with its open transfer.

@@ -8,7 +8,7 @@ use straightway_cluster::memory::Fault;
 use straightway_cluster::{
     ClusterError, JoinRole, ObjectId, ObjectInfo, PutOutcome, Start, StoreError,
 };
-use straightway_testing::{PATIENCE, until};
+use straightway_testing::{PATIENCE, skips_long_test, until};
 use tokio::task::JoinHandle;
 
 use super::support::{Node, entry, holders, put, start, three};
@@ -68,6 +68,9 @@ async fn grow_to_five(nodes: &mut Vec<Node>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_put_waits_for_a_majority_of_the_voters_at_its_log_index() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = three().await;
     let (begun, id) = held_up(&nodes).await;
     grow_to_five(&mut nodes).await;
@@ -83,6 +86,9 @@ async fn a_put_waits_for_a_majority_of_the_voters_at_its_log_index() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_lane_shows_its_round_trip() {
+    if skips_long_test() {
+        return;
+    }
     let nodes = three().await;
     until("pings on the append lane", || {
         let peers = nodes[1].cluster.metrics().peers;
@@ -108,6 +114,9 @@ async fn abandoned(node: &Node, objects: &[ObjectId]) -> Vec<ObjectId> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bytes_of_a_put_under_way_are_not_removed_by_other_members() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = three().await;
     let under_way = nodes[1].cluster.new_object();
     let unknown = ObjectId { node: 99, serial: 1 };
@@ -149,6 +158,9 @@ async fn bytes_of_a_member_that_becomes_known_during_the_search_are_not_abandone
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_put_that_stays_short_of_copies_is_not_called_stored() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = three().await;
     let (begun, id) = held_up(&nodes).await;
     grow_to_five(&mut nodes).await;
@@ -167,6 +179,9 @@ async fn a_put_that_stays_short_of_copies_is_not_called_stored() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_under_way_ends_with_its_node() {
+    if skips_long_test() {
+        return;
+    }
     let mut nodes = three().await;
     for other in nodes.split_off(1) {
         other.cluster.stop().await;

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use straightway_cluster::memory::Fault;
 use straightway_cluster::{JoinRole, ObjectId, ObjectStore, Start};
-use straightway_testing::{PATIENCE, until};
+use straightway_testing::{PATIENCE, skips_long_test, until};
 
 use super::support::{Node, entry, evict, holders, joined, put, put_on_two, start_with};
 
@@ -47,6 +47,9 @@ async fn lost_copies_are_repaired_and_evicted_ones_are_not() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_of_a_removed_member_are_repaired_and_evicted_ones_are_not() {
+    if skips_long_test() {
+        return;
+    }
     let (mut nodes, objects) = with_few_copies(Duration::from_secs(20)).await;
     let third = nodes.remove(2);
     nodes[0].cluster.remove_member(third.cluster.id()).await.expect("removed");
@@ -83,6 +86,9 @@ async fn damaged_copies_are_repaired_on_any_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_walk_for_a_lost_member_goes_on_though_there_is_other_news() {
     const OBJECTS: usize = 600;
+    if skips_long_test() {
+        return;
+    }
     let repair_after = Duration::from_secs(6);
     let nodes = vec![start_with(Start::First, 2, repair_after).await];
     assert!(nodes[0].cluster.ready(PATIENCE).await);

@@ -31,8 +31,11 @@ fn every_client_gets_what_the_service_promises_it() {
 #[test]
 fn fills_give_every_client_what_the_service_promises_it() {
     let expected = [fills::SITUATIONS.as_slice(), &[Situation::RenewedSignature]].concat();
-    run_series(|seed| Mirror::generate_fill(fills::generate(seed), seed), FILL_SCENARIOS)
-        .check(&expected);
+    run_series(
+        |seed| Mirror::generate_fill(fills::generate(seed), seed),
+        rounds(FILL_SCENARIOS / 2, FILL_SCENARIOS),
+    )
+    .check(&expected);
 }
 
 #[test]
@@ -44,7 +47,7 @@ fn crashes_and_lost_slices_break_no_promise() {
 #[test]
 fn every_member_keeps_the_promises() {
     let generate = |seed| Mirror::generate(cluster::generate(seed), seed);
-    run_series(generate, SHORT_SERIES).check(&cluster::SITUATIONS);
+    run_series(generate, rounds(SHORT_SERIES / 2, SHORT_SERIES)).check(&cluster::SITUATIONS);
 }
 
 #[test]

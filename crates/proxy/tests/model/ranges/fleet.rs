@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use http::Response;
 use http_body_util::BodyExt as _;
-use straightway_testing::Random;
+use straightway_testing::{Random, rounds};
 
 use super::site::{Body, Fault, LEN, MemberTrouble, Site};
 use super::{finish_checks, settle};
@@ -109,7 +109,7 @@ fn assert_fetched_once(site: &Site) {
 
 #[test]
 fn no_member_passes_on_more_than_one_and_a_half_copies() {
-    for way in WAYS {
+    for way in WAYS.into_iter().take(rounds(2, WAYS.len())) {
         Site::run(8, SMALL_SLICE as u64, async |site| {
             *site.owners.lock() = SMALL_SLICE_OWNERS.to_vec();
             assert_eq!(complete_reads(site, 0..8, way).await, 8, "{way:?}");
@@ -169,7 +169,7 @@ fn a_wrong_byte_in_a_delegated_slice_completes_no_download() {
 
 #[test]
 fn seeded_fleets_complete_only_right_files() {
-    for seed in 0..straightway_testing::rounds(3, 60) {
+    for seed in 0..rounds(1, 60) {
         println!("seed {seed}");
         let mut random = Random::new(seed);
         Site::run(5, SMALL_SLICE as u64, async |site| {

@@ -6,6 +6,8 @@ mod operator_life;
 mod room;
 pub(crate) mod site;
 
+use straightway_testing::skips_long_test;
+
 use self::site::{ClusterSite, Shipment, WARM, eventually};
 use crate::scripted::releases::{Release, Services, Source};
 
@@ -39,6 +41,9 @@ fn a_member_may_die_as_soon_as_warm_returns_and_its_return_undoes_no_removal() {
 
 #[test]
 fn a_member_without_a_majority_says_so_until_a_reload_lets_it_serve() {
+    if skips_long_test() {
+        return;
+    }
     let services = Services::start();
     let shipment = Shipment::publish(&services, "kept");
     let mut site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);

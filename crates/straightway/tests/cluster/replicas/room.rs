@@ -141,6 +141,9 @@ fn a_keep_gives_up_replicas_for_a_second_one_and_regains_them() {
 
 #[test]
 fn a_member_with_the_only_replicas_is_removed_once_the_others_have_room_for_them() {
+    if skips_long_test() {
+        return;
+    }
     let hub = Publisher::start();
     let mut site = ClusterSite::start(&hub.routes(), "16MiB", &["--copies", "1"]);
     let models = ["org/a", "org/b"].map(|name| HubModel::filling(&hub, name, &site, 110));

@@ -1,5 +1,6 @@
 //! Without the service, a node answers as a service that has just the stored artifacts.
 use serde_json::json;
+use straightway_testing::skips_long_test;
 
 use super::{KEEP, assert_all_served, export_each, publish_each, second_site, start, warm_each};
 use crate::origins::kinds::sha256;
@@ -105,6 +106,9 @@ fn an_outage_repeats_the_last_list_of_tags_or_else_lists_the_stored_ones() {
 
 #[test]
 fn a_branch_or_tag_leads_to_the_newest_complete_version_that_it_has_named() {
+    if skips_long_test() {
+        return;
+    }
     for is_newer_complete in [false, true] {
         let (services, mut site) = start();
         let kept = warm_each(&services, &site, KEEP);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use straightway_cache::{Purge, RawDiskCache};
-use straightway_testing::restore_image;
+use straightway_testing::{restore_image, skips_long_test};
 
 use super::{KEEP, rows, start};
 use crate::origins::releases::Source;
@@ -17,11 +17,17 @@ fn all_views_of_a_model_agree_after_any_loss() {
 
 #[test]
 fn all_views_of_an_image_agree_after_any_loss() {
+    if skips_long_test() {
+        return;
+    }
     lose_each_response(Source::Registry);
 }
 
 #[test]
 fn all_views_of_a_package_agree_after_any_loss() {
+    if skips_long_test() {
+        return;
+    }
     lose_each_response(Source::Npm);
     lose_each_response(Source::PyPi);
 }

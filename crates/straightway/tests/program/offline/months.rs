@@ -2,6 +2,7 @@
 use std::fs;
 
 use serde_json::Value;
+use straightway_testing::skips_long_test;
 use tempfile::TempDir;
 
 use super::{KEEP, assert_all_served, publish_each, rows, second_site, start, warm_each};
@@ -118,11 +119,17 @@ fn run_four_months(cleans_offline: bool) {
 
 #[test]
 fn four_months_with_a_clean_up_at_the_offline_site() {
+    if skips_long_test() {
+        return;
+    }
     run_four_months(true);
 }
 
 #[test]
 fn four_months_with_a_clean_up_at_the_connected_site() {
+    if skips_long_test() {
+        return;
+    }
     run_four_months(false);
 }
 

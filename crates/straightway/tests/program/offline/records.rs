@@ -1,4 +1,6 @@
 //! The records of kept and imported artifacts last until a command removes them.
+use straightway_testing::skips_long_test;
+
 use super::{KEEP, assert_all_served, export_each, rows, second_site, start, warm_each};
 use crate::origins::Origin;
 use crate::origins::releases::Source::{Hub, Npm, PyPi, Registry};
@@ -17,6 +19,9 @@ fn across_restarts(site: &mut Site, check: impl Fn(&Site)) {
 
 #[test]
 fn records_outlast_a_kill_and_a_restart() {
+    if skips_long_test() {
+        return;
+    }
     let (services, mut first) = start();
     let releases = warm_each(&services, &first, KEEP);
     first.edit_settings(|settings| format!("offline = true\n{settings}"));
@@ -49,6 +54,9 @@ fn an_edit_of_the_routes_hides_no_import() {
 
 #[test]
 fn rm_is_final() {
+    if skips_long_test() {
+        return;
+    }
     let (services, mut first) = start();
     let releases = warm_each(&services, &first, KEEP);
     let bundle = export_each(&first);

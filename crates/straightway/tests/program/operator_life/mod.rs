@@ -9,7 +9,7 @@ mod drain;
 mod site;
 
 use serde_json::json;
-use straightway_testing::{Random, rounds, wait_until};
+use straightway_testing::{Random, rounds, skips_long_test, wait_until};
 
 use self::site::{MODELS, Site, any_model, artifacts, model_name};
 
@@ -81,11 +81,17 @@ fn kept_models_outlast_random_steps() {
 
 #[test]
 fn removals_hold_on_a_disk_that_returns_and_all_else_is_back() {
+    if skips_long_test() {
+        return;
+    }
     live(0, &[UnmountAll, Unmount, Remove, Purge, Import, MountAll, AddDisk, Flood, ChangeRoutes]);
 }
 
 #[test]
 fn kept_models_outlast_the_founding_of_a_cluster_and_its_other_settings() {
+    if skips_long_test() {
+        return;
+    }
     live(0, &[BecomeCluster, ChangeRoutes, ChangeRoutes, EditRoutes, Forget, Remove, Kill]);
 }
 

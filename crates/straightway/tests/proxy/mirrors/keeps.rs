@@ -1,6 +1,6 @@
 //! Kept content is not evicted, outlives its removal at the service, and ends with a purge.
 use serde_json::{Value, json};
-use straightway_testing::wait_until;
+use straightway_testing::{skips_long_test, wait_until};
 
 use super::known::{API, COMMIT, file, hub, list_path};
 use super::node::{ALWAYS_ASKS, Mirror, login};
@@ -334,6 +334,9 @@ fn a_slow_error_does_not_replace_the_kept_response_that_has_overtaken_it() {
 
 #[test]
 fn a_late_answer_leaves_the_kept_response_that_has_replaced_its_stale_one() {
+    if skips_long_test() {
+        return;
+    }
     let fresh = "cache-control: max-age=600";
     let part = Reply::part("l").with("content-range: bytes 0-0/4").with("etag: \"late\"");
     let unstorable = Reply::ok("late").with("cache-control: no-store");
@@ -391,6 +394,9 @@ fn a_late_answer_whose_stale_response_is_gone_does_not_stop_the_kept_one_that_is
 
 #[test]
 fn a_url_is_still_fetched_in_slices_after_a_kept_response_has_overtaken_one() {
+    if skips_long_test() {
+        return;
+    }
     let origin = Origin::start();
     let part = || {
         let part = Reply::part("l").with("content-range: bytes 0-0/4");

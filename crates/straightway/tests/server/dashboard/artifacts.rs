@@ -5,8 +5,8 @@ use std::process::Command;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use straightway::config::settings::RouteSettings;
-use straightway_testing::Node;
 use straightway_testing::origin::{Origin, Reply};
+use straightway_testing::{Node, skips_long_test};
 
 use super::browser::Browser;
 use crate::support::TestNode;
@@ -95,6 +95,9 @@ async fn an_operator_warms_finds_keeps_and_removes_an_image() {
 
 #[tokio::test]
 async fn kinds_and_sorting_cover_more_rows_than_the_default_limit() {
+    if skips_long_test() {
+        return;
+    }
     let Some(browser) = Browser::start().await else { return };
     let registry = registry();
     let routes = ["docker", "huggingface"].map(|kind| {
@@ -133,6 +136,9 @@ async fn kinds_and_sorting_cover_more_rows_than_the_default_limit() {
 
 #[tokio::test]
 async fn an_offline_node_says_so_shows_its_disks_and_offers_no_fetch() {
+    if skips_long_test() {
+        return;
+    }
     let Some(browser) = Browser::start().await else { return };
     let registry = registry();
     let dir = tempfile::tempdir().expect("a folder");

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use serde_json::json;
 use straightway::config::settings::RouteSettings;
 use straightway_testing::origin::{Origin, Reply};
+use straightway_testing::skips_long_test;
 
 use super::browser::Browser;
 use crate::support::{Addresses, TestNode, within};
@@ -29,6 +30,9 @@ async fn in_front_of(origins: &[(&str, SocketAddr)]) -> TestNode {
 
 #[tokio::test]
 async fn an_operator_sees_what_the_origins_are_spared_and_which_one_fails() {
+    if skips_long_test() {
+        return;
+    }
     let Some(browser) = Browser::start().await else { return };
     let server = origin();
     let origin = server.address;

@@ -39,17 +39,17 @@ fn repositories_of_files_answer_the_same_through_the_node() {
     compare(&[Apt, AptByHash, Conda, GitHub, Go, Maven, MavenSha1File]);
 }
 
-fn seeds() -> std::ops::Range<u64> {
+fn seeds(usual_count: u64) -> std::ops::Range<u64> {
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
     let first: u64 = setting("MODEL_SEED", 0);
-    let count: u64 = setting("MODEL_SCENARIOS", rounds(2, 4));
+    let count: u64 = setting("MODEL_SCENARIOS", rounds(usual_count, 4));
     first..first + count
 }
 
 fn compare(kinds: &[Kind]) {
     let mut failures = Vec::new();
     for &kind in kinds {
-        for seed in seeds() {
+        for seed in seeds(2) {
             let scenario = Scenario::generate(kind, seed);
             if let Err(history) = run(&scenario) {
                 failures.push(format!("{kind:?}, MODEL_SEED={seed}:\n{}", history.join("\n")));

@@ -31,22 +31,26 @@ struct Pull {
 
 #[test]
 fn models_are_pulled_the_same_at_a_second_site() {
-    super::seeds().for_each(|seed| compare(&[Source::Hub], seed));
+    seeds().for_each(|seed| compare(&[Source::Hub], seed));
 }
 
 #[test]
 fn images_are_pulled_the_same_at_a_second_site() {
-    super::seeds().for_each(|seed| compare(&[Source::Registry], seed));
+    seeds().for_each(|seed| compare(&[Source::Registry], seed));
 }
 
 #[test]
 fn npm_packages_are_installed_the_same_at_a_second_site() {
-    super::seeds().for_each(|seed| compare(&[Source::Npm], seed));
+    seeds().for_each(|seed| compare(&[Source::Npm], seed));
 }
 
 #[test]
 fn wheels_of_three_indexes_are_installed_the_same_at_a_second_site() {
-    super::seeds().for_each(|seed| compare(&[Source::PyPi, Source::Cpu, Source::Cuda], seed));
+    seeds().for_each(|seed| compare(&[Source::PyPi, Source::Cpu, Source::Cuda], seed));
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    super::seeds(1)
 }
 
 /// Four seeds in a row have each combination of other origins and a keep at the second site.
