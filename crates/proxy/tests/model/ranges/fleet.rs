@@ -109,7 +109,7 @@ fn assert_fetched_once(site: &Site) {
 
 #[test]
 fn no_member_passes_on_more_than_one_and_a_half_copies() {
-    for way in WAYS.into_iter().take(rounds(2, WAYS.len())) {
+    for way in WAYS {
         Site::run(8, SMALL_SLICE as u64, async |site| {
             *site.owners.lock() = SMALL_SLICE_OWNERS.to_vec();
             assert_eq!(complete_reads(site, 0..8, way).await, 8, "{way:?}");
