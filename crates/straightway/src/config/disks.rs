@@ -43,8 +43,14 @@ fn parse_disk(line: &str) -> DiskSettings {
 ///
 /// A member always uses the first disk, because another directory would give it another identity, or an outdated Raft log.
 pub(crate) fn default_data_dir(disks: &[DiskSettings], is_member: bool) -> Option<PathBuf> {
-    let disk = disks.iter().find(|disk| is_member || disk.path.with_file_name(".").exists())?;
+    let disk = disks.iter().find(|disk| is_member || missing_folder(disk).is_none())?;
     Some(disk.path.with_extension("data"))
+}
+
+/// Returns the folder of `disk` if it does not exist.
+pub(crate) fn missing_folder(disk: &DiskSettings) -> Option<&Path> {
+    // The parent of a bare file name is empty, and stands for the working directory.
+    disk.path.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.exists())
 }
 
 fn is_same_path(first: &Path, other: &Path) -> bool {

@@ -1,9 +1,12 @@
 //! Validates combinations of settings, and runs the startup checks for `straightway check`.
 use std::error::Error;
 
+use straightway_cluster::ClusterError;
+
 use super::error::NodeError;
+use crate::config::disks::missing_folder;
 use crate::config::file::ConfigFile;
-use crate::config::groups::{AccessSettings, ListenerSettings, Settings};
+use crate::config::groups::{AccessSettings, ListenerSettings, Settings, StorageSettings};
 use crate::config::space;
 use crate::server::is_loopback;
 use crate::server::tls::LoadedCertificate;
@@ -79,4 +82,20 @@ pub(super) fn check_exposure(
         Some(address) => Err(NodeError::Unprotected { address: *address }),
         None => Ok(()),
     }
+}
+
+/// Refuses a member whose data directory is in the missing folder of a disk. It would create that folder on the wrong file system, take a
+/// new identity, and perhaps found a second cluster.
+pub(super) fn check_member_data_dir(storage: &StorageSettings) -> Result<(), NodeError> {
+    let mut missing_folders = storage.disks.iter().filter_map(missing_folder);
+    let Some(folder) = missing_folders.find(|folder| storage.data_dir.starts_with(folder)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "the folder {} is missing, and a member's identity belongs in {}; mount its disk. If the disk is new, create the folder. If it is \
+         lost, also join the cluster again with --join TICKET or --cluster-peers",
+        folder.display(),
+        storage.data_dir.display()
+    );
+    Err(NodeError::Cluster(ClusterError::Config { what: message }))
 }

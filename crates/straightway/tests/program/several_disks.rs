@@ -125,6 +125,27 @@ fn a_disk_that_vanishes_costs_its_share_and_brings_back_nothing_that_was_purged_
 }
 
 #[test]
+fn a_member_does_not_start_without_the_disk_of_its_data_folder() {
+    let site = Site::new();
+    let second_disk = site.disk('b');
+    let flags = ["--size", "32MiB", "--cache", &second_disk, "--cluster"];
+    let start = || {
+        let mut command = Node::command(&site.path("a/cache"), &flags);
+        command.stderr(fs::File::create(site.path("log")).unwrap());
+        Node::spawn(command)
+    };
+    site.rename("a", "away");
+    assert!(start().is_err(), "it has founded a cluster");
+    let log = fs::read_to_string(site.path("log")).unwrap();
+    assert!(log.contains("mount its disk"), "{log}");
+    assert!(!site.path("a").exists() && !site.path("b/cache").exists());
+
+    site.rename("away", "a");
+    site.rename("b", "away");
+    assert_eq!(of_each(&start().unwrap(), "objects").len(), 1, "another disk may be missing");
+}
+
+#[test]
 fn unusable_files_in_the_data_folder_are_reported_and_absent_ones_are_not() {
     let site = Site::new();
     let paths = ["key-secrets", "centres"].map(|name| site.path("a/cache.data").join(name));
