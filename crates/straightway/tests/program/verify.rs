@@ -1,4 +1,6 @@
 //! `verify` and the checks in `stat`, as an operator sees them. The simulated site has the kinds of damage.
+use std::fs;
+
 use serde_json::{Value, json};
 use straightway_testing::{flip_on_disk, offset_of, random_bytes};
 
@@ -53,5 +55,28 @@ fn verify_mends_what_the_hub_still_has_and_fails_for_the_rest() {
         [("verify", 2), ("verify org/m", 2), ("verify huggingface:org/other", 1)]
     {
         assert_eq!(code_and_output(&setup, words).0, expected, "{words}");
+    }
+}
+
+#[test]
+fn an_unusable_file_of_checks_is_reported_and_an_absent_one_is_not() {
+    let hub = Publisher::start();
+    let body = random_bytes(1, 300_000);
+    hub.push_model("org/m", &[("one", &body)]);
+    let warnings = ["a file cannot be read", "a file ends in a partial record"];
+    // The node reads `checks` at its first use. A file below that name makes it a folder, which cannot be read.
+    for (name, expected) in
+        [("other", [false, false]), ("checks/other", [true, false]), ("checks", [false, true])]
+    {
+        let setup = Setup::start(&hub.routes(), &[]);
+        let path = setup.dir.path().join("cache.data").join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "x").unwrap();
+        for command in ["warm", "verify"] {
+            let (code, text) = code_and_output(&setup, &format!("{command} huggingface:org/m"));
+            assert_eq!(code, 0, "{text}");
+        }
+        let log = setup.log();
+        assert_eq!(warnings.map(|warning| log.contains(warning)), expected, "{name}: {log}");
     }
 }
