@@ -95,9 +95,6 @@ fn one_member_asks_for_all() {
 
 #[test]
 fn a_purge_holds_on_each_member() {
-    if skips_long_test() {
-        return;
-    }
     let origin = Counting::start();
     let mut nodes = Nodes::start_with(3, &["--origin", &origin.url]);
     let holds = |what: &str, purge: &dyn Fn() -> u16| {
