@@ -40,8 +40,9 @@ enum Task {
         /// Also check formatting, tidy and clippy, and run the public cases for HTTP caches
         #[arg(long)]
         ci: bool,
-        /// As --ci, with the full rounds of the slowest tests, rustdoc, the ratchet, the soak, loom, Miri, allocation counts, fuzzing,
-        /// Autobahn, the checks for macOS and Windows (the step portable) and cargo-deny
+        /// As --ci, with the long tests, the full rounds of the others, the upgrade from the previous release, new seeds of the simulated
+        /// site, rustdoc, the ratchet, the soak, loom, Miri, AddressSanitizer, allocation counts, fuzzing, Autobahn, the checks for macOS
+        /// and Windows (the step portable), the libraries' examples and cargo-deny
         #[arg(long)]
         all: bool,
         /// As --all, with the clients, 200 rounds of kill -9 instead of 20, and 5 GiB through the cache instead of 640 MiB
