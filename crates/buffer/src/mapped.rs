@@ -48,13 +48,13 @@ pub enum Backing {
 /// ```
 #[derive(Debug)]
 pub struct MappedBuffer {
-    memory: Memory,
+    memory: MappedMemory,
     backing: Backing,
     len: usize,
 }
 
 #[derive(Debug)]
-enum Memory {
+enum MappedMemory {
     Mapped(memmap2::MmapMut),
     Heap(Vec<u8>),
 }
@@ -78,11 +78,11 @@ impl MappedBuffer {
         let mut memory = Vec::new();
         memory.try_reserve_exact(len).map_err(|_| BufferError::OutOfMemory { len })?;
         memory.resize(len, 0);
-        Ok(Self { memory: Memory::Heap(memory), backing: Backing::Heap, len })
+        Ok(Self { memory: MappedMemory::Heap(memory), backing: Backing::Heap, len })
     }
 
     fn try_map(len: usize, pages: HugePages) -> Option<Self> {
-        let found = |map, backing| Some(Self { memory: Memory::Mapped(map), backing, len });
+        let found = |map, backing| Some(Self { memory: MappedMemory::Mapped(map), backing, len });
         if pages == HugePages::Explicit
             && let Some(memory) = sys::map_huge_pages(len)
         {
@@ -121,8 +121,8 @@ impl Deref for MappedBuffer {
 
     fn deref(&self) -> &[u8] {
         match &self.memory {
-            Memory::Mapped(memory) => &memory[..self.len],
-            Memory::Heap(memory) => memory,
+            MappedMemory::Mapped(memory) => &memory[..self.len],
+            MappedMemory::Heap(memory) => memory,
         }
     }
 }
@@ -130,8 +130,8 @@ impl Deref for MappedBuffer {
 impl DerefMut for MappedBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         match &mut self.memory {
-            Memory::Mapped(memory) => &mut memory[..self.len],
-            Memory::Heap(memory) => memory,
+            MappedMemory::Mapped(memory) => &mut memory[..self.len],
+            MappedMemory::Heap(memory) => memory,
         }
     }
 }

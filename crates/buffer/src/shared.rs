@@ -29,13 +29,13 @@ use crate::store::{SharedBlock, UniqueBlock};
 /// ```
 #[derive(Clone, Default)]
 pub struct SharedPacket {
-    memory: Memory,
+    memory: PacketMemory,
     start: usize,
     len: usize,
 }
 
 #[derive(Clone, Default)]
-enum Memory {
+enum PacketMemory {
     #[default]
     None,
     Block(SharedBlock),
@@ -45,7 +45,7 @@ enum Memory {
 
 impl SharedPacket {
     fn new(block: SharedBlock, start: usize, len: usize) -> Self {
-        Self { memory: Memory::Block(block), start, len }
+        Self { memory: PacketMemory::Block(block), start, len }
     }
 
     /// Returns a part of the packet, which shares its memory.
@@ -80,9 +80,11 @@ impl SharedPacket {
     /// Whether this is the only reader of the memory.
     pub fn is_unique(&self) -> bool {
         match &self.memory {
-            Memory::None => true,
-            Memory::Block(block) => block.is_unique(),
-            Memory::Arc(bytes) => Arc::strong_count(bytes) == 1 && Arc::weak_count(bytes) == 0,
+            PacketMemory::None => true,
+            PacketMemory::Block(block) => block.is_unique(),
+            PacketMemory::Arc(bytes) => {
+                Arc::strong_count(bytes) == 1 && Arc::weak_count(bytes) == 0
+            }
         }
     }
 
@@ -92,7 +94,7 @@ impl SharedPacket {
     /// # Errors
     /// The packet itself if it has other readers or no memory, or was made from an `Arc<[u8]>`.
     pub fn try_into_mut(self) -> Result<PooledBuffer, Self> {
-        let Memory::Block(block) = self.memory else { return Err(self) };
+        let PacketMemory::Block(block) = self.memory else { return Err(self) };
         match block.try_unique() {
             Ok(block) => Ok(PooledBuffer::from_parts(block, self.start, self.len)),
             Err(block) => Err(Self::new(block, self.start, self.len)),
@@ -125,7 +127,7 @@ impl From<Vec<u8>> for SharedPacket {
 /// Shares the same memory. Nothing is copied or allocated.
 impl From<Arc<[u8]>> for SharedPacket {
     fn from(bytes: Arc<[u8]>) -> Self {
-        Self { start: 0, len: bytes.len(), memory: Memory::Arc(bytes) }
+        Self { start: 0, len: bytes.len(), memory: PacketMemory::Arc(bytes) }
     }
 }
 
@@ -175,9 +177,9 @@ impl Deref for SharedPacket {
     #[inline]
     fn deref(&self) -> &[u8] {
         let bytes: &[u8] = match &self.memory {
-            Memory::None => &[],
-            Memory::Block(block) => block.bytes(),
-            Memory::Arc(bytes) => bytes,
+            PacketMemory::None => &[],
+            PacketMemory::Block(block) => block.bytes(),
+            PacketMemory::Arc(bytes) => bytes,
         };
         &bytes[self.start..self.start + self.len]
     }

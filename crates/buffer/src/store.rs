@@ -14,11 +14,11 @@ use crate::waiting::WaitQueue;
 use crate::watch::LeakTracker;
 
 /// A block of a pool that no buffer uses.
-pub(crate) type IdleBlock = block::IdleBlock<BlockStore>;
+pub(crate) type IdleBlock = block::RawIdleBlock<BlockStore>;
 /// A block with one owner, which may write.
-pub(crate) type UniqueBlock = block::UniqueBlock<BlockStore>;
+pub(crate) type UniqueBlock = block::RawUniqueBlock<BlockStore>;
 /// A block with any number of readers.
-pub(crate) type SharedBlock = block::SharedBlock<BlockStore>;
+pub(crate) type SharedBlock = block::RawSharedBlock<BlockStore>;
 
 /// Maximum idle bytes per size class in one thread's cache.
 const CACHED_CLASS_BYTES: usize = 256 << 10;

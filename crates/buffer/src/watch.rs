@@ -2,7 +2,7 @@
 use std::fmt;
 use std::panic::Location;
 
-use crate::raw::block::{HomePool, IdleBlock};
+use crate::raw::block::{HomePool, RawIdleBlock};
 
 /// A report of the buffers that were acquired from a pool and not yet returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,11 +33,11 @@ pub(crate) struct LeakTracker {
 #[cfg(all(debug_assertions, not(loom)))]
 impl LeakTracker {
     #[track_caller]
-    pub(crate) fn lent<H: HomePool>(&self, block: &IdleBlock<H>) {
+    pub(crate) fn lent<H: HomePool>(&self, block: &RawIdleBlock<H>) {
         self.out.lock().insert(block.id(), Location::caller());
     }
 
-    pub(crate) fn back<H: HomePool>(&self, block: &IdleBlock<H>) {
+    pub(crate) fn back<H: HomePool>(&self, block: &RawIdleBlock<H>) {
         let known = self.out.lock().remove(&block.id());
         debug_assert!(known.is_some(), "a buffer came back twice");
     }
@@ -62,9 +62,9 @@ pub(crate) struct LeakTracker;
 #[cfg(not(all(debug_assertions, not(loom))))]
 #[expect(clippy::unused_self, reason = "the interface of debug builds")]
 impl LeakTracker {
-    pub(crate) fn lent<H: HomePool>(&self, _: &IdleBlock<H>) {}
+    pub(crate) fn lent<H: HomePool>(&self, _: &RawIdleBlock<H>) {}
 
-    pub(crate) fn back<H: HomePool>(&self, _: &IdleBlock<H>) {}
+    pub(crate) fn back<H: HomePool>(&self, _: &RawIdleBlock<H>) {}
 
     pub(crate) fn report(&self, pool: &'static str, outstanding: u64) -> LeakReport {
         LeakReport { pool, outstanding, places: Vec::new() }

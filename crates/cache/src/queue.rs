@@ -16,13 +16,13 @@ pub(crate) struct Sender<T>(Arc<Queue<T>>);
 pub(crate) struct Receiver<T>(Arc<Queue<T>>);
 
 struct Queue<T> {
-    state: Mutex<State<T>>,
+    state: Mutex<QueueState<T>>,
     not_empty: Condvar,
     not_full: Condvar,
     capacity: usize,
 }
 
-struct State<T> {
+struct QueueState<T> {
     items: VecDeque<T>,
     /// Whether [`Receiver::wait_for_batch`] must return immediately instead of waiting for a larger batch.
     is_urgent: bool,
@@ -36,7 +36,7 @@ const FULL_BATCH_ITEMS: usize = 64;
 
 /// Creates a queue that holds at most `capacity` items.
 pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-    let state = Mutex::new(State {
+    let state = Mutex::new(QueueState {
         items: VecDeque::new(),
         is_urgent: false,
         awaits_batch: false,
@@ -48,7 +48,7 @@ pub(crate) fn bounded<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Queue<T> {
-    fn close(&self) -> MutexGuard<'_, State<T>> {
+    fn close(&self) -> MutexGuard<'_, QueueState<T>> {
         let mut state = self.state.lock();
         state.is_closed = true;
         self.not_empty.notify_all();
@@ -56,7 +56,12 @@ impl<T> Queue<T> {
         state
     }
 
-    fn add(&self, mut state: MutexGuard<'_, State<T>>, item: T, is_urgent: bool) -> Result<(), T> {
+    fn add(
+        &self,
+        mut state: MutexGuard<'_, QueueState<T>>,
+        item: T,
+        is_urgent: bool,
+    ) -> Result<(), T> {
         if state.is_closed || state.items.len() >= self.capacity {
             return Err(item);
         }
@@ -160,7 +165,7 @@ impl<T> Receiver<T> {
         state.is_urgent &= !state.items.is_empty();
     }
 
-    fn take(&self, mut state: MutexGuard<'_, State<T>>) -> Option<T> {
+    fn take(&self, mut state: MutexGuard<'_, QueueState<T>>) -> Option<T> {
         let item = state.items.pop_front();
         drop(state);
         self.0.not_full.notify_one();

@@ -86,7 +86,7 @@ fn name_at(names: &[&'static str], index: u64) -> &'static str {
 
 /// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into seconds since the Unix epoch.
 fn parse_fixdate(text: &[u8]) -> Option<u64> {
-    let mut input = Input(text);
+    let mut input = DateParser(text);
     input.weekday(3)?;
     input.literal(b", ")?;
     let day = input.number(2)?;
@@ -102,7 +102,7 @@ fn parse_fixdate(text: &[u8]) -> Option<u64> {
 
 /// Parses `Sunday, 06-Nov-94 08:49:37 GMT` into seconds since the Unix epoch.
 fn parse_rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
-    let mut input = Input(text);
+    let mut input = DateParser(text);
     input.weekday(MAX_WEEKDAY_LEN)?;
     input.literal(b", ")?;
     let day = input.number(2)?;
@@ -126,7 +126,7 @@ fn parse_rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
 
 /// Parses a date in the format of C's `asctime` into seconds since the Unix epoch.
 fn parse_asctime(text: &[u8]) -> Option<u64> {
-    let mut input = Input(text);
+    let mut input = DateParser(text);
     input.weekday(3)?;
     input.literal(b" ")?;
     let month = input.month()?;
@@ -141,9 +141,9 @@ fn parse_asctime(text: &[u8]) -> Option<u64> {
 }
 
 /// The unparsed remainder of a date. Each method consumes a prefix.
-struct Input<'a>(&'a [u8]);
+struct DateParser<'a>(&'a [u8]);
 
-impl Input<'_> {
+impl DateParser<'_> {
     fn literal(&mut self, expected: &[u8]) -> Option<()> {
         let (found, rest) = self.0.split_at_checked(expected.len())?;
         found.eq_ignore_ascii_case(expected).then(|| self.0 = rest)

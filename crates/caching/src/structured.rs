@@ -78,7 +78,7 @@ pub enum Value<'a> {
 /// assert_eq!(dictionary(b"Max-Age=60"), None);
 /// ```
 pub fn dictionary(text: &[u8]) -> Option<Vec<(&[u8], Value<'_>)>> {
-    let mut input = Input(text);
+    let mut input = FieldParser(text);
     let mut members: Vec<(&[u8], Value<'_>)> = Vec::new();
     input.skip(b" ");
     while !input.0.is_empty() {
@@ -111,9 +111,9 @@ pub fn dictionary(text: &[u8]) -> Option<Vec<(&[u8], Value<'_>)>> {
 const MAX_MEMBERS: usize = 1024;
 
 /// The text that is not parsed yet.
-struct Input<'a>(&'a [u8]);
+struct FieldParser<'a>(&'a [u8]);
 
-impl<'a> Input<'a> {
+impl<'a> FieldParser<'a> {
     fn skip(&mut self, any_of: &[u8]) {
         self.take_while(|byte| any_of.contains(&byte));
     }

@@ -85,13 +85,13 @@ impl Digest {
     /// [`Algorithm::GitSha1`], which hashes the length first.
     pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
         let state = match self.algorithm {
-            Algorithm::Sha256 => State::Sha2(Sha2(Context::new(&SHA256))),
-            Algorithm::Sha512 => State::Sha2(Sha2(Context::new(&SHA512))),
-            Algorithm::Sha1 | Algorithm::UploadedSha1 => State::Sha1(sha1::Sha1::new()),
+            Algorithm::Sha256 => HasherState::Sha2(Sha2(Context::new(&SHA256))),
+            Algorithm::Sha512 => HasherState::Sha2(Sha2(Context::new(&SHA512))),
+            Algorithm::Sha1 | Algorithm::UploadedSha1 => HasherState::Sha1(sha1::Sha1::new()),
             Algorithm::GitSha1 => {
-                State::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
+                HasherState::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
             }
-            Algorithm::Blake2b256 => State::Blake2b256(blake2::Blake2b256::new()),
+            Algorithm::Blake2b256 => HasherState::Blake2b256(blake2::Blake2b256::new()),
         };
         Some(Hasher { expected: self.clone(), state, hashed_bytes: 0 })
     }
@@ -118,12 +118,12 @@ impl FromStr for Digest {
 #[derive(Debug, Clone)]
 pub struct Hasher {
     expected: Digest,
-    state: State,
+    state: HasherState,
     hashed_bytes: u64,
 }
 
 #[derive(Debug, Clone)]
-enum State {
+enum HasherState {
     Sha2(Sha2),
     Sha1(sha1::Sha1),
     Blake2b256(blake2::Blake2b256),
@@ -144,9 +144,9 @@ impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         self.hashed_bytes += bytes.len() as u64;
         match &mut self.state {
-            State::Sha2(Sha2(state)) => state.update(bytes),
-            State::Sha1(state) => state.update(bytes),
-            State::Blake2b256(state) => state.update(bytes),
+            HasherState::Sha2(Sha2(state)) => state.update(bytes),
+            HasherState::Sha1(state) => state.update(bytes),
+            HasherState::Blake2b256(state) => state.update(bytes),
         }
     }
 
@@ -168,9 +168,9 @@ impl Hasher {
     /// The digest of the bytes so far.
     pub fn actual(&self) -> Digest {
         let bytes = match self.state.clone() {
-            State::Sha2(Sha2(state)) => state.finish().as_ref().into(),
-            State::Sha1(state) => state.finalize()[..].into(),
-            State::Blake2b256(state) => state.finalize()[..].into(),
+            HasherState::Sha2(Sha2(state)) => state.finish().as_ref().into(),
+            HasherState::Sha1(state) => state.finalize()[..].into(),
+            HasherState::Blake2b256(state) => state.finalize()[..].into(),
         };
         Digest { algorithm: self.expected.algorithm, bytes }
     }

@@ -2,16 +2,16 @@
 //! stays aligned.
 //!
 //! ```text
-//! IdleBlock    no owner; dropping it frees the memory
+//! RawIdleBlock    no owner; dropping it frees the memory
 //!    │ lend            ▲ drop, by way of the pool
 //!    ▼                 │
-//! UniqueBlock  one owner, who may write
+//! RawUniqueBlock  one owner, who may write
 //!    │ share           ▲ the last one left: try_unique, or drop
 //!    ▼                 │
-//! SharedBlock  any number of owners, who may read
+//! RawSharedBlock  any number of owners, who may read
 //! ```
-//! `IdleBlock`, `UniqueBlock` and `SharedBlock` are each one pointer, so converting between them is free, and the type says which
-//! operations are allowed. A `UniqueBlock` can also become an `AppendBlock`, whose owner appends while any number of `FilledPrefix` handles
+//! `RawIdleBlock`, `RawUniqueBlock` and `RawSharedBlock` are each one pointer, so converting between them is free, and the type says which
+//! operations are allowed. A `RawUniqueBlock` can also become an `AppendBlock`, whose owner appends while any number of `FilledPrefix` handles
 //! read the earlier bytes.
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::mem::ManuallyDrop;
@@ -24,10 +24,10 @@ use crate::sync::{Arc, AtomicUsize, Ordering, RaceDetector, fence};
 /// The pool to which a block returns when its last owner drops it.
 pub(crate) trait HomePool: Send + Sync + Sized {
     /// Takes back a block that has no owner any more.
-    fn give_back(block: IdleBlock<Self>);
+    fn give_back(block: RawIdleBlock<Self>);
 }
 
-/// The metadata of a block, to which [`IdleBlock`], [`UniqueBlock`] and [`SharedBlock`] point.
+/// The metadata of a block, to which [`RawIdleBlock`], [`RawUniqueBlock`] and [`RawSharedBlock`] point.
 ///
 /// Invariants: `memory` points to `layout.size()` bytes that were allocated with `layout` or cut from `slab`, and no other
 /// record points there; the first `capacity` of them are initialised; `refs` is the number of handles to this record.
@@ -46,15 +46,15 @@ struct Record<H> {
 
 /// A memory block that no buffer is using. Dropping this handle frees the block.
 #[derive(Debug)]
-pub(crate) struct IdleBlock<H: HomePool>(NonNull<Record<H>>);
+pub(crate) struct RawIdleBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// A writable memory block with a single owner. Dropping this handle returns the block to its pool, if any.
 #[derive(Debug)]
-pub(crate) struct UniqueBlock<H: HomePool>(NonNull<Record<H>>);
+pub(crate) struct RawUniqueBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// A read-only, reference-counted memory block.
 #[derive(Debug)]
-pub(crate) struct SharedBlock<H: HomePool>(NonNull<Record<H>>);
+pub(crate) struct RawSharedBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// An append-only memory block. Its single writer can access only the bytes from `filled` onwards, so earlier bytes can be read
 /// concurrently.
@@ -63,14 +63,14 @@ pub(crate) struct SharedBlock<H: HomePool>(NonNull<Record<H>>);
 /// `filled` bytes. `block` serves only as a reference count, and its `bytes` method is never called.
 #[derive(Debug)]
 pub(crate) struct AppendBlock<H: HomePool> {
-    block: SharedBlock<H>,
+    block: RawSharedBlock<H>,
     filled: usize,
 }
 
 /// The first bytes of an [`AppendBlock`], which no longer change.
 #[derive(Debug)]
 pub(crate) struct FilledPrefix<H: HomePool> {
-    block: SharedBlock<H>,
+    block: RawSharedBlock<H>,
     len: usize,
 }
 
@@ -78,17 +78,17 @@ pub(crate) struct FilledPrefix<H: HomePool> {
 pub(crate) const NO_CLASS: usize = usize::MAX;
 
 // SAFETY: a handle gives its owner what its state allows, and bytes, counts and a `HomePool` have no thread affinity.
-unsafe impl<H: HomePool> Send for IdleBlock<H> {}
-// SAFETY: through `&IdleBlock` only the immutable fields can be read.
-unsafe impl<H: HomePool> Sync for IdleBlock<H> {}
-// SAFETY: as for `IdleBlock`; its only owner moves with it.
-unsafe impl<H: HomePool> Send for UniqueBlock<H> {}
-// SAFETY: through `&UniqueBlock` the memory can only be read.
-unsafe impl<H: HomePool> Sync for UniqueBlock<H> {}
+unsafe impl<H: HomePool> Send for RawIdleBlock<H> {}
+// SAFETY: through `&RawIdleBlock` only the immutable fields can be read.
+unsafe impl<H: HomePool> Sync for RawIdleBlock<H> {}
+// SAFETY: as for `RawIdleBlock`; its only owner moves with it.
+unsafe impl<H: HomePool> Send for RawUniqueBlock<H> {}
+// SAFETY: through `&RawUniqueBlock` the memory can only be read.
+unsafe impl<H: HomePool> Sync for RawUniqueBlock<H> {}
 // SAFETY: nothing is written through a shared block, and its count is atomic. An `AppendBlock` writes only under `&mut`.
-unsafe impl<H: HomePool> Send for SharedBlock<H> {}
+unsafe impl<H: HomePool> Send for RawSharedBlock<H> {}
 // SAFETY: as for `Send`.
-unsafe impl<H: HomePool> Sync for SharedBlock<H> {}
+unsafe impl<H: HomePool> Sync for RawSharedBlock<H> {}
 
 fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
     // SAFETY: a handle keeps its record alive, and only a sole handle that is borrowed exclusively changes or frees it.
@@ -96,7 +96,7 @@ fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
     unsafe { pointer.as_ref() }
 }
 
-impl<H: HomePool> IdleBlock<H> {
+impl<H: HomePool> RawIdleBlock<H> {
     /// Allocates a block of `bytes` bytes. The first `capacity` bytes are zeroed and usable. Returns `None` if the allocation fails.
     pub(crate) fn allocate(
         bytes: usize,
@@ -148,8 +148,8 @@ impl<H: HomePool> IdleBlock<H> {
         Self(NonNull::from(Box::leak(Box::new(record))))
     }
 
-    pub(crate) fn into_unique(self) -> UniqueBlock<H> {
-        UniqueBlock(ManuallyDrop::new(self).0)
+    pub(crate) fn into_unique(self) -> RawUniqueBlock<H> {
+        RawUniqueBlock(ManuallyDrop::new(self).0)
     }
 
     pub(crate) fn class(&self) -> usize {
@@ -185,7 +185,7 @@ impl<H: HomePool> IdleBlock<H> {
     }
 }
 
-impl<H: HomePool> Drop for IdleBlock<H> {
+impl<H: HomePool> Drop for RawIdleBlock<H> {
     fn drop(&mut self) {
         // SAFETY: the pointer came out of `Box::leak`, and an idle block's handle is the only one.
         let record = unsafe { Box::from_raw(self.0.as_ptr()) };
@@ -197,7 +197,7 @@ impl<H: HomePool> Drop for IdleBlock<H> {
     }
 }
 
-impl<H: HomePool> UniqueBlock<H> {
+impl<H: HomePool> RawUniqueBlock<H> {
     /// Takes over a vector's memory, without copying it.
     pub(crate) fn from_vec(vec: Vec<u8>) -> Option<Self> {
         let layout = Layout::array::<u8>(vec.capacity()).ok().filter(|layout| layout.size() > 0)?;
@@ -205,7 +205,7 @@ impl<H: HomePool> UniqueBlock<H> {
         // Use the vector's length as the block's capacity, because the bytes beyond it are uninitialised.
         let len = vec.len();
         let memory = NonNull::new(vec.as_mut_ptr())?;
-        Some(IdleBlock::from_raw_parts(memory, layout, len, NO_CLASS, None, None).into_unique())
+        Some(RawIdleBlock::from_raw_parts(memory, layout, len, NO_CLASS, None, None).into_unique())
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -240,8 +240,8 @@ impl<H: HomePool> UniqueBlock<H> {
         true
     }
 
-    pub(crate) fn into_shared(self) -> SharedBlock<H> {
-        SharedBlock(ManuallyDrop::new(self).0)
+    pub(crate) fn into_shared(self) -> RawSharedBlock<H> {
+        RawSharedBlock(ManuallyDrop::new(self).0)
     }
 
     /// Makes the block append-only, so that its first `filled` bytes can no longer be written.
@@ -250,13 +250,13 @@ impl<H: HomePool> UniqueBlock<H> {
     }
 }
 
-impl<H: HomePool> Drop for UniqueBlock<H> {
+impl<H: HomePool> Drop for RawUniqueBlock<H> {
     fn drop(&mut self) {
-        H::give_back(IdleBlock(self.0));
+        H::give_back(RawIdleBlock(self.0));
     }
 }
 
-impl<H: HomePool> SharedBlock<H> {
+impl<H: HomePool> RawSharedBlock<H> {
     pub(crate) fn bytes(&self) -> &[u8] {
         bytes(record(&self.0))
     }
@@ -267,12 +267,12 @@ impl<H: HomePool> SharedBlock<H> {
         record(&self.0).refs.load(Ordering::Acquire) == 1
     }
 
-    pub(crate) fn try_unique(self) -> Result<UniqueBlock<H>, Self> {
-        if self.is_unique() { Ok(UniqueBlock(ManuallyDrop::new(self).0)) } else { Err(self) }
+    pub(crate) fn try_unique(self) -> Result<RawUniqueBlock<H>, Self> {
+        if self.is_unique() { Ok(RawUniqueBlock(ManuallyDrop::new(self).0)) } else { Err(self) }
     }
 }
 
-impl<H: HomePool> Clone for SharedBlock<H> {
+impl<H: HomePool> Clone for RawSharedBlock<H> {
     fn clone(&self) -> Self {
         // Relaxed is enough, as in `Arc::clone`, because the existing handle keeps the block alive.
         let before = record(&self.0).refs.fetch_add(1, Ordering::Relaxed);
@@ -284,7 +284,7 @@ impl<H: HomePool> Clone for SharedBlock<H> {
     }
 }
 
-impl<H: HomePool> Drop for SharedBlock<H> {
+impl<H: HomePool> Drop for RawSharedBlock<H> {
     fn drop(&mut self) {
         // Release ensures that reads through this handle finish before the last handle recycles the block.
         if record(&self.0).refs.fetch_sub(1, Ordering::Release) == 1 {
@@ -292,7 +292,7 @@ impl<H: HomePool> Drop for SharedBlock<H> {
             fence(Ordering::Acquire);
             // Reset the count to 1, the value that idle and uniquely owned blocks always have.
             record(&self.0).refs.store(1, Ordering::Relaxed);
-            drop(UniqueBlock(self.0));
+            drop(RawUniqueBlock(self.0));
         }
     }
 }

@@ -47,7 +47,7 @@ struct CachedWindow {
 struct ResidentFrame {
     frame: Arc<Frame>,
     windows: Vec<WindowKey>,
-    queue: Queue,
+    queue: FrameQueue,
     /// The sequence number that orders the frame in its eviction queue. Smaller is older.
     turn: u64,
     /// The frame's sequence number in order of insertion into the cache. Used to compute the frame's age.
@@ -55,7 +55,7 @@ struct ResidentFrame {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Queue {
+enum FrameQueue {
     Probation,
     Protected,
 }
@@ -158,20 +158,20 @@ impl FrameTable {
 
     /// Evicts one frame from a table with a capacity of `limit` frames. Returns `false` if readers or writers hold all frames.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
-        let candidate = self.oldest(Queue::Probation);
+        let candidate = self.oldest(FrameQueue::Probation);
         let min_probation_len = probation_frames(limit);
         // Do not evict a very new frame. If clients hold most frames in the probation queue, the remaining ones may not have been read yet.
         let age = candidate
             .and_then(|index| self.frames.get(&index))
             .map(|resident| self.admitted - resident.number);
-        let is_due = self.len(Queue::Protected) <= limit - min_probation_len
+        let is_due = self.len(FrameQueue::Protected) <= limit - min_probation_len
             && age > Some(min_probation_len / 4);
         let victim = match (candidate, self.least_used()) {
             (Some(candidate), Some((protected, protected_score))) if is_due => {
                 // Promote the candidate if it has more reads, or if the protected frame was read only once. Among frames read once, this
                 // favours the newer one.
                 if protected_score <= READ_ONCE_SCORE || protected_score < self.score(candidate) {
-                    self.enqueue(candidate, Queue::Protected);
+                    self.enqueue(candidate, FrameQueue::Protected);
                     protected
                 } else {
                     candidate
@@ -188,14 +188,15 @@ impl FrameTable {
     /// Returns the table entry for `frame`. A new frame is first inserted at the back of the probation queue.
     fn admit(&mut self, frame: &Arc<Frame>, limit: usize) -> &mut ResidentFrame {
         let min_probation_len = probation_frames(limit);
-        if self.len(Queue::Probation) > min_probation_len
-            && self.len(Queue::Protected) < limit - min_probation_len
-            && let Some((_, &oldest)) = self.queues[Queue::Probation as usize].first_key_value()
+        if self.len(FrameQueue::Probation) > min_probation_len
+            && self.len(FrameQueue::Protected) < limit - min_probation_len
+            && let Some((_, &oldest)) =
+                self.queues[FrameQueue::Probation as usize].first_key_value()
         {
-            self.enqueue(oldest, Queue::Protected);
+            self.enqueue(oldest, FrameQueue::Protected);
         }
         self.frames.entry(frame.index()).or_insert_with(|| {
-            let queue = Queue::Probation;
+            let queue = FrameQueue::Probation;
             let queue_sequence = self.next_turn;
             let insert_sequence = self.admitted;
             self.next_turn = queue_sequence + 1;
@@ -211,12 +212,12 @@ impl FrameTable {
         })
     }
 
-    fn len(&self, queue: Queue) -> usize {
+    fn len(&self, queue: FrameQueue) -> usize {
         self.queues[queue as usize].len()
     }
 
     /// Moves a frame to the end of a queue.
-    fn enqueue(&mut self, index: usize, queue: Queue) {
+    fn enqueue(&mut self, index: usize, queue: FrameQueue) {
         let Some(resident) = self.frames.get_mut(&index) else { return };
         self.queues[resident.queue as usize].remove(&resident.turn);
         resident.queue = queue;
@@ -226,7 +227,7 @@ impl FrameTable {
     }
 
     /// Finds the oldest frame in `queue` that no reader or writer holds. Held frames are moved to the back of the queue.
-    fn oldest(&mut self, queue: Queue) -> Option<usize> {
+    fn oldest(&mut self, queue: FrameQueue) -> Option<usize> {
         for _ in 0..self.len(queue) {
             let (_, &index) = self.queues[queue as usize].first_key_value()?;
             if !self.frames.get(&index)?.frame.is_lent() {
@@ -242,8 +243,8 @@ impl FrameTable {
     fn least_used(&mut self) -> Option<(usize, u64)> {
         let mut lowest: Option<(usize, u64)> = None;
         for _ in 0..EVICTION_SAMPLES {
-            let Some(index) = self.oldest(Queue::Protected) else { break };
-            self.enqueue(index, Queue::Protected);
+            let Some(index) = self.oldest(FrameQueue::Protected) else { break };
+            self.enqueue(index, FrameQueue::Protected);
             let score = self.score(index);
             lowest = lowest.filter(|(_, lowest)| *lowest <= score).or(Some((index, score)));
             if score <= READ_ONCE_SCORE {

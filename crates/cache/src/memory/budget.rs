@@ -30,7 +30,7 @@ const SMALL_READ_WEIGHT: u64 = 32;
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     system: OnceLock<SystemMemory>,
-    state: Mutex<State>,
+    state: Mutex<MemoryBudgetState>,
     wakeup: Condvar,
     /// Bytes reserved for the OS page cache, on top of the free headroom. Grows when small objects miss the page cache, and shrinks when
     /// frames (the RAM cache) are allocated.
@@ -39,7 +39,7 @@ pub(crate) struct MemoryBudget {
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-struct State {
+struct MemoryBudgetState {
     /// The configured memory limit for frames (the RAM cache), in bytes.
     configured_limit: u64,
     /// The estimate from the last measurement of available memory. `None` before the first measurement.
@@ -126,8 +126,10 @@ impl MemoryBudget {
     /// it usually needs one.
     pub(crate) fn try_grow(&self, resident_bytes: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
-        let is_full = |state: &State| state.hidden_limit.as_ref().is_some_and(HiddenLimit::is_full);
-        let has_slack = |state: &State| {
+        let is_full = |state: &MemoryBudgetState| {
+            state.hidden_limit.as_ref().is_some_and(HiddenLimit::is_full)
+        };
+        let has_slack = |state: &MemoryBudgetState| {
             state.estimate.is_none_or(|estimate| state.unmeasured_bytes + bytes <= estimate.slack)
         };
         if is_full(&state) {
@@ -174,7 +176,7 @@ impl MemoryBudget {
     /// Probes for a cgroup memory limit that the process cannot read. The probe refills the ballast, a block of memory that the kernel
     /// reclaims when a cgroup is full. If the ballast does not fit although the readable limits have room, a hidden limit has been reached,
     /// and the RAM cache's limit is lowered. `resident_bytes` is the RAM cache's size in bytes.
-    fn probe_hidden_limit(&self, state: &mut State, resident_bytes: u64) {
+    fn probe_hidden_limit(&self, state: &mut MemoryBudgetState, resident_bytes: u64) {
         let Some(hidden_limit) = state.hidden_limit.as_mut().filter(|_| !state.is_at_limit) else {
             return;
         };
@@ -187,7 +189,7 @@ impl MemoryBudget {
     /// Recomputes the memory available to the RAM cache from the measurement `reading`. Returns the delay until the next measurement.
     fn apply_reading(
         &self,
-        state: &mut State,
+        state: &mut MemoryBudgetState,
         reading: io::Result<MemoryReading>,
         resident_bytes: u64,
     ) -> Duration {
@@ -218,7 +220,7 @@ impl MemoryBudget {
     /// Waits until the next memory measurement is due. Returns `false` on shutdown.
     pub(crate) fn wait(&self, timeout: Option<Duration>) -> bool {
         let mut state = self.state.lock();
-        let should_wait = |state: &mut State| !state.is_woken && !state.is_stopped;
+        let should_wait = |state: &mut MemoryBudgetState| !state.is_woken && !state.is_stopped;
         match timeout {
             Some(timeout) => drop(self.wakeup.wait_while_for(&mut state, should_wait, timeout)),
             None => self.wakeup.wait_while(&mut state, should_wait),
@@ -233,7 +235,7 @@ impl MemoryBudget {
         self.wakeup.notify_all();
     }
 
-    fn wake(&self, state: &mut State) {
+    fn wake(&self, state: &mut MemoryBudgetState) {
         state.is_woken = true;
         self.wakeup.notify_all();
     }
@@ -243,7 +245,7 @@ impl MemoryBudget {
     }
 }
 
-impl State {
+impl MemoryBudgetState {
     fn ceiling(&self) -> u64 {
         let hidden_ceiling = self.hidden_limit.as_ref().map_or(u64::MAX, HiddenLimit::ceiling);
         self.estimate.map_or(hidden_ceiling, |estimate| estimate.ceiling.min(hidden_ceiling))

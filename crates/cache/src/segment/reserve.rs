@@ -75,7 +75,7 @@ pub(crate) struct Lane {
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct SpaceWaitQueue {
-    state: Mutex<State>,
+    state: Mutex<DemandState>,
     state_changed: Condvar,
     /// Whether any writer is waiting for space. Written while `state` is locked, but readable without the lock.
     has_waiters: AtomicBool,
@@ -84,7 +84,7 @@ pub(crate) struct SpaceWaitQueue {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DemandState {
     requests: VecDeque<SpaceWaiter>,
     is_woken: bool,
     is_stopped: bool,
@@ -326,7 +326,7 @@ impl SpaceWaitQueue {
 
     /// Updates the lock-free `has_waiters` flag to show whether any writer is waiting. Call it with `state` locked, after each change to
     /// the request queue.
-    fn update_has_waiters(&self, state: &State) {
+    fn update_has_waiters(&self, state: &DemandState) {
         self.has_waiters.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
 

@@ -7,10 +7,10 @@ const MAX_WAITING: usize = 4096;
 /// A queue of index removals that still have to be journaled. A reader that finds an unusable entry removes it from the in-memory index and
 /// queues its hash here. Without a journal record, the entry would reappear after a crash, even if its key had been stored again.
 #[derive(Debug, Default)]
-pub(crate) struct DroppedEntries(Mutex<State>);
+pub(crate) struct DroppedEntries(Mutex<DroppedHashes>);
 
 #[derive(Debug, Default)]
-struct State {
+struct DroppedHashes {
     hashes: Vec<u64>,
     /// Whether a hash was discarded because `hashes` was full. The list is then incomplete, so any key may have a removal that is not
     /// journaled. The flag stays set until the cache is reopened.

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub(crate) struct GhostTable {
     /// The cache's data capacity in bytes.
     capacity: u64,
-    state: Mutex<State>,
+    state: Mutex<GhostState>,
 }
 
 /// An evicted object, to be remembered in the [`GhostTable`].
@@ -37,7 +37,7 @@ pub(crate) struct QueueSnapshot {
 }
 
 #[derive(Debug)]
-struct State {
+struct GhostState {
     /// A direct-mapped table of recently evicted keys (ghosts). A collision overwrites the older entry, and zero marks an empty slot.
     slots: Vec<u64>,
     /// Total bytes evicted from the probation queue and from the main queue. These totals serve as clocks for ageing the remembered keys.
@@ -84,7 +84,7 @@ impl GhostTable {
         let slot_count = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
         let probation_target = capacity / 100 * PROBATION_PERCENT.0;
         // The zeroed table uses no physical memory until evictions write to it.
-        let state = State {
+        let state = GhostState {
             slots: vec![0; slot_count],
             evicted_bytes: [0; 2],
             probation_target,
@@ -180,7 +180,7 @@ impl GhostTable {
     }
 }
 
-impl State {
+impl GhostState {
     fn slot(&mut self, hash: u64) -> &mut u64 {
         let index = usize::try_from(hash % self.slots.len() as u64).unwrap_or(0);
         &mut self.slots[index]

@@ -33,7 +33,7 @@ pub(crate) struct OrphanSearch {
 /// The queue of body parts to delete because their object is gone. Holds at most one entry per removed object.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanQueue {
-    state: Mutex<State>,
+    state: Mutex<OrphanQueueState>,
     state_changed: Condvar,
     /// Whether the post-crash search for orphaned body parts is unfinished.
     is_searching: AtomicBool,
@@ -42,7 +42,7 @@ pub(crate) struct OrphanQueue {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct OrphanQueueState {
     queue: VecDeque<Orphan>,
     is_stopped: bool,
 }

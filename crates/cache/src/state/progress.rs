@@ -10,7 +10,7 @@ use crate::format::location::Location;
 /// The progress of a body's writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriteProgress {
-    state: Mutex<State>,
+    state: Mutex<ProgressState>,
     state_changed: Notify,
     /// The body's ID, once assigned.
     pub(crate) body_id: OnceLock<u64>,
@@ -27,7 +27,7 @@ pub(crate) struct WrittenPart {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ProgressState {
     /// The parts written to disk so far, each with the body offset at which it ends.
     parts: Vec<(WrittenPart, u64)>,
     outcome: Option<BodyWriteOutcome>,
@@ -49,7 +49,7 @@ enum OffsetLookup {
     Pending,
 }
 
-impl State {
+impl ProgressState {
     fn look_up_offset(&self, offset: u64) -> OffsetLookup {
         let index = self.parts.partition_point(|(_, end)| *end <= offset);
         let start = index.checked_sub(1).map_or(0, |previous| self.parts[previous].1);

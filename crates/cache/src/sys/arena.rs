@@ -29,13 +29,13 @@ pub(crate) struct Arena {
     map: ReservedAddresses,
     /// The offset of the first frame in the mapping.
     start: usize,
-    slots: Box<[Slot]>,
+    slots: Box<[FrameSlot]>,
     free: Mutex<FreeSlots>,
     lent: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Slot {
+struct FrameSlot {
     frame: Mutex<Weak<Frame>>,
     /// Whether the slot's pages were passed to `vmsplice`, so that a socket may still refer to them.
     is_spliced: AtomicBool,
@@ -91,7 +91,7 @@ impl Arena {
         Ok(Arc::new(Self {
             map,
             start: address.next_multiple_of(FRAME_BYTES) - address,
-            slots: (0..frames).map(|_| Slot::default()).collect(),
+            slots: (0..frames).map(|_| FrameSlot::default()).collect(),
             free: Mutex::new(FreeSlots { with_pages: Vec::new(), without_pages, in_use: 0 }),
             lent: AtomicUsize::new(0),
         }))
@@ -199,7 +199,7 @@ impl Arena {
 
     /// Returns the slot of the frame that contains `slice`, and the slice's byte range within that frame. Compares addresses without
     /// reading the bytes.
-    fn locate(&self, slice: &[u8]) -> Option<(&Slot, Range<usize>)> {
+    fn locate(&self, slice: &[u8]) -> Option<(&FrameSlot, Range<usize>)> {
         let offset = slice.as_ptr().addr().checked_sub(self.map.as_ptr().addr() + self.start)?;
         let range = offset % FRAME_BYTES..offset % FRAME_BYTES + slice.len();
         let slot = self.slots.get(offset / FRAME_BYTES)?;

@@ -17,7 +17,7 @@ pub(super) enum MemberEdit {
 pub(super) struct JsonScanner {
     member_name: &'static str,
     edit: MemberEdit,
-    state: State,
+    state: JsonScanState,
     /// The current JSON string, including quotes. It is buffered only while it may still need rewriting.
     buffer: Vec<u8>,
     /// Whether the last byte began an escape in a string.
@@ -25,7 +25,7 @@ pub(super) struct JsonScanner {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum JsonScanState {
     BetweenStrings,
     /// Inside a string that is still short enough to be the wanted member name.
     InName,
@@ -42,7 +42,7 @@ impl JsonScanner {
         Self {
             member_name,
             edit,
-            state: State::BetweenStrings,
+            state: JsonScanState::BetweenStrings,
             buffer: Vec::new(),
             is_escaped: false,
         }
@@ -56,8 +56,8 @@ impl JsonScanner {
     ) {
         loop {
             let plain = match self.state {
-                State::BetweenStrings => memchr::memchr(b'"', bytes),
-                State::InOther if !self.is_escaped => memchr::memchr2(b'"', b'\\', bytes),
+                JsonScanState::BetweenStrings => memchr::memchr(b'"', bytes),
+                JsonScanState::InOther if !self.is_escaped => memchr::memchr2(b'"', b'\\', bytes),
                 _ => Some(0),
             };
             let (plain, rest) = bytes.split_at(plain.unwrap_or(bytes.len()));
@@ -74,37 +74,37 @@ impl JsonScanner {
 
     fn push_byte(&mut self, byte: u8, map: &dyn Fn(&str) -> Option<String>, out: &mut Vec<u8>) {
         match (self.state, byte) {
-            (State::InName | State::InValue | State::InOther, _) => {
+            (JsonScanState::InName | JsonScanState::InValue | JsonScanState::InOther, _) => {
                 self.push_string_byte(byte, map, out);
             }
             // Drop whitespace between the name and the colon. The name is still buffered, so preserving the whitespace would need an
             // unbounded buffer.
-            (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
-            (State::BeforeColon, b':') => {
+            (JsonScanState::BeforeColon, _) if byte.is_ascii_whitespace() => {}
+            (JsonScanState::BeforeColon, b':') => {
                 if let MemberEdit::Name(new_name) = self.edit {
                     self.buffer = format!("\"{new_name}\"").into_bytes();
                 }
                 out.append(&mut self.buffer);
                 out.push(byte);
                 self.state = match self.edit {
-                    MemberEdit::Value => State::BeforeValue,
-                    MemberEdit::Name(_) => State::BetweenStrings,
+                    MemberEdit::Value => JsonScanState::BeforeValue,
+                    MemberEdit::Name(_) => JsonScanState::BetweenStrings,
                 };
             }
-            (State::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),
+            (JsonScanState::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),
             (previous_state, b'"') => {
                 out.append(&mut self.buffer);
                 self.buffer.push(byte);
-                self.state = if previous_state == State::BeforeValue {
-                    State::InValue
+                self.state = if previous_state == JsonScanState::BeforeValue {
+                    JsonScanState::InValue
                 } else {
-                    State::InName
+                    JsonScanState::InName
                 };
             }
             _ => {
                 out.append(&mut self.buffer);
                 out.push(byte);
-                self.state = State::BetweenStrings;
+                self.state = JsonScanState::BetweenStrings;
             }
         }
     }
@@ -119,20 +119,26 @@ impl JsonScanner {
         self.is_escaped = byte == b'\\' && !self.is_escaped;
         self.buffer.push(byte);
         self.state = match self.state {
-            State::InName if ends_string && self.buffer_matches_name() => State::BeforeColon,
-            State::InValue if ends_string => {
+            JsonScanState::InName if ends_string && self.buffer_matches_name() => {
+                JsonScanState::BeforeColon
+            }
+            JsonScanState::InValue if ends_string => {
                 let link = serde_json::from_slice::<String>(&self.buffer).ok();
                 if let Some(new_link) = link.and_then(|link| map(&link)) {
                     self.buffer = serde_json::Value::String(new_link).to_string().into_bytes();
                 }
-                State::BetweenStrings
+                JsonScanState::BetweenStrings
             }
-            _ if ends_string => State::BetweenStrings,
-            State::InName if self.buffer.len() <= self.member_name.len() + 1 => State::InName,
-            State::InValue if self.buffer.len() <= MAX_VALUE_BYTES => State::InValue,
-            _ => State::InOther,
+            _ if ends_string => JsonScanState::BetweenStrings,
+            JsonScanState::InName if self.buffer.len() <= self.member_name.len() + 1 => {
+                JsonScanState::InName
+            }
+            JsonScanState::InValue if self.buffer.len() <= MAX_VALUE_BYTES => {
+                JsonScanState::InValue
+            }
+            _ => JsonScanState::InOther,
         };
-        if matches!(self.state, State::BetweenStrings | State::InOther) {
+        if matches!(self.state, JsonScanState::BetweenStrings | JsonScanState::InOther) {
             out.append(&mut self.buffer);
         }
     }

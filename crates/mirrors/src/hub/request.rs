@@ -267,7 +267,7 @@ impl HubRepository {
     /// metadata rather than a list of refs.
     pub fn commit_in(document: &[u8], revision: &str) -> Option<(String, bool)> {
         #[derive(Deserialize)]
-        struct Description {
+        struct RevisionCommit {
             sha: String,
         }
         #[derive(Deserialize, Default)]
@@ -286,7 +286,7 @@ impl HubRepository {
             target_commit: String,
         }
         // Try to parse repository metadata first. It also has a `tags` field, but that field lists keywords, not Git tags.
-        if let Ok(Description { sha }) = serde_json::from_slice(document) {
+        if let Ok(RevisionCommit { sha }) = serde_json::from_slice(document) {
             return is_hex(&sha, 40).then_some((sha, true));
         }
         let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;

@@ -73,7 +73,7 @@ pub struct XetRevision {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct ListedFile {
+struct XetListEntry {
     path: String,
     #[serde(alias = "unusedHash")]
     xet_hash: Option<String>,
@@ -101,7 +101,7 @@ impl XetRevision {
     /// Finds the LFS file with `hash` on a listing `page`, or the first LFS file if `hash` is `None`. Returns the file's download path and
     /// SHA-256.
     pub fn find(&self, page: &[u8], hash: Option<&str>) -> Option<(String, String)> {
-        serde_json::from_slice::<Vec<ListedFile>>(page).ok()?.into_iter().find_map(|file| {
+        serde_json::from_slice::<Vec<XetListEntry>>(page).ok()?.into_iter().find_map(|file| {
             let oid = file.lfs?.oid;
             let is_match = hash.is_none_or(|hash| {
                 file.xet_hash

@@ -11,11 +11,10 @@ use tokio::time::timeout;
 use super::fields::is_outage;
 use super::reader::MirrorReader;
 use super::service::MirrorService;
-use super::steps::StepSource;
+use super::steps::{MirrorResult, StepSource};
 use super::visit::known::to_stale_response;
 use super::visit::substitutes::SUBSTITUTE_DELAY;
 use crate::cache::response::ProxyResponse;
-use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
@@ -23,8 +22,6 @@ use crate::upstream::{OriginError, RequestBody, StatusClass};
 
 /// Maximum length of a request body that is buffered for a retry. Longer bodies are forwarded without a fallback.
 const MAX_BODY_BYTES: u64 = 256 << 10;
-
-type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
     /// Forwards a read-only `POST`, such as `paths-info`, to the hub. A request whose body is small enough to buffer has two fallbacks. If
@@ -34,7 +31,7 @@ impl MirrorService {
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         body: RequestBody,
-    ) -> Answer {
+    ) -> MirrorResult {
         let is_short = body.size_hint().exact().is_some_and(|len| len <= MAX_BODY_BYTES);
         if !is_short || request.headers.contains_key(CONTENT_ENCODING) {
             return self.query(request, body).await;
@@ -69,7 +66,7 @@ impl MirrorService {
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         body: &Bytes,
-    ) -> Answer {
+    ) -> MirrorResult {
         let request_body = Full::new(body.clone()).map_err(|never| match never {}).boxed_unsync();
         let delayed_fallback = async {
             tokio::time::sleep(SUBSTITUTE_DELAY).await;

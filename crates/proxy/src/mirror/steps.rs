@@ -11,7 +11,8 @@ use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 
-type Answer = Result<ProxyResponse, ProxyError>;
+/// The response to a request to a mirror, or to one of its internal requests.
+pub(super) type MirrorResult = Result<ProxyResponse, ProxyError>;
 
 /// Where a mirror sends the internal requests that it makes for a client. Every such request must go through this type, so that a dry run
 /// (the `explain` command) never contacts an origin.
@@ -27,14 +28,18 @@ pub(crate) enum StepSource {
 
 /// Simulates a mirror's internal requests by predicting their response heads, without contacting an origin.
 pub(crate) trait DryRun: Send + Sync {
-    fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, Answer>;
+    fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, MirrorResult>;
 
-    fn pass(&self, request: &ProxyRequest) -> Answer;
+    fn pass(&self, request: &ProxyRequest) -> MirrorResult;
 }
 
 impl StepSource {
     /// Sends one of the mirror's internal requests to this source.
-    pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
+    pub(super) async fn get(
+        self,
+        cache: Arc<HttpCache>,
+        request: Arc<ProxyRequest>,
+    ) -> MirrorResult {
         let is_name = || {
             request
                 .mirror_request
@@ -60,7 +65,7 @@ impl StepSource {
         &self,
         cache: &Arc<HttpCache>,
         request: &Arc<ProxyRequest>,
-    ) -> Answer {
+    ) -> MirrorResult {
         match self {
             Self::DryRun(dry_run) => dry_run.pass(request),
             _ => cache.bypass(request, Forward::Bypass, Extensions::new()).await,

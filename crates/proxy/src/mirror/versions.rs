@@ -22,7 +22,7 @@ use super::keys;
 use super::reader::ReadFailure;
 use super::served::{IndexNotification, IndexSearchResult, ServedIndex, route_and_credentials};
 use super::service::MirrorService;
-use super::steps::StepSource;
+use super::steps::{MirrorResult, StepSource};
 use super::visit::MirrorHandler;
 use super::visit::forms::OtherFormat;
 use crate::body::delivery::stream::Delivery;
@@ -43,8 +43,6 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of an index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
 
-type Answer = Result<ProxyResponse, ProxyError>;
-
 impl MirrorService {
     /// Answers a request for a package index or for a file listed in an index. Tracks which index version clients have received, so that
     /// they get the files that match that version.
@@ -54,7 +52,7 @@ impl MirrorService {
         preset: &'static dyn Preset,
         mut located: LocatedResource,
         ties: IndexRelations,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, MirrorResult> {
         Box::pin(async move {
             if let Some(duty) = ties.duty
                 && let Some(response) =

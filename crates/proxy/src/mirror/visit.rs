@@ -30,7 +30,7 @@ use super::public_links::use_public_links_buffered;
 use super::pulls::Pull;
 use super::reader::MirrorReader;
 use super::recorded::RecordReader;
-use super::steps::StepSource;
+use super::steps::{MirrorResult, StepSource};
 use crate::cache::response::ProxyResponse;
 use crate::error::{ProxyError, stored_or_log};
 use crate::mirror::service::MirrorService;
@@ -55,8 +55,6 @@ const RANGE_AND_ETAG_HEADERS: [&str; 3] = ["range", "if-range", "if-none-match"]
 const OTHER_CONDITIONAL_HEADERS: [&str; 3] =
     ["if-match", "if-modified-since", "if-unmodified-since"];
 
-type Answer = Result<ProxyResponse, ProxyError>;
-
 /// One client's request for a resource that the mirror caches. It is answered in *steps*, each a request to the cache.
 pub(super) struct MirrorHandler<'a> {
     mirrors: &'a Arc<MirrorService>,
@@ -73,7 +71,7 @@ impl MirrorService {
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
-    ) -> Answer {
+    ) -> MirrorResult {
         let counters = self.node_change_counts();
         let mut response = self.get(request, preset, StepSource::Cache).await?;
         if let Some(counters) = counters {
@@ -120,7 +118,7 @@ impl MirrorService {
         request: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
         source: StepSource,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, MirrorResult> {
         Box::pin(async move {
             if let Some(response) = answer_without_origin(request, false) {
                 return Ok(response);
@@ -202,7 +200,7 @@ impl MirrorService {
         preset: &'static dyn Preset,
         located: LocatedResource,
         source: StepSource,
-    ) -> Answer {
+    ) -> MirrorResult {
         let (visit, member_step) = MirrorHandler::new(self, request, preset, located, source);
         if let Some(step) = member_step {
             return visit.answer_member(step).await;
@@ -288,7 +286,7 @@ impl<'a> MirrorHandler<'a> {
     }
 
     /// Runs a single cache request for another cluster member. That member assembles the client's response.
-    async fn answer_member(&self, step: MirrorStep) -> Answer {
+    async fn answer_member(&self, step: MirrorStep) -> MirrorResult {
         let mut headers = self.range_and_conditions(&step);
         headers.extend(select_headers(&self.client_request.headers, &["cache-control"]));
         let mirror_request = MirrorRequest { step, ..self.mirror_request.clone() };
@@ -298,7 +296,7 @@ impl<'a> MirrorHandler<'a> {
         self.get(&Arc::new(request)).await
     }
 
-    async fn run(&self) -> Answer {
+    async fn run(&self) -> MirrorResult {
         let (step, first_response) = self.run_first_step().await?;
         let mut response = match step {
             MirrorStep::Name => self.fetch_named_body(first_response).await?,
@@ -474,7 +472,7 @@ impl<'a> MirrorHandler<'a> {
         (!is_outage(response.head.status())).then_some(response)
     }
 
-    async fn get(&self, request: &Arc<ProxyRequest>) -> Answer {
+    async fn get(&self, request: &Arc<ProxyRequest>) -> MirrorResult {
         self.source.clone().get(self.mirrors.cache.clone(), request.clone()).await
     }
 

@@ -221,7 +221,7 @@ impl ResponseStore {
     ) -> impl Stream<Item = Bytes> + Send + use<> {
         let sliced_body = entry.sliced_body();
         let open_object = sliced_body.is_none().then_some(entry.object);
-        let reader = BodyReader {
+        let reader = StoredBodyReader {
             store: self.clone(),
             sliced_body,
             next_slice: 0,
@@ -236,7 +236,7 @@ impl ResponseStore {
     }
 }
 
-struct BodyReader {
+struct StoredBodyReader {
     store: ResponseStore,
     sliced_body: Option<SlicedBody>,
     next_slice: u64,
@@ -247,7 +247,7 @@ struct BodyReader {
     read_ahead_end: u64,
 }
 
-impl BodyReader {
+impl StoredBodyReader {
     /// The next bytes, or `None` at the end or at a missing slice.
     async fn next(&mut self) -> Result<Option<Bytes>, CacheError> {
         if self.open_object.as_ref().is_none_or(|object| self.offset == object.len()) {

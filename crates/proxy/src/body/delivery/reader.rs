@@ -41,7 +41,7 @@ pub(crate) struct DeliveryReader {
     fallback: OriginFallback,
     /// The body in the cache or in flight. `None` if the body is stored in slices, or the reader has switched to the origin.
     cached_body: Option<CachedBody>,
-    source: Source,
+    source: DeliverySource,
     /// Set while the bytes come from slices.
     slices: Option<Box<SliceReader>>,
     /// The offset in the current object up to which the cache was asked to read ahead.
@@ -60,7 +60,7 @@ pub(crate) struct DeliveryReader {
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
-enum Source {
+enum DeliverySource {
     None,
     /// An object in the cache. `stays` is set after a failed attempt to switch to the origin. It makes the reader keep using the object,
     /// even if the disk stalls or the cache needs the space.
@@ -116,7 +116,7 @@ impl DeliveryReader {
         Self {
             fallback,
             cached_body,
-            source: Source::None,
+            source: DeliverySource::None,
             slices,
             read_ahead_end: 0,
             progress: BodyProgress::new(range),
@@ -149,7 +149,7 @@ impl DeliveryReader {
     /// Makes this reader start with `body`, a download in progress that several clients share. `reader` is this client's position in that
     /// download.
     pub(crate) fn with_shared_source(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
-        Self { source: Source::shared(body, reader, 0), ..self }
+        Self { source: DeliverySource::shared(body, reader, 0), ..self }
     }
 
     /// Starts a checksum of the bytes sent to the client, if one is needed. When the reader later resumes from the origin, the checksum
@@ -187,7 +187,7 @@ impl DeliveryReader {
     /// The next bytes, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
         while self.progress.remaining() > 0 {
-            if let Source::Origin(stream) = &mut self.source {
+            if let DeliverySource::Origin(stream) = &mut self.source {
                 return stream.next().await;
             }
             // Box the futures of rare steps, so that their state does not enlarge the future of every response.
@@ -214,7 +214,7 @@ impl DeliveryReader {
                 ReadStep::Again => {}
                 ReadStep::End if !self.progress.has_known_end() => break,
                 // A slice has ended. Clear the source, so that the next step opens the next slice.
-                ReadStep::End => self.source = Source::None,
+                ReadStep::End => self.source = DeliverySource::None,
                 ReadStep::Lost => Box::pin(self.fall_back_to_origin()).await?,
                 ReadStep::Failed(error) => return Err(error),
             }
@@ -231,7 +231,7 @@ impl DeliveryReader {
                 .flatten();
         }
         // Release the old sources first, so that a slow origin neither keeps the object pinned nor holds up a shared transfer.
-        self.source = Source::None;
+        self.source = DeliverySource::None;
         self.cached_body = None;
         self.slices = None;
         let key = self.fallback.request.key();
@@ -261,7 +261,7 @@ impl DeliveryReader {
 
     /// Computes the checksum of the bytes already sent by rereading them from the cache. Returns `None` if the source is not stored.
     async fn checksum_of_stored(&self) -> Result<Option<Box<Digest>>, CacheError> {
-        let Source::Object { object, .. } = &self.source else { return Ok(None) };
+        let DeliverySource::Object { object, .. } = &self.source else { return Ok(None) };
         let mut checksum = Box::new(new_checksum());
         let mut offset = self.progress.start;
         while offset < self.progress.remaining.start {
@@ -286,7 +286,7 @@ impl DeliveryReader {
         let progress = self.progress.clone();
         let hasher = fallback.hasher().filter(|_| self.has_digest);
         let stream = OriginStream::resume_from(fallback, progress, hasher, on_outage).await?;
-        self.source = Source::Origin(Box::new(stream));
+        self.source = DeliverySource::Origin(Box::new(stream));
         self.cached_body = None;
         self.slices = None;
         Ok(())
@@ -302,13 +302,13 @@ impl DeliveryReader {
         };
         self.read_ahead_end = 0;
         self.source = match slice {
-            OpenSlice::Stored(object) => Source::Object { object, base, stays: false },
+            OpenSlice::Stored(object) => DeliverySource::Object { object, base, stays: false },
             OpenSlice::Arriving(body) => {
                 let reader = body.reader(
                     self.progress.remaining.start - base,
                     body.len.map(|len| len.min(self.progress.remaining.end - base)),
                 );
-                Source::shared(body, reader, base)
+                DeliverySource::shared(body, reader, base)
             }
         };
         Ok(())
@@ -318,19 +318,19 @@ impl DeliveryReader {
         // A request for verified bytes fails rather than falling back to the origin, because its caller has other sources.
         let needs_verified = self.fallback.request.needs_verified;
         match &mut self.source {
-            Source::Object { object, .. } if needs_verified && object.is_revoked() => {
+            DeliverySource::Object { object, .. } if needs_verified && object.is_revoked() => {
                 ReadStep::Lost
             }
-            Source::None => {
+            DeliverySource::None => {
                 let opened = Box::pin(self.open()).await.ok_or_log("a reader has lost its source");
                 opened.map_or(ReadStep::Lost, |()| ReadStep::Again)
             }
-            Source::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
+            DeliverySource::Object { object, stays: stays @ false, .. } if object.is_revoked() => {
                 *stays = true;
                 drop(Box::pin(self.resume(OnOutage::GiveUp)).await);
                 ReadStep::Again
             }
-            Source::Object { object, base, stays } => {
+            DeliverySource::Object { object, base, stays } => {
                 let range = self.progress.remaining.start - *base
                     ..object.len().min(self.progress.remaining.end - *base);
                 if range.is_empty() {
@@ -377,7 +377,7 @@ impl DeliveryReader {
                 }
                 read.map_or(ReadStep::Lost, ReadStep::Bytes)
             }
-            Source::Shared { body, reader, base, wait_left, stays } => {
+            DeliverySource::Shared { body, reader, base, wait_left, stays } => {
                 let Some(next) = read_shared(reader, wait_left).await else {
                     if body.head.has_safe_validator() {
                         reader.overtake();
@@ -409,20 +409,20 @@ impl DeliveryReader {
                     if self.has_digest && self.slices.is_none() {
                         self.progress.checksum = None;
                     }
-                    self.source = Source::Object { object, base: *base, stays: false };
+                    self.source = DeliverySource::Object { object, base: *base, stays: false };
                 } else if std::mem::replace(stays, true) || !reader.stay() {
                     return ReadStep::Lost;
                 }
                 ReadStep::Again
             }
-            Source::Origin(_) => ReadStep::Again,
+            DeliverySource::Origin(_) => ReadStep::Again,
         }
     }
 
     /// Tries to continue with a separate origin request. If the origin's file has changed, stays with the shared body until its end.
     async fn try_leave_shared_body(&mut self) {
         let resumed = Box::pin(self.resume(OnOutage::GiveUp)).await;
-        if let (Err(OriginError::Replaced), Source::Shared { wait_left, .. }) =
+        if let (Err(OriginError::Replaced), DeliverySource::Shared { wait_left, .. }) =
             (resumed, &mut self.source)
         {
             *wait_left = Duration::MAX;
@@ -430,7 +430,7 @@ impl DeliveryReader {
     }
 }
 
-impl Source {
+impl DeliverySource {
     fn shared(body: Arc<SharedBody>, reader: SharedReader, base: u64) -> Self {
         Self::Shared { body, reader, base, wait_left: SLOW_READER_TIMEOUT, stays: false }
     }

@@ -18,16 +18,16 @@ const TRICKLE_INTERVAL: Duration = Duration::from_millis(250);
 const RESERVE_BYTES: usize = 64 << 10;
 
 /// A stream that yields a body in batches of chunks. No chunk is empty.
-type Source = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
+type BatchStream = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
 
 struct Trickle {
     /// The rest of the body. `None` after it has ended successfully.
-    source: Option<Source>,
+    source: Option<BatchStream>,
     held_chunks: VecDeque<Bytes>,
     held_bytes: usize,
 }
 
-pub(super) fn deliver_with_trickle(source: Source, len: u64) -> Delivery {
+pub(super) fn deliver_with_trickle(source: BatchStream, len: u64) -> Delivery {
     let trickle = Trickle { source: Some(source), held_chunks: VecDeque::new(), held_bytes: 0 };
     let bytes = stream::try_unfold(trickle, |mut trickle| async move {
         let Some(bytes) = trickle.next().await? else { return Ok(None) };

@@ -55,12 +55,12 @@ struct TableState {
 #[derive(Debug, Default)]
 struct CountedVersion {
     pulls: PullStats,
-    save_state: SaveState,
+    save_state: PullSaveState,
 }
 
 /// Whether a version was pulled since the statistics file was last rewritten, and whether that pull has been appended yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum SaveState {
+enum PullSaveState {
     #[default]
     NoPull,
     Waiting,
@@ -177,7 +177,7 @@ impl PullTable {
         let coverage = state.advance_coverage().clone();
         let mut counts = SavedCounts::with_capacity(state.versions.len());
         for (key, version) in &mut state.versions {
-            version.save_state = SaveState::NoPull;
+            version.save_state = PullSaveState::NoPull;
             counts.push((VersionKey::clone(key), version.pulls.clone()));
         }
         state.pending_appends.clear();
@@ -239,7 +239,7 @@ impl TableState {
         let mut pending_counts = SavedCounts::new();
         for key in self.pending_appends.drain(..) {
             if let Some(version) = self.versions.get_mut(&key) {
-                version.save_state = SaveState::Appended;
+                version.save_state = PullSaveState::Appended;
                 pending_counts.push((VersionKey::clone(&key), version.pulls.clone()));
             }
         }
@@ -263,12 +263,12 @@ impl CountedVersion {
             self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
         let has_more_clients = self.pulls.record(pull, address, time_ms);
         let needs_append = match self.save_state {
-            SaveState::NoPull => true,
-            SaveState::Waiting => false,
-            SaveState::Appended => has_more_clients || is_new_second && may_append_repeats,
+            PullSaveState::NoPull => true,
+            PullSaveState::Waiting => false,
+            PullSaveState::Appended => has_more_clients || is_new_second && may_append_repeats,
         };
         if needs_append {
-            self.save_state = SaveState::Waiting;
+            self.save_state = PullSaveState::Waiting;
         }
         needs_append
     }
@@ -313,7 +313,7 @@ mod tests {
         let pulls = [(1000, false), (1999, true), (2000, true), (3000, false)];
         let are_news = pulls.map(|(time_ms, has_room)| {
             let is_news = version.record(&pull("1"), None, time_ms, has_room);
-            version.save_state = SaveState::Appended;
+            version.save_state = PullSaveState::Appended;
             is_news
         });
         assert_eq!(are_news, [true, false, true, false]);

@@ -8,7 +8,7 @@ use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, Method, StatusCode};
 use straightway_mirrors::{Resource, Rewriter, StorageForm};
 
-use super::{Answer, MirrorHandler};
+use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::mirror::document::{link_map, rewrite_body};
 use crate::mirror::reader::NodePath;
@@ -30,7 +30,7 @@ impl MirrorHandler<'_> {
 
     /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
     /// for this client. Used by the `warm` command.
-    pub(super) async fn fetch_for_any_host(&self) -> Answer {
+    pub(super) async fn fetch_for_any_host(&self) -> MirrorResult {
         let Some(path) = self.unrewritten_path() else { return self.answer().await };
         let request =
             self.reader().request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());

@@ -7,7 +7,7 @@ use straightway_caching::Forward;
 use straightway_mirrors::StorageForm;
 
 use super::response::{as_client, grants_access, join_name_and_body};
-use super::{Answer, MirrorHandler};
+use super::{MirrorHandler, MirrorResult};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::hot::ResponseDependencies;
 use crate::reason::Reason;
@@ -18,7 +18,7 @@ use crate::upstream::{OriginError, StatusClass};
 impl MirrorHandler<'_> {
     /// Fetches the body that `name_entry` points to, and combines the two into the client's response. `name_entry` is a name entry: a
     /// response that has only headers, and refers to a shared body that is stored separately.
-    pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> Answer {
+    pub(super) async fn fetch_named_body(&self, mut name_entry: ProxyResponse) -> MirrorResult {
         if name_entry.result.reason == Some(Reason::OriginError) {
             Box::pin(self.use_complete_version(name_entry.head.headers_mut())).await;
         }
@@ -76,7 +76,7 @@ impl MirrorHandler<'_> {
 
     /// Fetches the file as an ordinary response, with headers and body in one cache entry. A mirror normally stores the body separately, so
     /// that it can be shared. This is the fallback for when the origin's headers do not identify the body.
-    async fn fetch_unshared(&self) -> Answer {
+    async fn fetch_unshared(&self) -> MirrorResult {
         let (_, mut response) = self.get_or_stale(MirrorStep::Whole, None).await?;
         ResponseDependencies::prevent_reuse(&mut response);
         Ok(response)

@@ -14,7 +14,7 @@ use straightway_mirrors::{
 };
 use tokio::time::timeout;
 
-use super::{Answer, MirrorHandler, as_client, finish, local_response, locate};
+use super::{MirrorHandler, MirrorResult, as_client, finish, local_response, locate};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::lfs::read_all;
@@ -70,7 +70,7 @@ impl MirrorService {
         client: &'a ProxyRequest,
         body: Option<RequestBody>,
         source: StepSource,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, MirrorResult> {
         let body = body.map(|body| read_all(body, MAX_QUERY_BYTES));
         Box::pin(async move {
             let preset = client.preset().ok_or(OriginError::ImportedModel)?;
@@ -114,7 +114,7 @@ impl MirrorService {
 }
 
 impl OwnModelVisit<'_> {
-    async fn answer(&self, hub_request: &HubRequest) -> Answer {
+    async fn answer(&self, hub_request: &HubRequest) -> MirrorResult {
         let records = RecordReader::load_for_model(self.reader, &hub_request.repository).await;
         // If the records cannot be read, fail instead of returning a 404, because clients cache a 404.
         let records = records
@@ -147,7 +147,7 @@ impl OwnModelVisit<'_> {
     }
 
     /// Serves the cached file at `path`, relative to the mirror's route. Applies the client's range and conditional headers.
-    async fn stored_file(&self, path: &str) -> Answer {
+    async fn stored_file(&self, path: &str) -> MirrorResult {
         let MirrorReader { mirrors, client_request: client, source, .. } = self.reader;
         let uri = format!("{}{}", client.route.settings.path, spelling::path(path)).parse();
         let mut headers = client.headers.clone();

@@ -13,7 +13,7 @@ use straightway_mirrors::{HubRequest, Preset, raw_pointer, raw_to_resolve_path};
 
 use super::response::{as_client, finish, local_response, set_body};
 use super::{
-    Answer, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
+    MirrorResult, OTHER_CONDITIONAL_HEADERS, RANGE_AND_ETAG_HEADERS, SILENT_ORIGIN_TIMEOUT,
     indicates_outage, is_found, locate,
 };
 use crate::cache::response::ProxyResponse;
@@ -43,7 +43,7 @@ pub(super) struct BypassHandler<'a> {
 impl BypassHandler<'_> {
     /// Forwards the request to the upstream service. If the service fails, the node tries to answer `whoami`, `ping`, `auth-check` and
     /// `raw/` requests itself.
-    pub(super) async fn answer(&self) -> Answer {
+    pub(super) async fn answer(&self) -> MirrorResult {
         let path = as_client(self.client, "").path;
         let token_name = self.client.client.token_name.as_deref();
         if let Some(mut whoami_response) =
@@ -87,7 +87,7 @@ impl BypassHandler<'_> {
     }
 
     /// Passes the request on to the service, never with the route's credentials.
-    async fn forward(&self) -> Answer {
+    async fn forward(&self) -> MirrorResult {
         let response = self.source.bypass(&self.mirrors.cache, self.client).await?;
         Ok(finish(self.client, self.preset, response))
     }
@@ -98,7 +98,7 @@ impl BypassHandler<'_> {
         &self,
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
         is_useless: fn(&ProxyResponse) -> bool,
-    ) -> Answer {
+    ) -> MirrorResult {
         let mut forward_future = pin!(self.forward());
         match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, forward_future.as_mut()).await {
             Ok(Ok(response)) if !is_useless(&response) => Ok(response),

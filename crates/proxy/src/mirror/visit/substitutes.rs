@@ -13,7 +13,7 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{FreshnessClass, HubRequest, Preset, StorageForm};
 
 use super::known::GeneratedFromList;
-use super::{Answer, MirrorHandler, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
+use super::{MirrorHandler, MirrorResult, SILENT_ORIGIN_TIMEOUT, indicates_outage, local_response};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
@@ -87,7 +87,7 @@ enum SubstituteReason {
 
 impl MirrorHandler<'_> {
     /// Answers the client's request, using a fallback if the service fails or its response is unusable.
-    pub(super) async fn answer(&self) -> Answer {
+    pub(super) async fn answer(&self) -> MirrorResult {
         let mut response_future = pin!(self.run());
         // Poll once first, so that a cache hit avoids the cost of the timer and the boxed fallback future.
         match poll_immediate(response_future.as_mut()).await {
@@ -115,9 +115,9 @@ impl MirrorHandler<'_> {
 
     async fn await_or_substitute(
         &self,
-        early_result: Option<Answer>,
-        mut response_future: Pin<&mut impl Future<Output = Answer>>,
-    ) -> Answer {
+        early_result: Option<MirrorResult>,
+        mut response_future: Pin<&mut impl Future<Output = MirrorResult>>,
+    ) -> MirrorResult {
         let timely_result = match early_result {
             None => tokio::time::timeout(SUBSTITUTE_DELAY, response_future.as_mut()).await.ok(),
             early_result => early_result,
@@ -152,7 +152,7 @@ impl MirrorHandler<'_> {
     }
 
     /// Returns the reasons why `result` may need a fallback, in the order in which to handle them. Empty if it can be sent as it is.
-    fn substitute_reasons(&self, result: &Answer) -> Vec<SubstituteReason> {
+    fn substitute_reasons(&self, result: &MirrorResult) -> Vec<SubstituteReason> {
         let Ok(response) = result else {
             return vec![if is_refusal(result) {
                 SubstituteReason::Refused
@@ -420,7 +420,7 @@ pub(super) fn is_valid_for_all_clients(response: &ProxyResponse) -> bool {
         || HubRequest::is_absent(status, headers)
 }
 
-fn is_refusal(result: &Answer) -> bool {
+fn is_refusal(result: &MirrorResult) -> bool {
     match result {
         Ok(response) => StatusClass::from_status(response.head.status()) == StatusClass::Denied,
         Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
