@@ -208,9 +208,8 @@ pub(super) async fn read_body(
     if parse_header(response.head.headers(), &CONTENT_LENGTH) > Some(limit) {
         return Err(ReadFailure::TooLong);
     }
-    let (Some(mut body), mut remaining) = (response.body.into_delivery(), limit) else {
-        return Ok(());
-    };
+    let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
+    let mut remaining = limit;
     while let Some(bytes) = body.next().await {
         let bytes = bytes?;
         remaining = remaining.checked_sub(bytes.len()).ok_or(ReadFailure::TooLong)?;

@@ -125,9 +125,8 @@ impl RouteSettings {
             .filter(|mirror| mirror.has_default_origin && !self.offline)?
             .preset
             .about();
-        let (name, UpstreamService::Configured { found_by }) = (about.name, &about.service) else {
-            return None;
-        };
+        let UpstreamService::Configured { found_by } = &about.service else { return None };
+        let name = about.name;
         Some(format!(
             "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
         ))
