@@ -3,7 +3,6 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::logged::LoggedResult as _;
 use crate::reason::Reason;
 use crate::upstream::OriginError;
 
@@ -42,10 +41,10 @@ impl From<OriginError> for ProxyError {
     }
 }
 
-/// Returns the response to an `only-if-cached` request. Logs every error except an ordinary miss.
-pub(crate) fn stored_or_log<T>(lookup: Result<T, ProxyError>) -> Option<T> {
+/// Converts the result of an `only-if-cached` request so that an ordinary miss is `None` instead of an error.
+pub(crate) fn miss_as_none<T>(lookup: Result<T, ProxyError>) -> Result<Option<T>, ProxyError> {
     match lookup {
-        Err(ProxyError::NotStored) => None,
-        result => result.ok_or_log("a stored response cannot be read"),
+        Err(ProxyError::NotStored) => Ok(None),
+        result => result.map(Some),
     }
 }

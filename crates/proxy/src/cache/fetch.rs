@@ -33,6 +33,7 @@ use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::origin::verdict::{ResponseVerdict, may_be_about_signature};
 use crate::reason::Reason;
@@ -362,7 +363,10 @@ impl OriginFetch {
         if let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
             && let Some(stripes) = self.stripes_for(head, &response)
             && let message = (status, response.head.headers.clone())
-            && let Some(step) = Box::pin(self.stripe(head.clone(), stripes, message)).await
+            && let Some(step) = Box::pin(self.stripe(head.clone(), stripes, message))
+                .await
+                .ok_or_log("the head of a striped body cannot be stored")
+                .flatten()
         {
             return step;
         }

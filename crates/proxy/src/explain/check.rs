@@ -21,6 +21,7 @@ use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::{DryRun, StepSource};
+use crate::origin::error::MemberError;
 use crate::request::mirrored::{MirrorStep, parse_header};
 use crate::request::{ProxyRequest, WARM_HEADER};
 use crate::shared::sharing::{CachedResponse, Grant};
@@ -162,7 +163,12 @@ impl WarmCheck {
         let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
         let bodies = &self.mirrors.bodies;
-        let response = match self.find_at_owner(request).await {
+        let response = match self
+            .find_at_owner(request)
+            .await
+            .ok_or_log("the owner does not check a response")
+            .flatten()
+        {
             None => self.find_locally(request).await,
             response => response,
         };
@@ -175,23 +181,27 @@ impl WarmCheck {
         Some(CheckedResponse::from_headers(&holder_response.head.headers))
     }
 
-    async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
+    async fn find_at_owner(
+        &self,
+        request: &ProxyRequest,
+    ) -> Result<Option<CheckedResponse>, MemberError> {
         let origins = &self.mirrors.origins;
-        let members = origins.members_for(request)?;
-        let member = Some(members.owner_name(request.placement_key())?);
-        let report = owner::ask(origins, members, request, (CHECK_COMMAND, CHECK_TIMEOUT))
-            .await
-            .ok_or_log("the owner does not check a response")?;
+        let Some(members) = origins.members_for(request) else { return Ok(None) };
+        let member = members.owner_name(request.placement_key());
+        if member.is_none() {
+            return Ok(None);
+        }
+        let report = owner::ask(origins, members, request, (CHECK_COMMAND, CHECK_TIMEOUT)).await?;
         // An owner on an older release cannot run the check. Assume that the response is stored, and rely on that member's `Cache-Status`.
         let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
-            return Some(CheckedResponse::default());
+            return Ok(Some(CheckedResponse::default()));
         };
         self.is_kept.fetch_or(is_kept, Relaxed);
         let owner_cache = caches.into_iter().find(|cache| cache.member.is_none());
         self.peer_caches
             .lock()
             .extend(owner_cache.map(|owner_cache| CacheSpace { member, ..owner_cache }));
-        stored
+        Ok(stored)
     }
 
     async fn find_locally(&self, request: &ProxyRequest) -> Option<CheckedResponse> {

@@ -264,7 +264,10 @@ async fn prefetch_branch_info(reader: MirrorReader<'_>, file_request: &HubReques
     }
     if let Some(path) =
         file_request.repository.pointer_paths(revision).first().and_then(|path| reader.locate(path))
-        && let Some(response) = reader.fetch(&path, MirrorStep::Whole).await
+        && let Some(response) = reader
+            .fetch(&path, MirrorStep::Whole)
+            .await
+            .ok_or_log("a path of a mirror cannot be fetched")
     {
         let _ = read_body(response, MAX_PREFETCH_BYTES, |_| ()).await;
     }

@@ -82,11 +82,8 @@ impl MirrorReader<'_> {
             && last_commit != Some(&revision)
             && !records.has_version(&revision)
         {
-            if self
-                .page(&request.repository.list_path(&revision), OnMissingPage::Fail)
-                .await
-                .is_some()
-            {
+            let list_path = request.repository.list_path(&revision);
+            if matches!(self.page(&list_path, OnMissingPage::Fail).await, Ok(Some(_))) {
                 return Some(HubRequest { revision, ..request.clone() });
             }
             revision = records.last_assigned_version(&branch)?.to_owned();
@@ -179,7 +176,12 @@ impl MirrorReader<'_> {
             if search.max_next_page_bytes() == 0 {
                 return Err(ReadFailure::TooLong);
             }
-            let page = self.page(&path, on_missing).await.ok_or(ReadFailure::Unavailable)?;
+            let page = self
+                .page(&path, on_missing)
+                .await
+                .ok_or_log("a page of a list cannot be fetched")
+                .flatten()
+                .ok_or(ReadFailure::Unavailable)?;
             next_path = request.repository.next_page(commit, page.head.headers());
             search.feed(&read_to_vec(page, search.max_next_page_bytes()).await?).map_err(
                 |error| match error {
@@ -193,14 +195,18 @@ impl MirrorReader<'_> {
     }
 
     /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
-    async fn page(self, path: &str, on_missing: OnMissingPage) -> Option<ProxyResponse> {
-        let path = self.locate(path)?;
+    async fn page(
+        self,
+        path: &str,
+        on_missing: OnMissingPage,
+    ) -> Result<Option<ProxyResponse>, ReadFailure> {
+        let Some(path) = self.locate(path) else { return Ok(None) };
         match self.get_stored_or_public(&path, MirrorStep::Whole).await {
             None if on_missing == OnMissingPage::Fetch => self
                 .send(self.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new()))
                 .await
-                .ok_or_log("a page of a list cannot be fetched"),
-            stored_page => stored_page,
+                .map(Some),
+            stored_page => Ok(stored_page),
         }
     }
 

@@ -140,11 +140,13 @@ impl MirrorReader<'_> {
     }
 
     /// Requests `path` with `no-cache`, so that the service is contacted even if a fresh response is cached.
-    pub(super) async fn fetch(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
+    pub(super) async fn fetch(
+        self,
+        path: &NodePath,
+        step: MirrorStep,
+    ) -> Result<ProxyResponse, ReadFailure> {
         let headers = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
-        self.send(self.request(path, step, Method::GET, headers))
-            .await
-            .ok_or_log("a path of a mirror cannot be fetched")
+        self.send(self.request(path, step, Method::GET, headers)).await
     }
 
     /// Returns the cached response if it is fresh or within its `stale-if-error` period. Never contacts the origin.

@@ -8,7 +8,8 @@ use straightway_mirrors::Algorithm;
 
 use super::keys;
 use super::service::MirrorService;
-use crate::error::stored_or_log;
+use crate::error::{ProxyError, miss_as_none};
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, SharedBodyId, seems_imported};
 use crate::upstream::OriginBody;
@@ -21,7 +22,8 @@ pub(super) async fn skip_redirect_if_imported(
     mirror_request: &MirrorRequest,
     redirect: &mut Response<OriginBody>,
 ) {
-    let Some(len) = imported_len(mirrors, request, mirror_request, redirect.headers()).await else {
+    let len = imported_len(mirrors, request, mirror_request, redirect.headers()).await;
+    let Some(len) = len.ok_or_log("an imported file cannot be read").flatten() else {
         return;
     };
     *redirect.status_mut() = StatusCode::OK;
@@ -36,13 +38,16 @@ async fn imported_len(
     request: &ProxyRequest,
     mirror_request: &MirrorRequest,
     redirect: &HeaderMap,
-) -> Option<HeaderValue> {
-    let len = redirect.get("x-linked-size")?;
-    let digest = request
-        .preset()?
-        .promised_digest(redirect)
-        .filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
-    let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
+) -> Result<Option<HeaderValue>, ProxyError> {
+    let Some(len) = redirect.get("x-linked-size") else { return Ok(None) };
+    let Some(digest) = request
+        .preset()
+        .and_then(|preset| preset.promised_digest(redirect))
+        .filter(|digest| digest.algorithm() == Algorithm::Sha256)
+    else {
+        return Ok(None);
+    };
+    let Ok(etag) = format!("\"{}\"", digest.hex()).try_into() else { return Ok(None) };
     let name = SharedBodyId { etag, digest: Some(digest), len: None, versioned_path: None };
     let body_request = MirrorRequest { step: MirrorStep::Body(name), ..mirror_request.clone() };
     let headers =
@@ -55,9 +60,10 @@ async fn imported_len(
     if bodies.in_flight.contains(request.key())
         || bodies.origins.members.is_none() && !bodies.store.may_contain(request.key())
     {
-        return None;
+        return Ok(None);
     }
-    let head = stored_or_log(mirrors.cache.get(&request, Extensions::new).await)?.head;
+    let lookup = mirrors.cache.get(&request, Extensions::new).await;
+    let Some(head) = miss_as_none(lookup)?.map(|response| response.head) else { return Ok(None) };
     let is_imported = head.status() == StatusCode::OK && seems_imported(head.headers());
-    (is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone())
+    Ok((is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone()))
 }

@@ -55,8 +55,11 @@ impl MirrorService {
     ) -> BoxFuture<'a, MirrorResult> {
         Box::pin(async move {
             if let Some(duty) = ties.duty
-                && let Some(response) =
-                    self.generate_response(client_request, preset, &located, &ties, duty).await
+                && let Some(response) = self
+                    .generate_response(client_request, preset, &located, &ties, duty)
+                    .await
+                    .ok_or_log("a document cannot be read")
+                    .flatten()
             {
                 return Ok(response);
             }
@@ -392,17 +395,17 @@ impl MirrorService {
         located: &LocatedResource,
         ties: &IndexRelations,
         duty: PathAction,
-    ) -> Option<ProxyResponse> {
+    ) -> Result<Option<ProxyResponse>, ReadFailure> {
         let credentials = route_and_credentials(client_request).1;
         let needs_token = client_request.client.token.is_some();
         let (page, rule) = match duty {
             PathAction::ComputeChecksum => {
-                let indexes =
-                    self.index_versions.served_indexes(client_request, ties.belongs_to.first()?);
-                (
-                    indexes.first().filter(|index| index.is_recently_served())?.page.clone(),
-                    LifetimeRule::Stored,
-                )
+                let Some(family) = ties.belongs_to.first() else { return Ok(None) };
+                let indexes = self.index_versions.served_indexes(client_request, family);
+                let Some(index) = indexes.first().filter(|index| index.is_recently_served()) else {
+                    return Ok(None);
+                };
+                (index.page.clone(), LifetimeRule::Stored)
             }
             PathAction::AdvertiseAuth
                 if needs_token
@@ -411,19 +414,19 @@ impl MirrorService {
             {
                 (page_of(client_request, located), LifetimeRule::Fresh)
             }
-            PathAction::AdvertiseAuth | PathAction::RefreshIndexedFiles => return None,
+            PathAction::AdvertiseAuth | PathAction::RefreshIndexedFiles => return Ok(None),
         };
-        let fetched = self.fetch_index(client_request, credentials, &page, rule).await;
-        let mut response = fetched.ok_or_log("a document cannot be fetched")?;
+        let mut response = self.fetch_index(client_request, credentials, &page, rule).await?;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty);
-        let document = collect(body).await.ok_or_log("a document cannot be read")?;
+        let document = collect(body).await?;
         let headers = response.head.headers_mut();
         let text = if duty == PathAction::ComputeChecksum {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-            preset.checksum(&located.place.path, &document)?
+            preset.checksum(&located.place.path, &document)
         } else {
-            preset.with_login(&document, needs_token)?
+            preset.with_login(&document, needs_token)
         };
+        let Some(text) = text else { return Ok(None) };
         for name in [ETAG, LAST_MODIFIED] {
             headers.remove(name);
         }
@@ -434,7 +437,7 @@ impl MirrorService {
         if client_request.method == Method::GET {
             response.body = ProxyBody::Stream(Delivery::from_bytes(text.into()));
         }
-        Some(response)
+        Ok(Some(response))
     }
 
     /// Fetches an index through the mirror with `credentials`. Fails unless the status is 200.

@@ -32,7 +32,8 @@ use super::reader::MirrorReader;
 use super::recorded::RecordReader;
 use super::steps::{MirrorResult, StepSource};
 use crate::cache::response::ProxyResponse;
-use crate::error::{ProxyError, stored_or_log};
+use crate::error::{ProxyError, miss_as_none};
+use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
@@ -356,14 +357,21 @@ impl<'a> MirrorHandler<'a> {
         let (first_step, anonymous_request) = self.first_steps();
         if let Some(anonymous_request) =
             anonymous_request.as_ref().filter(|_| self.prefers_anonymous())
-            && let Some(response) = self.find_stored(anonymous_request.clone(), false).await
+            && let Some(response) = self
+                .find_stored(anonymous_request.clone(), false)
+                .await
+                .ok_or_log("a stored response cannot be read")
+                .flatten()
             && is_found(&response)
         {
             return Ok((anonymous_request.step.clone(), response));
         }
         if matches!(first_step, MirrorStep::Whole)
             && matches!(self.mirror_request.form(), StorageForm::File)
-            && let Some(name_response) = Box::pin(self.public_name()).await
+            && let Some(name_response) = Box::pin(self.public_name())
+                .await
+                .ok_or_log("a public name entry cannot be revalidated")
+                .flatten()
         {
             return Ok((MirrorStep::Name, name_response));
         }
@@ -422,10 +430,15 @@ impl<'a> MirrorHandler<'a> {
                     true,
                 )
                 .await
+                .ok_or_log("a stale response cannot be read")
+                .flatten()
         {
             return Some((step.clone(), response));
         }
-        let response = self.find_stored(anonymous_request?.clone(), true).await?;
+        let response = self
+            .find_stored(anonymous_request?.clone(), true)
+            .await
+            .ok_or_log("a stale public response cannot be read")??;
         let is_usable = self.mirror_request.credentials.is_none()
             || substitutes::is_valid_for_all_clients(&response);
         is_usable.then_some((anonymous_request?.step.clone(), response))
@@ -435,8 +448,10 @@ impl<'a> MirrorHandler<'a> {
     /// not cached, or if those headers do not grant access to it.
     async fn stored_body_of(&self, name_headers: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(SharedBodyId::from_headers(name_headers)?);
-        let body =
-            self.find_stored(MirrorRequest { step, ..self.mirror_request.clone() }, false).await?;
+        let body = self
+            .find_stored(MirrorRequest { step, ..self.mirror_request.clone() }, false)
+            .await
+            .ok_or_log("a stored body cannot be read")??;
         name_grants_access(name_headers, body.head.headers()).then_some(body)
     }
 
@@ -457,19 +472,26 @@ impl<'a> MirrorHandler<'a> {
         &self,
         mirror_request: MirrorRequest,
         may_be_stale: bool,
-    ) -> Option<ProxyResponse> {
+    ) -> Result<Option<ProxyResponse>, ProxyError> {
         let max_stale_secs = stale_seconds(self.client_request.policy());
         let stale_directive =
             if may_be_stale { format!(", max-stale={max_stale_secs}") } else { String::new() };
         let mut headers = self.range_and_conditions(&mirror_request.step);
-        headers.insert(CACHE_CONTROL, format!("only-if-cached{stale_directive}").try_into().ok()?);
-        let mut response =
-            stored_or_log(self.get(&self.request_with(mirror_request, headers)).await)?;
+        let Ok(directives) = HeaderValue::try_from(format!("only-if-cached{stale_directive}"))
+        else {
+            return Ok(None);
+        };
+        headers.insert(CACHE_CONTROL, directives);
+        let Some(mut response) =
+            miss_as_none(self.get(&self.request_with(mirror_request, headers)).await)?
+        else {
+            return Ok(None);
+        };
         if may_be_stale && response.result.served == ProxyCacheOutcome::Hit {
             response.override_result(ProxyCacheOutcome::Stale, Reason::OriginError);
         }
         // Treat an outage status as a miss, because another member returns 504 if it has no cached response.
-        (!is_outage(response.head.status())).then_some(response)
+        Ok((!is_outage(response.head.status())).then_some(response))
     }
 
     async fn get(&self, request: &Arc<ProxyRequest>) -> MirrorResult {

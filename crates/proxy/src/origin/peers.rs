@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
 use crate::clock::now_ms;
+use crate::logged::LoggedResult as _;
 use crate::redact::redacted;
 use crate::request::stripe::MISS_EXPECTED_HEADER;
 use crate::route::{OriginAddress, Route, RouteSettings};
@@ -238,7 +239,10 @@ impl Peers {
             .iter()
             .map(|member| self.cluster.ask(member.id, ProxyCall::Stripes, OFFER_TIMEOUT));
         let replies = join_all(calls).await;
-        replies.into_iter().map(|reply| serde_json::from_value(reply?).ok()).collect()
+        replies
+            .into_iter()
+            .map(|reply| serde_json::from_value(reply?).ok_or_log("a member's offer is malformed"))
+            .collect()
     }
 
     /// Returns the name of the member that owns `key`, or `None` if the local member owns it.
@@ -403,7 +407,9 @@ impl MemberIdentity for PeerIdentity {
     fn certificate(&self) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async {
             let reply = self.cluster.ask(self.id, ProxyCall::Certificate, CERTIFICATE_TIMEOUT);
-            serde_json::from_value::<Vec<u8>>(reply.await?).ok().map(Bytes::from)
+            serde_json::from_value::<Vec<u8>>(reply.await?)
+                .ok_or_log("a member's certificate is malformed")
+                .map(Bytes::from)
         })
     }
 }

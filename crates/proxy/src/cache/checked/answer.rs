@@ -16,8 +16,9 @@ use super::trickle::deliver_with_trickle;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
-use crate::error::{ProxyError, stored_or_log};
+use crate::error::{ProxyError, miss_as_none};
 use crate::extent::content_range_of;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_ledgers::RangeTrackerId;
 use crate::upstream::OriginError;
@@ -62,7 +63,11 @@ impl HttpCache {
             }
             if can_read_disk
                 && (is_whole || !file.may_be_corrupt())
-                && let Some(response) = file.serve_verified_range(&byte_range).await
+                && let Some(response) = file
+                    .serve_verified_range(&byte_range)
+                    .await
+                    .ok_or_log("a stored response cannot be read")
+                    .flatten()
             {
                 return Ok(file.with_fallback(response, byte_range));
             }
@@ -85,19 +90,27 @@ impl HttpCache {
 
 impl CheckedFile {
     /// Answers a range from verified, stored bytes only. The body fails at the first byte that is not verified.
-    async fn serve_verified_range(&self, range: &Range<u64>) -> Option<ProxyResponse> {
+    async fn serve_verified_range(
+        &self,
+        range: &Range<u64>,
+    ) -> Result<Option<ProxyResponse>, ProxyError> {
         let is_whole = *range == (0..self.len);
         let mut request = self.request_for(Some(range).filter(|_| !is_whole));
         request.headers.append(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
         request.needs_verified = true;
-        let response = stored_or_log(self.cache.get(&Arc::new(request), Extensions::new).await)?;
+        let Some(response) =
+            miss_as_none(self.cache.get(&Arc::new(request), Extensions::new).await)?
+        else {
+            return Ok(None);
+        };
         if is_whole {
-            return Some(response).filter(|response| response.head.status() == StatusCode::OK);
+            return Ok(Some(response).filter(|response| response.head.status() == StatusCode::OK));
         }
-        if content_range_of(response.head.status(), response.head.headers())?.bytes() != *range {
-            return None;
+        let content_range = content_range_of(response.head.status(), response.head.headers());
+        if content_range.is_none_or(|content_range| content_range.bytes() != *range) {
+            return Ok(None);
         }
-        self.may_finish_range(range.end == self.len).await.then_some(response)
+        Ok(self.may_finish_range(range.end == self.len).await.then_some(response))
     }
 
     /// Serves the whole file after corruption was detected, by reading it twice. The first pass verifies the digest and records each

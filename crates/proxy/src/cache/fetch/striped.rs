@@ -96,7 +96,9 @@ impl OriginFetch {
         let Ok(Storable::Part(head, _)) = storable else { return None };
         let stripes =
             self.stripes_for(&head, &response).filter(|_| !response.has_connection_auth())?;
-        self.stripe(head, stripes, (response.head.status, response.head.headers)).await
+        self.stripe(head, stripes, (response.head.status, response.head.headers))
+            .await
+            .ok_or_log("the head of a striped body cannot be stored")?
     }
 
     /// Whether the request and the settings allow a body of `len` bytes to be striped across members.
@@ -139,33 +141,36 @@ impl OriginFetch {
         head: Stored,
         stripes: StripeLayout,
         (status, headers): (StatusCode, http::HeaderMap),
-    ) -> Option<FetchStep> {
+    ) -> Result<Option<FetchStep>, CacheError> {
         let bodies = self.bodies.clone();
         let request = self.request.clone();
-        let peers = bodies.origins.members.as_ref()?;
-        let (member_count, member_capacity) = peers.stripe_capacity(stripes.slice_len).await?;
+        let Some(peers) = bodies.origins.members.as_ref() else { return Ok(None) };
+        let Some((member_count, member_capacity)) = peers.stripe_capacity(stripes.slice_len).await
+        else {
+            return Ok(None);
+        };
         let bytes_per_member = stripes.len.div_ceil(member_count);
         let has_room = peers.has_slice_reservation(request.placement_key())
             || bytes_per_member <= member_capacity.min(bodies.store.max_storable_bytes());
         if !has_room || !bodies.store.admits(&request, bytes_per_member, 0) {
-            return None;
+            return Ok(None);
         }
         let fallback = OriginFallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
         let probes = (1..=RANGE_PROBE_COUNT)
             .map(|index| probe_range_support(&fallback, index * stripes.slice_len));
         let probe_results = timeout(PROBE_TIMEOUT, join_all(probes)).await;
-        if probe_results.ok_or_log("the origin does not answer the test ranges")?.contains(&false) {
-            return None;
+        let probe_results = probe_results.ok_or_log("the origin does not answer the test ranges");
+        if probe_results.is_none_or(|results| results.contains(&false)) {
+            return Ok(None);
         }
-        let entry = self
-            .store_striped_head(&fallback.head, stripes)
-            .await
-            .ok_or_log("the head of a striped body cannot be stored")??;
+        let Some(entry) = self.store_striped_head(&fallback.head, stripes).await? else {
+            return Ok(None);
+        };
         let status = self.cache_status(status);
         let reason = Reason::for_fetched(&request, self.forward_reason, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         let result = CacheResult::new(status.stored(), ProxyCacheOutcome::Miss, reason);
-        Some(FetchStep::cached(Grant::for_fetcher(entry.into(), headers), result, None))
+        Ok(Some(FetchStep::cached(Grant::for_fetcher(entry.into(), headers), result, None)))
     }
 
     /// Handles a response in which another member sent only the headers, because the body's slices are spread across the cluster.

@@ -156,8 +156,12 @@ impl HttpCache {
         });
         let peer_calls = join_all(peer_calls);
         let local = is_chosen(None).then_some(call);
-        let (local, others) =
-            tokio::join!(async { self.execute_stripe_call(local?).await }, peer_calls);
+        let local_call = async {
+            self.execute_stripe_call(local?)
+                .await
+                .ok_or_log("the held slices cannot be reported")?
+        };
+        let (local, others) = tokio::join!(local_call, peer_calls);
         others.into_iter().chain([local]).flatten().collect()
     }
 
@@ -167,7 +171,11 @@ impl HttpCache {
         request: &'a ProxyRequest,
     ) -> BoxFuture<'a, ProxyResponse> {
         Box::pin(async move {
-            let reply = self.execute_stripe_call(request).await;
+            let reply = self
+                .execute_stripe_call(request)
+                .await
+                .ok_or_log("the held slices cannot be reported")
+                .flatten();
             let mut response = ProxyResponse::no_content(request);
             if let Some(json) = reply.and_then(|reply| serde_json::to_vec(&reply).ok()) {
                 *response.head.status_mut() = StatusCode::OK;
@@ -181,7 +189,10 @@ impl HttpCache {
         })
     }
 
-    async fn execute_stripe_call(&self, call: &ProxyRequest) -> Option<StripeCallReply> {
+    async fn execute_stripe_call(
+        &self,
+        call: &ProxyRequest,
+    ) -> Result<Option<StripeCallReply>, StoreError> {
         let bodies = &self.bodies;
         let store = self.store.uncounted();
         match call.stripe_role {
@@ -195,23 +206,25 @@ impl HttpCache {
         {
             check.send_modify(|progress| progress.failed_checks += 1);
         }
-        let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced_body()?;
+        let response = self.look_up_in(&store, call, true).await.response;
+        let Some(body) = response.and_then(|response| response.entry()?.sliced_body()) else {
+            return Ok(None);
+        };
 
         match call.stripe_role {
             StripeRole::ListSlices | StripeRole::Checksums => {
-                let report = self.report_held_slices(call, body).await;
-                return report.ok_or_log("the held slices cannot be reported");
+                return self.report_held_slices(call, body).await.map(Some);
             }
             StripeRole::VerifiedChecksums => {
                 let held_slices = store.stored_slice_set(&body);
                 let verified_sums = store.verified_checksums(&body).await;
-                return Some(StripeCallReply {
+                return Ok(Some(StripeCallReply {
                     held: held_slices,
                     unverified: None,
                     right_sums: verified_sums,
                     rank: None,
                     member: None,
-                });
+                }));
             }
             StripeRole::Verified { number, until_ms } if number == body.slices.body_id => {
                 store.note_verified(call.policy(), &body, until_ms).await;
@@ -222,7 +235,7 @@ impl HttpCache {
             StripeRole::Outdated if !store.is_kept(call.key()) => store.remove_sliced(&body).await,
             _ => {}
         }
-        None
+        Ok(None)
     }
 
     /// Lists the slices of `body` that this member stores. If `call` comes from the `warm` command, also flushes the slices to disk, and
@@ -298,7 +311,7 @@ impl HttpCache {
         for &(_, index) in &slices[..count] {
             let unreadable =
                 || StoreError::Unreadable(redacted(&body.slice_key(index)).into_owned());
-            let slice = store.pin_slice(body, index).await.ok_or_else(unreadable)?;
+            let slice = store.pin_slice(body, index).await?.ok_or_else(unreadable)?;
             let sum = if let Some(sum) = stored_checksum(&slice) {
                 sum
             } else {

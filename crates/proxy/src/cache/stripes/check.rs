@@ -301,7 +301,9 @@ impl DigestCheckTask {
             if is_whole {
                 poll_delays = None;
             }
-            let has_passed = is_whole && Box::pin(self.verify()).await.is_some();
+            let has_passed = is_whole
+                && Box::pin(self.verify()).await.ok_or_log("a striped body stays unverified")
+                    == Some(true);
             let delay = poll_delays.as_mut().and_then(Iterator::next).map(Duration::from_secs);
             self.progress.send_modify(|state| {
                 state.cooldown_until = Some(
@@ -326,8 +328,8 @@ impl DigestCheckTask {
         }
     }
 
-    /// Verifies a complete body. Returns `None` if the body is corrupt or unreadable.
-    async fn verify(&self) -> Option<()> {
+    /// Verifies a complete body. Returns whether it has passed. Fails if it is unreadable or has the wrong digest.
+    async fn verify(&self) -> Result<bool, OriginError> {
         let mut has_unhashed_slice = false;
         self.progress.send_modify(|state| {
             has_unhashed_slice = std::mem::take(&mut state.has_unhashed_slice);
@@ -341,15 +343,19 @@ impl DigestCheckTask {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
         for round in 0..=stripes.len / stripes.slice_len / CHECKSUMS_PER_REPLY as u64 {
-            let (replies, reported_slices) = self.wait_for_turn_to_hash().await?;
+            let Some((replies, reported_slices)) = self.wait_for_turn_to_hash().await else {
+                return Ok(false);
+            };
             // Hash the body anyway if some slices were not reported, because members on an older release report no checksums.
             if round == 0 && has_unhashed_slice && !reported_slices.is_whole() {
-                self.hash().await.ok_or_log("a striped body stays unverified")?;
+                self.hash().await?;
             }
             let mut is_done = true;
             for StripeCallReply { unverified, member, .. } in replies {
                 let Some(slices) = unverified else { continue };
-                self.compare_checksums(&slices).await?;
+                if !self.compare_checksums(&slices).await? {
+                    return Ok(false);
+                }
                 let role =
                     StripeRole::Verified { number: slices.number, until_ms: slices.until_ms };
                 cache.call_members(request, head, role, |candidate| candidate == member).await;
@@ -359,7 +365,7 @@ impl DigestCheckTask {
                 break;
             }
         }
-        Some(())
+        Ok(true)
     }
 
     /// Polls the members until no other member is about to hash the body, to avoid duplicate work. Returns `(replies, slices)`. Each reply
@@ -396,18 +402,20 @@ impl DigestCheckTask {
         }
     }
 
-    async fn compare_checksums(&self, slices: &UnverifiedSlices) -> Option<()> {
+    async fn compare_checksums(&self, slices: &UnverifiedSlices) -> Result<bool, OriginError> {
         if self.progress.borrow().verified_sums.is_none() {
-            self.hash().await.ok_or_log("a striped body stays unverified")?;
+            self.hash().await?;
         }
-        let verified_sums = self.progress.borrow().verified_sums.clone()?;
+        let Some(verified_sums) = self.progress.borrow().verified_sums.clone() else {
+            return Ok(false);
+        };
         if slices.sums.iter().all(|(index, sum)| verified_sums.get(*index) == Some(sum)) {
-            return Some(());
+            return Ok(true);
         }
         let OriginFallback { bodies, request, .. } = &self.source.fallback;
         bodies.record_digest_mismatch(request);
         discard_corrupt_body(&self.source, &self.progress).await;
-        None
+        Ok(false)
     }
 
     /// Reads the whole body from the members, and hashes it off the network thread.

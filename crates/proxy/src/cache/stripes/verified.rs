@@ -10,6 +10,7 @@ use super::source::StripeSource;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::OriginFallback;
 use crate::checksums::{ChecksumVerifier, VerifiedChecksums};
+use crate::logged::LoggedResult as _;
 use crate::request::stripe::StripeRole;
 use crate::store::held::SliceSet;
 
@@ -76,7 +77,8 @@ impl VerifiedRead {
         }
         let slice = source
             .open_verified(&(remaining.start..remaining.end.min(remaining.start + slice_len)))
-            .await;
+            .await
+            .ok_or_log("a verified slice cannot be read");
         self.is_reading_local = slice.is_some();
         slice
     }

@@ -68,7 +68,13 @@ impl PrefetchJob {
         let anonymous_reader = self.reader().anonymous();
         let step = &self.mirror_request.step;
         let was_stored = anonymous_reader.get_stored(path, step.clone()).await.is_some();
-        let Some(response) = anonymous_reader.fetch(path, step.clone()).await else { return false };
+        let Some(response) = anonymous_reader
+            .fetch(path, step.clone())
+            .await
+            .ok_or_log("a path of a mirror cannot be fetched")
+        else {
+            return false;
+        };
         let headers = response.head.headers();
         let is_equivalent = self.has_status_of(&response)
             && response.result.served != ProxyCacheOutcome::Stale

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::{INDEX_TIMEOUT, collect, internal_request};
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys;
+use crate::mirror::reader::ReadFailure;
 use crate::mirror::served::route_and_credentials;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
@@ -31,7 +32,10 @@ impl MirrorService {
         let client_request = client_request.clone();
         let (done_sender, done_receiver) = tokio::sync::oneshot::channel::<()>();
         self.bodies.background.spawn(async move {
-            let paths = mirrors.outdated_listed_files(&client_request, preset, &page).await;
+            let paths = mirrors
+                .outdated_listed_files(&client_request, preset, &page)
+                .await
+                .ok_or_log("a new index cannot be read");
             let fetch = |path: String| mirrors.fetch_listed_file(&client_request, preset, path);
             stream::iter(paths.unwrap_or_default())
                 .for_each_concurrent(MAX_CONCURRENT_REFRESHES, fetch)
@@ -46,7 +50,7 @@ impl MirrorService {
         client_request: &ProxyRequest,
         preset: &dyn Preset,
         page: &IndexPage,
-    ) -> Option<Vec<String>> {
+    ) -> Result<Vec<String>, ReadFailure> {
         let index = self
             .fetch_index(
                 client_request,
@@ -54,9 +58,8 @@ impl MirrorService {
                 page,
                 LifetimeRule::Stored,
             )
-            .await
-            .ok_or_log("a new index cannot be opened")?;
-        let document = collect(index.body).await.ok_or_log("a new index cannot be read")?;
+            .await?;
+        let document = collect(index.body).await?;
         let listed_files: Arc<[IndexedFile]> = preset.members(&page.path, &document).into();
         drop(document);
         let key = (route_and_credentials(client_request), &page.path);
@@ -81,7 +84,7 @@ impl MirrorService {
             }
             tokio::task::coop::consume_budget().await;
         }
-        Some(paths)
+        Ok(paths)
     }
 
     async fn fetch_listed_file(

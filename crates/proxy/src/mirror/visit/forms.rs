@@ -10,7 +10,7 @@ use super::any_host::unrewritten_request;
 use super::response::local_response;
 use super::substitutes::is_valid_for_all_clients;
 use crate::cache::response::ProxyResponse;
-use crate::logged::LoggedResult as _;
+use crate::error::ProxyError;
 use crate::mirror::keys;
 use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
@@ -44,15 +44,18 @@ impl MirrorHandler<'_> {
     }
 
     /// Requests the document in its alternative `Accept` format, after the service has rejected the requested format.
-    pub(super) async fn run_in_other_format(&self) -> Option<ProxyResponse> {
-        let mirror_request = request_for_other_format(self.client_request, &self.mirror_request)?;
+    pub(super) async fn run_in_other_format(&self) -> Result<Option<ProxyResponse>, ProxyError> {
+        let Some(mirror_request) =
+            request_for_other_format(self.client_request, &self.mirror_request)
+        else {
+            return Ok(None);
+        };
         let other_visit = MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        let response = other_visit
-            .run()
-            .await
-            .ok_or_log("a document cannot be fetched in its other format")
-            .filter(|response| response.head.status().as_u16() < 400)?;
-        self.adapt_if_acceptable(response, &other_visit.mirror_request)
+        let response = other_visit.run().await?;
+        if response.head.status().as_u16() >= 400 {
+            return Ok(None);
+        }
+        Ok(self.adapt_if_acceptable(response, &other_visit.mirror_request))
     }
 
     /// Returns a 404 if the client has a fallback path for this document and that path is cached. Clients try the fallback after a 404, but

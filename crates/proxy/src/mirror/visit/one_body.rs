@@ -11,6 +11,7 @@ use straightway_mirrors::Digest;
 use super::MirrorHandler;
 use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
@@ -22,8 +23,12 @@ use crate::route::LocatedResource;
 impl MirrorHandler<'_> {
     /// Looks up the entry that maps this file's URL to a shared body for clients without credentials. The entry is a bodiless response, and
     /// is only created from the service's response to an anonymous request. Returns `None` if the shared body is not cached.
-    pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
-        let stored_entry = self.reader().get_stored(&self.node_path(), MirrorStep::Name).await?;
+    pub(super) async fn public_name(&self) -> Result<Option<ProxyResponse>, ProxyError> {
+        let Some(stored_entry) =
+            self.reader().get_stored(&self.node_path(), MirrorStep::Name).await
+        else {
+            return Ok(None);
+        };
         // If the index lists a digest, require one in the entry too. An entry that was stored only to answer a `HEAD` was never checked
         // against the index.
         let has_listed_digest = self
@@ -35,19 +40,20 @@ impl MirrorHandler<'_> {
         let lacks_digest =
             has_listed_digest && !stored_entry.head.headers().contains_key(DIGEST_HEADER);
         if lacks_digest || !self.has_body(&stored_entry.head).await || self.has_whole().await {
-            return None;
+            return Ok(None);
         }
         let name_request = MirrorRequest { step: MirrorStep::Name, ..self.mirror_request.clone() };
-        if let Some(fresh_entry) = self.find_stored(name_request, false).await
+        if let Some(fresh_entry) = self
+            .find_stored(name_request, false)
+            .await
+            .ok_or_log("a stored response cannot be read")
+            .flatten()
             && fresh_entry.head.headers().get(ETAG) == stored_entry.head.headers().get(ETAG)
         {
-            return Some(fresh_entry);
+            return Ok(Some(fresh_entry));
         }
-        let revalidated_entry = self
-            .get(&self.request(MirrorStep::Name, Some("no-cache")))
-            .await
-            .ok_or_log("a public name entry cannot be revalidated")?;
-        self.has_body(&revalidated_entry.head).await.then_some(revalidated_entry)
+        let revalidated_entry = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
+        Ok(self.has_body(&revalidated_entry.head).await.then_some(revalidated_entry))
     }
 
     /// Whether any version of the file is cached directly under its URL. Such a copy must be refreshed rather than bypassed, because the

@@ -26,7 +26,7 @@ use super::known::to_stale_response;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
-use crate::mirror::reader::NodePath;
+use crate::mirror::reader::{NodePath, ReadFailure};
 use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
@@ -136,12 +136,16 @@ impl MirrorHandler<'_> {
         records: &RecordReader<'_>,
     ) -> Option<Response<Bytes>> {
         let is_offline = self.client_request.is_offline();
-        let imported_page = self.imported_document().await;
+        let imported_page =
+            self.imported_document().await.ok_or_log("an imported page cannot be read").flatten();
         let mut is_changed = imported_page.is_some();
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
         }
-        let last_page = Box::pin(self.last_page(None)).await;
+        let last_page = Box::pin(self.last_page(None))
+            .await
+            .ok_or_log("a stored page cannot be read")
+            .flatten();
         let has_page = last_page.is_some() || Box::pin(self.has_page_at_former_path()).await;
         let mut visible_records = records.all();
         // Unless this client has a cached copy of the page, list only imported files. A private index may store its files on a public host,
@@ -163,7 +167,13 @@ impl MirrorHandler<'_> {
     async fn has_page_at_former_path(&self) -> bool {
         let indices = (0..u8::MAX).take(self.client_request.route.former_link_paths().count());
         for index in indices {
-            if self.last_page(Some(index)).await.is_some() {
+            if self
+                .last_page(Some(index))
+                .await
+                .ok_or_log("a stored page cannot be read")
+                .flatten()
+                .is_some()
+            {
                 return true;
             }
         }
@@ -172,7 +182,7 @@ impl MirrorHandler<'_> {
 
     /// Reads the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
     /// former paths.
-    async fn last_page(&self, former_links: Option<u8>) -> Option<Vec<u8>> {
+    async fn last_page(&self, former_links: Option<u8>) -> Result<Option<Vec<u8>>, ReadFailure> {
         let mut request = self.client_request.subrequest(Method::GET, HeaderMap::new());
         request.client.takes_mapped = false;
         request.client.former_links = former_links;
@@ -184,24 +194,31 @@ impl MirrorHandler<'_> {
         };
         let response =
             match visit.reader().get_stored_or_public(&self.node_path(), MirrorStep::Whole).await {
-                None => visit.stored_elsewhere().await?,
-                Some(response) => response,
+                None => visit.stored_elsewhere().await,
+                response => response,
             };
-        read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("a stored page cannot be read")
+        let Some(response) = response else { return Ok(None) };
+        read_to_vec(response, MAX_PAGE_BYTES).await.map(Some)
     }
 
     /// Reads an npm package document that an older release stored during an import. Those releases had no artifact records. The document's
     /// links are relative.
-    async fn imported_document(&self) -> Option<Vec<u8>> {
+    async fn imported_document(&self) -> Result<Option<Vec<u8>>, ReadFailure> {
         let reader = self.reader().anonymous();
         let located = &self.mirror_request.located;
-        located.resource.rewrite().filter(|rewrite| rewrite.emits_absolute_urls())?;
-        let path = reader.locate(&located.place.path)?;
+        if !located.resource.rewrite().is_some_and(Rewrite::emits_absolute_urls) {
+            return Ok(None);
+        }
+        let Some(path) = reader.locate(&located.place.path) else { return Ok(None) };
         let resource =
             Resource { form: StorageForm::Document(None), ..path.located.resource.clone() };
         let located = Arc::new(LocatedResource { resource, ..(*path.located).clone() });
-        let response = reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await?;
-        read_to_vec(response, MAX_PAGE_BYTES).await.ok_or_log("an imported page cannot be read")
+        let Some(response) =
+            reader.get_stored(&NodePath { located, ..path }, MirrorStep::Whole).await
+        else {
+            return Ok(None);
+        };
+        read_to_vec(response, MAX_PAGE_BYTES).await.map(Some)
     }
 
     /// Adds the files of `records_to_add` to `page`, if they are cached and this client may read them.

@@ -17,6 +17,7 @@ use super::{
     indicates_outage, is_found, locate,
 };
 use crate::cache::response::ProxyResponse;
+use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::hot::ResponseDependencies;
 use crate::mirror::reader::MirrorReader;
@@ -141,7 +142,10 @@ impl BypassHandler<'_> {
         for name in RANGE_AND_ETAG_HEADERS.into_iter().chain(OTHER_CONDITIONAL_HEADERS) {
             headers.remove(name);
         }
-        let mut response = self.fetch_file(file, Method::HEAD, headers).await?;
+        let mut response = self
+            .fetch_file(file, Method::HEAD, headers)
+            .await
+            .ok_or_log("a raw file cannot be fetched through the mirror")??;
         // If the model was renamed, make the redirect point to `raw/`, as requested, instead of `resolve/`.
         if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
             let route_path = self.client.route_path();
@@ -156,7 +160,10 @@ impl BypassHandler<'_> {
         match raw_pointer(response.head.headers()) {
             Some(pointer) => Some(self.respond(self.apply_range(pointer)?)),
             None if self.client.method == Method::HEAD => Some(response),
-            None => self.fetch_file(file, Method::GET, self.client.headers.clone()).await,
+            None => self
+                .fetch_file(file, Method::GET, self.client.headers.clone())
+                .await
+                .ok_or_log("a raw file cannot be fetched through the mirror")?,
         }
     }
 
@@ -167,9 +174,9 @@ impl BypassHandler<'_> {
         path: &str,
         method: Method,
         headers: HeaderMap,
-    ) -> Option<ProxyResponse> {
+    ) -> Result<Option<ProxyResponse>, ProxyError> {
         let route = self.client.route.clone();
-        let uri = format!("{}{path}", route.settings.path).parse().ok()?;
+        let Ok(uri) = format!("{}{path}", route.settings.path).parse() else { return Ok(None) };
         let host = self.client.client_url().0;
         let request = Arc::new(ProxyRequest::new(
             route,
@@ -180,18 +187,14 @@ impl BypassHandler<'_> {
             self.client.client.clone(),
         ));
         if !matches!(locate(&request), MirrorRouting::Cached(_)) {
-            return None;
+            return Ok(None);
         }
-        let mut response = self
-            .mirrors
-            .get(&request, self.preset, self.source.clone())
-            .await
-            .ok_or_log("a raw file cannot be fetched through the mirror")?;
+        let mut response = self.mirrors.get(&request, self.preset, self.source.clone()).await?;
         ResponseDependencies::prevent_reuse(&mut response);
         if response.head.status().is_success() {
             response.head.headers_mut().remove(LOCATION);
         }
-        is_conclusive(&response).then_some(response)
+        Ok(is_conclusive(&response).then_some(response))
     }
 
     /// Applies the client's `Range` header to a generated response. Needed because the hub's JavaScript client reads a file's length only

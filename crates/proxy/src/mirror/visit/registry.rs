@@ -11,6 +11,7 @@ use super::response::grants_access;
 use crate::cache::response::ProxyResponse;
 use crate::logged::LoggedResult as _;
 use crate::mirror::lists::read_to_vec;
+use crate::mirror::reader::ReadFailure;
 use crate::mirror::recorded::RecordReader;
 use crate::request::mirrored::{DIGEST_HEADER, MirrorStep, SharedBodyId, parse_header};
 
@@ -58,7 +59,8 @@ impl MirrorHandler<'_> {
     /// Returns the tags in the registry's cached tag list, plus the tags whose manifests are cached for this client. Returns `None` if
     /// there are no tags or they cannot be read.
     async fn stored_tags(&self, records: &RecordReader<'_>) -> Option<BTreeSet<String>> {
-        let mut tags = BTreeSet::from_iter(tags_in(&self.last_list().await.unwrap_or_default()));
+        let last_list = self.last_list().await.ok_or_log("a stored list cannot be read").flatten();
+        let mut tags = BTreeSet::from_iter(tags_in(&last_list.unwrap_or_default()));
         for (tag, digest) in records.tags().await?.iter() {
             if records.may_read(&manifest_path(records, digest)).await
                 || records.may_read(&manifest_path(records, tag)).await
@@ -92,20 +94,24 @@ impl MirrorHandler<'_> {
         }
         let tag = referrers_tag(subject);
         let reference = records.resolve_tag(&tag, None).await.unwrap_or(tag);
-        let lists = [self.last_list().await, read_manifest(records, &reference).await];
+        let lists = [
+            self.last_list().await.ok_or_log("a stored list cannot be read").flatten(),
+            read_manifest(records, &reference)
+                .await
+                .ok_or_log("a stored manifest cannot be read")
+                .flatten(),
+        ];
         Some(referrer_list(&lists.map(Option::unwrap_or_default), descriptors, query))
     }
 
     /// Reads the cached registry response for the requested path without its query.
-    async fn last_list(&self) -> Option<Vec<u8>> {
+    async fn last_list(&self) -> Result<Option<Vec<u8>>, ReadFailure> {
         let reader = self.reader();
-        let path = self.mirror_request.path();
-        read_to_vec(
-            reader.get_stored_or_public(&reader.locate(path)?, MirrorStep::Whole).await?,
-            MAX_LIST_BYTES,
-        )
-        .await
-        .ok_or_log("a stored list cannot be read")
+        let Some(path) = reader.locate(self.mirror_request.path()) else { return Ok(None) };
+        let Some(list) = reader.get_stored_or_public(&path, MirrorStep::Whole).await else {
+            return Ok(None);
+        };
+        read_to_vec(list, MAX_LIST_BYTES).await.map(Some)
     }
 }
 
@@ -113,14 +119,24 @@ fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {
     format!("{}/manifests/{reference}", records.name.repository)
 }
 
-async fn read_manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
+async fn read_manifest(
+    records: &RecordReader<'_>,
+    reference: &str,
+) -> Result<Option<Vec<u8>>, ReadFailure> {
     let reader = records.reader;
-    let path = records.locate(&manifest_path(records, reference))?;
-    let name_entry = reader.get_stored_or_public(&path, MirrorStep::Name).await?.head;
-    let step = MirrorStep::Body(SharedBodyId::from_headers(name_entry.headers())?);
-    let body = reader
-        .get_stored(&path, step)
+    let Some(path) = records.locate(&manifest_path(records, reference)) else { return Ok(None) };
+    let Some(name_entry) =
+        reader.get_stored_or_public(&path, MirrorStep::Name).await.map(|entry| entry.head)
+    else {
+        return Ok(None);
+    };
+    let Some(body_id) = SharedBodyId::from_headers(name_entry.headers()) else { return Ok(None) };
+    let Some(body) = reader
+        .get_stored(&path, MirrorStep::Body(body_id))
         .await
-        .filter(|body| grants_access(&name_entry, &body.head))?;
-    read_to_vec(body, MAX_LIST_BYTES).await.ok_or_log("a stored manifest cannot be read")
+        .filter(|body| grants_access(&name_entry, &body.head))
+    else {
+        return Ok(None);
+    };
+    read_to_vec(body, MAX_LIST_BYTES).await.map(Some)
 }

@@ -251,9 +251,17 @@ impl MirrorHandler<'_> {
             (Substitute::OtherFormat, Outage | Withdrawn(_)) => {
                 self.stored_elsewhere().map(mark).boxed()
             }
-            (Substitute::OtherFormat, NotAcceptable) => self.run_in_other_format().boxed(),
+            (Substitute::OtherFormat, NotAcceptable) => self
+                .run_in_other_format()
+                .map(|result| {
+                    result.ok_or_log("a document cannot be fetched in its other format")?
+                })
+                .boxed(),
             (Substitute::Public, Withdrawn(_)) => self.stored_for_anonymous().boxed(),
-            (Substitute::Public, Refused) => self.answer_anonymously().boxed(),
+            (Substitute::Public, Refused) => self
+                .answer_anonymously()
+                .map(|result| result.ok_or_log("an anonymous request has failed")?)
+                .boxed(),
             (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
             (Substitute::Alias, Outage) => {
                 async { self.reader().redirect_of_alias(&self.hub_request()?).await }.boxed()
@@ -298,8 +306,10 @@ impl MirrorHandler<'_> {
         Some(self.find_last_good(None, whole_request.as_ref()).await?.1)
     }
 
-    async fn answer_anonymously(&self) -> Option<ProxyResponse> {
-        self.mirror_request.credentials.as_ref()?;
+    async fn answer_anonymously(&self) -> Result<Option<ProxyResponse>, ProxyError> {
+        if self.mirror_request.credentials.is_none() {
+            return Ok(None);
+        }
         let mirror_request = MirrorRequest {
             credentials: None,
             index_entry: Arc::default(),
@@ -307,11 +317,8 @@ impl MirrorHandler<'_> {
         };
         let anonymous_visit =
             MirrorHandler { mirror_request, source: self.source.clone(), ..*self };
-        anonymous_visit
-            .answer()
-            .await
-            .ok_or_log("an anonymous request has failed")
-            .filter(is_valid_for_all_clients)
+        let response = anonymous_visit.answer().await?;
+        Ok(is_valid_for_all_clients(&response).then_some(response))
     }
 
     /// Returns a 404 for a package page or image signature that is known not to be cached. A 404 for a package page makes the client try
