@@ -303,7 +303,7 @@ impl MissHandler {
             boxed::in_place(|| fetch.with_leader_guard(guard).run()),
             move |fetch| {
                 if flight.has_followers() {
-                    cache.bodies.background.spawn(async move {
+                    cache.background.spawn(async move {
                         tokio::select! {
                             _ = fetch => {}
                             () = flight.wait_until_abandoned() => {}

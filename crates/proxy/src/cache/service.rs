@@ -11,6 +11,7 @@ use crate::cache::heat::RelayPopularity;
 use crate::origin::membership::PurgeScope;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
+use crate::shared::background::BackgroundTasks;
 use crate::shared::transfer::delegates::DelegatePlan;
 use crate::shared::transfer::range_ledgers::RangeTrackers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
@@ -23,6 +24,7 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
+    pub(crate) background: BackgroundTasks,
     pub(super) relay_heat: RelayPopularity,
     pub(super) stripe_checks: StripeChecks,
     /// The plans of the unverified striped bodies that clients have recently read here, by cache key.
@@ -52,6 +54,7 @@ impl HttpCache {
             block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),
+            background: bodies.background.clone(),
             bodies: Arc::new(bodies),
             withdrawal_warnings: Mutex::default(),
             unmatched_revocations: BoundedTable::default(),

@@ -74,7 +74,7 @@ pub(super) async fn is_origin_centre(
         let service = mirrors.clone();
         let request = request.subrequest(Method::HEAD, HeaderMap::new());
         let credentials = credentials.cloned();
-        mirrors.bodies.background.spawn(async move {
+        mirrors.background.spawn(async move {
             let client = service.origins.client_for(&request);
             Box::pin(probe(&service, client, &request.route, credentials.as_ref(), false)).await;
         });

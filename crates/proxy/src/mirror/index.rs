@@ -63,7 +63,7 @@ pub(super) async fn find_entry<'a>(
     let search = || async {
         // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
         let must_revalidate =
-            mirrors.bodies.hints.has(&mirror_request.located.target.key, UrlHint::WrongDigest);
+            mirrors.hints.has(&mirror_request.located.target.key, UrlHint::WrongDigest);
         let listed_entry =
             Box::pin(mirrors.current_entry(request, mirror_request, must_revalidate))
                 .await

@@ -212,7 +212,7 @@ impl PrefetchJob {
         };
         let prefetches = &self.mirrors.prefetches;
         // Include the purge count in the key, so that the list is fetched again after a purge that may have removed it.
-        let purge_count = self.mirrors.bodies.in_flight.purge_count();
+        let purge_count = self.mirrors.in_flight.purge_count();
         let key = (self.repository_key(), reader.credentials, commit, purge_count);
         let branch_prefetch =
             prefetches.run_once(("pointer", &key, &hub_request.revision), async {

@@ -86,7 +86,7 @@ impl<'a> RecordReader<'a> {
     /// routes are reloaded.
     pub(super) fn result_cache_key(&self) -> (&str, [u64; 3]) {
         let MirrorReader { mirrors, client_request, .. } = self.reader;
-        let purge_count = mirrors.bodies.in_flight.purge_count();
+        let purge_count = mirrors.in_flight.purge_count();
         (&self.root, [self.records.generation, purge_count, client_request.route.table_id])
     }
 

@@ -84,7 +84,7 @@ impl<'a> ServiceCall<'a> {
         destination: &RequestDestination,
         request_headers: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
-        let hints = &self.mirrors.bodies.hints;
+        let hints = &self.mirrors.hints;
         let url = self.mirror_request.key();
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {

@@ -15,6 +15,9 @@ use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
+use crate::shared::background::BackgroundTasks;
+use crate::shared::collapse::hints::UrlHints;
+use crate::shared::collapse::in_flight::InFlightTable;
 use crate::store::responses::ResponseStore;
 use crate::upstream::TokenCache;
 
@@ -25,6 +28,9 @@ pub(crate) struct MirrorService {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
+    pub(super) in_flight: Arc<InFlightTable>,
+    pub(super) hints: Arc<UrlHints>,
+    pub(super) background: BackgroundTasks,
     pub(crate) page_spans: PageSpanCache,
     pub(crate) pulls: PullTable,
     pub(super) recent_results: ResultCaches,
@@ -44,6 +50,9 @@ impl MirrorService {
             bodies: cache.bodies.clone(),
             store: cache.store.clone(),
             origins: cache.origins.clone(),
+            in_flight: cache.bodies.in_flight.clone(),
+            hints: cache.bodies.hints.clone(),
+            background: cache.background.clone(),
             cache,
             page_spans: PageSpanCache::default(),
             pulls: PullTable::default(),
@@ -63,7 +72,7 @@ impl MirrorService {
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
             cache: self.store.revision()?,
-            purge_count: self.bodies.in_flight.purge_count(),
+            purge_count: self.in_flight.purge_count(),
         })
     }
 

@@ -396,10 +396,7 @@ impl<'a> MirrorHandler<'a> {
                 match Box::pin(self.find_last_good(Some(&step), anonymous_request.as_ref())).await {
                     None => pending_response.await,
                     Some(stored) => {
-                        self.mirrors
-                            .bodies
-                            .background
-                            .spawn(async move { drop(pending_response.await) });
+                        self.mirrors.background.spawn(async move { drop(pending_response.await) });
                         return Ok(stored);
                     }
                 }
@@ -548,7 +545,7 @@ impl<'a> MirrorHandler<'a> {
         self.client_request.map_public_conditions(&mut headers);
         // After a digest mismatch has aborted a download, ignore `Range` and send the whole file. A resuming client would otherwise keep
         // its corrupt bytes.
-        let had_wrong_digest = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
+        let had_wrong_digest = |key: &str| self.mirrors.hints.has(key, UrlHint::WrongDigest);
         let is_checked = self.client_request.client.checks_no_digest
             && matches!(step, MirrorStep::Body(SharedBodyId { digest: Some(_), len: Some(_), .. }));
         let resumes_wrong_bytes = headers.get(RANGE).is_some_and(|range| {

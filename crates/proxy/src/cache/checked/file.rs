@@ -264,10 +264,7 @@ impl CheckedFile {
             replies.extend(reply);
         }
         if !calls.is_empty() {
-            self.cache
-                .bodies
-                .background
-                .spawn(async move { while calls.next().await.is_some() {} });
+            self.cache.background.spawn(async move { while calls.next().await.is_some() {} });
         }
         replies
     }
@@ -346,7 +343,7 @@ impl CheckedFile {
             is_first
         });
         if is_first {
-            self.cache.bodies.background.spawn(FileVerificationTask(self.clone()).run());
+            self.cache.background.spawn(FileVerificationTask(self.clone()).run());
         }
         self.wait_for_verification().await;
     }

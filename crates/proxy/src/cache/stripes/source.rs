@@ -63,7 +63,7 @@ pub(super) enum SliceFetchError {
 
 impl StripeSource {
     pub(super) fn background(&self) -> &BackgroundTasks {
-        &self.cache.bodies.background
+        &self.cache.background
     }
 
     /// Prefetches slice `index` on its owner by requesting the first byte. Returns whether the slice was already stored.

@@ -79,9 +79,7 @@ impl MirrorHandler<'_> {
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
         let len = parse_header::<u64>(name_entry.headers(), &LENGTH_HEADER);
-        if let Some(body) =
-            self.mirrors.bodies.in_flight.find_arriving_body(request.key(), |_| true)
-        {
+        if let Some(body) = self.mirrors.in_flight.find_arriving_body(request.key(), |_| true) {
             return lengths_may_match(len, body.len);
         }
         let body = reader.get_stored_for(request).await;

@@ -411,7 +411,7 @@ impl MirrorHandler<'_> {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
         let response_future = self.source.clone().get(cache, request);
-        self.mirrors.bodies.background.spawn(async move { drop(response_future.await) });
+        self.mirrors.background.spawn(async move { drop(response_future.await) });
     }
 }
 
