@@ -387,6 +387,9 @@ fn assemble(
     let committer = Arc::new(committer);
     let max_storable_bytes = layout.capacity() / 8 * 7;
     let writes = WriteContext {
+        io: disk.io.clone(),
+        clock: catalog.clock.clone(),
+        segments: catalog.segments.clone(),
         disk: disk.clone(),
         catalog: catalog.clone(),
         reads: Arc::new(reads),
@@ -422,11 +425,6 @@ fn assemble(
         recovered_objects,
         recovery_us: u64::try_from(started_at.elapsed().as_micros()).unwrap_or(u64::MAX),
     };
-    Ok(UnstartedCache {
-        engine,
-        place,
-        queues: ThreadQueues { commits, small_objects },
-        info,
-        scrub_rate: builder.scrub_rate,
-    })
+    let queues = ThreadQueues { commits, small_objects };
+    Ok(UnstartedCache { engine, place, queues, info, scrub_rate: builder.scrub_rate })
 }

@@ -313,7 +313,7 @@ fn send_part(
 
 /// Sends a range of the cache file with `sendfile`.
 fn sendfile(reads: &ReadContext, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
-    let file = reads.disk.device.file().ok_or(io::ErrorKind::Unsupported)?;
+    let file = reads.device.file().ok_or(io::ErrorKind::Unsupported)?;
     let range = reads.joined_maps.resolve(range).ok_or(io::ErrorKind::InvalidInput)?;
     file.sendfile(socket, range)
 }

@@ -114,7 +114,7 @@ impl ReadBack {
         let mut check = self.clone();
         let job = move || check.step_blocking().map(|bytes| (check, bytes));
         let (check, bytes) =
-            self.reads.disk.blocking_pool.run(job).await.ok_or(CacheError::Closed)??;
+            self.reads.blocking_pool.run(job).await.ok_or(CacheError::Closed)??;
         *self = check;
         Ok(bytes)
     }
@@ -269,7 +269,7 @@ impl<'a> ExtentReader<'a> {
             let resized = self.buffer.set_len(to_index(len).min(LONG_BUFFER_BYTES));
             resized.map_err(|error| StepFailure::Other(error.into()))?;
             let buffers = &mut [IoSliceMut::new(&mut self.buffer)];
-            let read = self.reads.disk.device.read_direct(buffers, self.buffer_offset);
+            let read = self.reads.device.read_direct(buffers, self.buffer_offset);
             read.map_err(StepFailure::Unreadable)?;
         }
         let buffer_range =

@@ -10,12 +10,14 @@ use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
 use crate::read::ReadContext;
 use crate::read::pin::PinGuard;
+use crate::state::catalog::Catalog;
 
 /// An iterator over the stored objects. Objects stored or removed during the iteration may or may not be returned.
 ///
 /// Objects are ordered by key hash. This order is stable, so an iteration can be resumed after the cache has changed or restarted.
 #[derive(Debug)]
 pub struct ObjectIter {
+    catalog: Arc<Catalog>,
     reads: Arc<ReadContext>,
     /// The key hash at which the iteration continues, or `None` at the end.
     resume_hash: Option<u64>,
@@ -41,6 +43,7 @@ impl ObjectIter {
     pub(crate) fn new(reads: Arc<ReadContext>, cursor: u64) -> Self {
         let resume_hash = (cursor < END_CURSOR).then_some(cursor << CURSOR_SHIFT);
         Self {
+            catalog: reads.catalog.clone(),
             reads,
             resume_hash,
             entries: Vec::new(),
@@ -60,13 +63,13 @@ impl ObjectIter {
         let mut iter = Self::new(listing.reads.clone(), cursor);
         // Use the key index only if few objects match. With many matches, scanning all objects finds them quickly enough.
         let max_matches =
-            (iter.reads.catalog.index.client_object_count() / 8).clamp(1000, MAX_INDEX_MATCHES);
+            (iter.catalog.index.client_object_count() / 8).clamp(1000, MAX_INDEX_MATCHES);
         if let Some(resume_hash) = iter.resume_hash
             && let Some(mut hashes) = names::hashes_in_scope(listing, scope, max_matches)
         {
             hashes.retain(|hash| *hash >= resume_hash);
             hashes.sort_unstable_by(|a, b| b.cmp(a));
-            let find = |hash| Some((hash, iter.reads.catalog.index.find(hash)?));
+            let find = |hash| Some((hash, iter.catalog.index.find(hash)?));
             iter.entries = hashes.into_iter().filter_map(find).collect();
             iter.has_all_matches = true;
         }
@@ -101,14 +104,14 @@ impl ObjectIter {
             return (None, false);
         }
         let header = match pin_latest(&self.reads, hash, location) {
-            Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
+            Some((version, _guard)) => match self.catalog.descriptions.peek(version) {
                 Some(description) => Ok(Some(description)),
                 None => self.reads.load_header(version).await,
             },
             None => Ok(None),
         };
         self.advance_past(hash);
-        let catalog = &self.reads.catalog;
+        let catalog = &self.catalog;
         let meta = header.map(|header| {
             let visible = header.filter(|description| {
                 description.is_listed(catalog.clock.now_ms())
@@ -146,7 +149,7 @@ impl ObjectIter {
 
     /// Returns the next index entry without advancing. Call [`Self::advance_past`] to advance.
     fn peek(&mut self) -> Option<(u64, Location)> {
-        let index = &self.reads.catalog.index;
+        let index = &self.catalog.index;
         if self.has_all_matches {
             return self.peek_listed();
         }
@@ -173,7 +176,7 @@ impl ObjectIter {
     fn peek_listed(&mut self) -> Option<(u64, Location)> {
         while let Some((hash, _)) = self.entries.last() {
             // Look up the location again, because the object may have moved since the matches were collected.
-            if let Some(location) = self.reads.catalog.index.find(*hash) {
+            if let Some(location) = self.catalog.index.find(*hash) {
                 return Some((*hash, location));
             }
             self.entries.pop();
@@ -193,7 +196,7 @@ impl ObjectIter {
         self.prefetched_to = batch.first().map(|(hash, _)| *hash);
         let reads = self.reads.clone();
         let job = move || {
-            if let Some(file) = reads.disk.device.file() {
+            if let Some(file) = reads.device.file() {
                 for (version, _pin) in
                     batch.iter().filter_map(|(_, location)| pin_if_uncached(&reads, *location))
                 {
@@ -208,7 +211,7 @@ impl ObjectIter {
                 }
             }
         };
-        self.reads.disk.blocking_pool.run(job).await;
+        self.reads.blocking_pool.run(job).await;
     }
 }
 

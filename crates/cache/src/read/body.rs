@@ -115,7 +115,7 @@ impl Object {
         file_range: FileRange,
     ) -> impl Future<Output = Result<(), CacheError>> + Send + use<> {
         let object = self.clone();
-        let job = self.0.reads.disk.blocking_pool.run(move || {
+        let job = self.0.reads.blocking_pool.run(move || {
             let file_range =
                 object.reads().joined_maps.resolve(file_range).ok_or(CacheError::Closed)?;
             match object.reads().owner_of(Some(&object), file_range) {
@@ -203,7 +203,7 @@ impl Object {
             return;
         }
         let object = self.clone();
-        self.0.reads.disk.blocking_pool.try_run(move || drop(object.prepare_blocking(&range)));
+        self.0.reads.blocking_pool.try_run(move || drop(object.prepare_blocking(&range)));
     }
 
     /// Reads `range` of the body into memory, and verifies its checksums. Blocks.

@@ -21,7 +21,7 @@ impl Object {
             reads, description, location, first_region, pinned_at, part_pins, ..
         } = &*self.0;
         reads.catalog.index.touch(description.hash, *location);
-        let last_hits = &reads.catalog.segments.last_hits;
+        let last_hits = &reads.segments.last_hits;
         // Record the hit only on segments that hold body bytes. A hit on bare metadata says nothing about the segment's other objects, and
         // such metadata is also read when other objects are stored.
         match part_pins {

@@ -46,7 +46,7 @@ impl PinnedParts {
 impl Drop for PinnedParts {
     fn drop(&mut self) {
         for first_region in &self.first_regions {
-            self.reads.catalog.segments.unpin(*first_region);
+            self.reads.segments.unpin(*first_region);
         }
     }
 }

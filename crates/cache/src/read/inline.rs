@@ -48,7 +48,7 @@ impl Object {
             return Ok(());
         }
         let extent = self.0.clone();
-        let job = self.0.reads.disk.blocking_pool.run(move || extent.load_and_verify(&range));
+        let job = self.0.reads.blocking_pool.run(move || extent.load_and_verify(&range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -58,7 +58,7 @@ impl Object {
         }
         let extent = self.0.clone();
         let body_range = 0..self.len();
-        let job = self.0.reads.disk.blocking_pool.run(move || extent.load_and_verify(&body_range));
+        let job = self.0.reads.blocking_pool.run(move || extent.load_and_verify(&body_range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -89,7 +89,7 @@ impl Object {
                 .is_some_and(|file| !file.is_resident(self.0.to_file_range(&range)));
         if is_paged_out || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
             let object = self.clone();
-            let job = self.0.reads.disk.blocking_pool.run(move || {
+            let job = self.0.reads.blocking_pool.run(move || {
                 object.fill_from_disk(&mut buffer, &range)?;
                 Ok::<_, CacheError>(buffer)
             });

@@ -46,7 +46,7 @@ pub(super) const HOT_READS_PER_TICK: u64 = 8;
 
 impl Drop for PinnedExtent {
     fn drop(&mut self) {
-        self.reads.catalog.segments.unpin(self.first_region);
+        self.reads.segments.unpin(self.first_region);
     }
 }
 
@@ -187,7 +187,7 @@ impl Object {
         let description = self.description().clone();
         let part_pins = reads.pin_parts(&description);
         // Take a second pin for the new handle, because dropping `self` releases the first.
-        if part_pins.is_none() || !reads.catalog.segments.pins.pin_segment(self.0.first_region) {
+        if part_pins.is_none() || !reads.segments.pins.pin_segment(self.0.first_region) {
             return self;
         }
         PinGuard::new(reads, self.0.first_region).into_object(

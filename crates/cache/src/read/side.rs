@@ -1,5 +1,6 @@
 //! [`ReadContext`], the state shared by all readers of a cache.
 use std::any::Any;
+use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -10,14 +11,20 @@ use super::bad_sectors::BadSectors;
 use super::joined::JoinedMappings;
 use super::kept::SmallBodyCache;
 use super::pressure::MemoryPressure;
-use crate::device::CacheFile;
+use crate::device::{CacheFile, Device};
+use crate::io::pool::BlockingPool;
+use crate::segment::reserve::SegmentAllocator;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
+use crate::state::pack_tail::PackTail;
 use crate::zero_copy::{FileRange, ZeroCopyManager};
 
 /// The state for finding and reading objects. It has no access to the journal, so readers cannot make persistent changes.
-#[derive(Debug)]
 pub(crate) struct ReadContext {
+    pub(crate) device: Arc<dyn Device>,
+    pub(crate) blocking_pool: Arc<BlockingPool>,
+    pub(crate) pack_tail: Arc<PackTail>,
+    pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
@@ -35,6 +42,12 @@ pub(crate) struct ReadContext {
     opened_at: Instant,
 }
 
+impl fmt::Debug for ReadContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReadContext").field("disk", &self.disk).finish_non_exhaustive()
+    }
+}
+
 impl ReadContext {
     pub(crate) fn new(
         disk: Arc<Disk>,
@@ -44,6 +57,10 @@ impl ReadContext {
         opened_at: Instant,
     ) -> Self {
         Self {
+            device: disk.device.clone(),
+            blocking_pool: disk.blocking_pool.clone(),
+            pack_tail: disk.pack_tail.clone(),
+            segments: catalog.segments.clone(),
             disk,
             catalog,
             zero_copy,

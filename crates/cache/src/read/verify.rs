@@ -159,7 +159,7 @@ impl PinnedExtent {
         start: u64,
         wait_policy: WaitPolicy,
     ) -> Result<bool, CacheError> {
-        let device = &self.reads.disk.device;
+        let device = &self.reads.device;
         let offset = self.description.body_offset + start;
         if wait_policy == WaitPolicy::ForDisk {
             self.read_from_disk(buffer, offset)?;
@@ -188,7 +188,7 @@ impl PinnedExtent {
         while offset < end {
             let len = usize::try_from(end - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
             buffer.set_len(len)?;
-            let result = self.reads.disk.device.read_at(&mut buffer, offset);
+            let result = self.reads.device.read_at(&mut buffer, offset);
             result.map_err(|source| self.reads.disk.io_error("reading an object", source))?;
             offset += len as u64;
         }
@@ -233,11 +233,8 @@ impl PinnedExtent {
     /// the page cache, which must not be mistaken for memory pressure. Call this before reading the body.
     fn record_pack_tail(&self) {
         let description = &self.description;
-        let mark = self
-            .reads
-            .disk
-            .pack_tail
-            .write_counter_at(description.body_offset + description.meta.len);
+        let mark =
+            self.reads.pack_tail.write_counter_at(description.body_offset + description.meta.len);
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
@@ -245,14 +242,14 @@ impl PinnedExtent {
     /// drops a page. If that may be the cause, reports nothing.
     fn report_page_eviction(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
-        if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {
+        if mark.is_none_or(|mark| !self.reads.pack_tail.is_written_since(mark)) {
             self.reads.pressure.record_page_eviction(self.reads.uptime_ms(Instant::now()));
         }
     }
 
     /// Starts prefetching up to 2 MiB of the body range `from..end`, so that disk reads overlap with verification.
     fn read_ahead(&self, from: u64, end: u64) {
-        let Some(file) = self.reads.disk.device.file() else { return };
+        let Some(file) = self.reads.device.file() else { return };
         let end = end.min(from + 2 * WINDOW_BYTES);
         if self.description.meta.len >= LONG_BODY_BYTES
             && self.reads.read_folios(self.to_file_range(&(from..end)))
@@ -314,7 +311,7 @@ impl PinnedExtent {
 
     /// Fills a buffer from a file offset in this extent. Blocks.
     fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> Result<(), CacheError> {
-        let read = || self.reads.disk.device.read_at(buffer, offset);
+        let read = || self.reads.device.read_at(buffer, offset);
         let key =
             (!self.location.is_part_or_internal()).then_some(self.description.meta.key.as_str());
         match self.reads.read_with_retry("reading an object", read) {

@@ -390,7 +390,7 @@ impl ObjectWriter {
     }
 
     fn take_meta(&mut self, digest: Option<[u8; 32]>) -> ObjectMeta {
-        let now_ms = self.writes.catalog.clock.now_ms();
+        let now_ms = self.writes.clock.now_ms();
         let expires_ms = self.writes.expires_ms(now_ms, self.options.ttl);
         ObjectMeta {
             key: self.key.clone(),

@@ -79,8 +79,7 @@ fn store_batch(writes: &Arc<WriteContext>, pack: &mut PackBuffer, batch: Vec<Que
             continue;
         }
         let len = header(&object.content).small_layout().extent_len;
-        let free_space =
-            writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
+        let free_space = writes.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
         let space = if let Some(space) = free_space {
             Ok(space)
         } else {
@@ -381,9 +380,8 @@ mod tests {
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(4 << 20).pin_wait(hour);
         let cache = builder.open().await.expect("opens");
         let writes = cache.engine().writes.clone();
-        let reserve = |len| {
-            writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES)
-        };
+        let reserve =
+            |len| writes.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
         // Whole regions, and then the rest of the last one.
         let mut all: Vec<PinnedReservation> = std::iter::from_fn(|| reserve(60_000)).collect();
         all.extend(std::iter::from_fn(|| reserve(UNIT_BYTES)));

@@ -95,7 +95,7 @@ impl PartWriter {
         let common = SharedPartProperties {
             owner,
             generation,
-            now_ms: writes.catalog.clock.now_ms(),
+            now_ms: writes.clock.now_ms(),
             divided: layout,
             kind,
         };
@@ -135,7 +135,7 @@ impl PartWriter {
     /// part of the body, and waits for the previous write to finish.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         if let Some(share) = &self.share {
-            share.record_activity(self.writes.catalog.clock.now_ms());
+            share.record_activity(self.writes.clock.now_ms());
         }
         self.sums.push(crc32c(&chunk));
         self.windows.add(self.writes.disk.frames(), &chunk, false);
@@ -163,7 +163,7 @@ impl PartWriter {
         let writes = &self.writes;
         let layout = self.common.divided;
         let part_bytes = u64::from(layout.part_bytes);
-        let now_ms = writes.catalog.clock.now_ms();
+        let now_ms = writes.clock.now_ms();
         let share = self.share.get_or_insert_with(|| {
             let (budget, kept_bytes) = writes.budget_for(self.common.kind.is_kept());
             budget.register(self.announced, now_ms, kept_bytes)
@@ -177,7 +177,7 @@ impl PartWriter {
         let is_interleaved =
             self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
         if self.lane.is_none() && is_interleaved && layout.part_count(len) >= MIN_LANE_PARTS {
-            self.lane = Some(writes.catalog.segments.open_lane(layout.body_id));
+            self.lane = Some(writes.segments.open_lane(layout.body_id));
         }
         Ok(())
     }
@@ -252,7 +252,7 @@ impl PartWriter {
         for run in claim.pinned_runs().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.region_size() / 2 {
-                self.writes.catalog.segments.mark_newest(run.first_region());
+                self.writes.segments.mark_newest(run.first_region());
             }
         }
     }
@@ -275,7 +275,7 @@ impl PartWriter {
         guard: IoGuard,
     ) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
-        let completion = self.writes.disk.io.write(buffers, offset, guard);
+        let completion = self.writes.io.write(buffers, offset, guard);
         self.wait_for_write().await?;
         self.under_way = Some((completion, part, body_bytes));
         Ok(())

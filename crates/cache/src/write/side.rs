@@ -1,4 +1,5 @@
 //! [`WriteContext`], the state shared by all writers, with the methods that reserve disk space.
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -7,18 +8,22 @@ use tokio::sync::oneshot;
 
 use super::budget::UploadBudget;
 use super::queue::PackQueue;
+use crate::clock::Clock;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
 use crate::format::part::{self, DividedBody};
+use crate::io::IoEngine;
 use crate::read::ReadContext;
-use crate::segment::reserve::{PinnedReservation, SpaceRequest};
+use crate::segment::reserve::{PinnedReservation, SegmentAllocator, SpaceRequest};
 use crate::segment::space::SegmentClass;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
 /// The state shared by all writers. Written objects become visible only when the commit thread adds them to the index.
-#[derive(Debug)]
 pub(crate) struct WriteContext {
+    pub(crate) io: Arc<dyn IoEngine>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadContext>,
@@ -36,6 +41,12 @@ pub(crate) struct WriteContext {
     pub(crate) max_storable_bytes: u64,
     /// How long a writer waits for space.
     pub(crate) pin_wait: Duration,
+}
+
+impl fmt::Debug for WriteContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WriteContext").field("disk", &self.disk).finish_non_exhaustive()
+    }
 }
 
 impl WriteContext {
