@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::clock::{Clock, SystemClock};
 use crate::frames::pools::MemoryPools;
 use crate::io::IoMode;
+use crate::logged::LoggedResult as _;
 use crate::memory::system::usable_memory;
 use crate::observe::{NoopObserver, Observer};
 use crate::zero_copy::ZeroCopyConfig;
@@ -47,7 +48,10 @@ pub(crate) const DEFAULT_SIZE: u64 = 1 << 30;
 
 /// The default memory limit of the index for a cache file of `size` bytes.
 pub(crate) fn default_index_memory(size: u64) -> u64 {
-    index_memory_for(size, usable_memory())
+    index_memory_for(
+        size,
+        usable_memory().ok_or_log("the size of the memory cannot be read").flatten(),
+    )
 }
 
 /// Computes the index's default memory limit for a cache file of `size` bytes. The base value is `size / 2048`, enough for a file full of

@@ -35,6 +35,7 @@ mod info;
 mod io;
 mod keys;
 mod list;
+mod logged;
 mod memory;
 mod meta;
 mod observe;

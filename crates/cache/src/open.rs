@@ -28,6 +28,7 @@ use crate::io::probe::{RewriteSafety, probe_rewrite_safety};
 use crate::io::standard::StandardEngine;
 use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
+use crate::logged::LoggedResult as _;
 
 use crate::durable::DurableState;
 use crate::read::ReadContext;
@@ -211,7 +212,10 @@ fn restore(
 
 /// The default size of a new cache: a whole block device, or [`DEFAULT_SIZE`].
 fn default_size(builder: &CacheBuilder) -> u64 {
-    let device_len = file::block_device_len(&builder.path).unwrap_or(0);
+    let device_len = file::block_device_len(&builder.path)
+        .ok_or_log("the cache file cannot be measured")
+        .flatten()
+        .unwrap_or(0);
     let aligned_len =
         device_len / u64::from(builder.block_size.max(1)) * u64::from(builder.block_size);
     if aligned_len > 0 { aligned_len } else { DEFAULT_SIZE }

@@ -74,7 +74,7 @@ impl RawDiskCache {
         let catalog = &self.engine().catalog;
         let hash = catalog.hash(key);
         let Some(location) = catalog.index.find(hash) else { return Ok(None) };
-        let object = Object::try_pin_latest(&self.engine().reads, hash, location)?;
+        let object = Object::pin_latest(&self.engine().reads, hash, location)?;
         Ok(object.filter(|object| {
             !catalog.rules.is_removal_overdue(hash)
                 && !catalog.rules.is_purged(object.description())

@@ -1,6 +1,7 @@
 //! Settings and statistics of the in-memory cache for large bodies.
 use crate::cache::RawDiskCache;
 use crate::frames::buffer::BodyBuffer;
+use crate::logged::LoggedResult as _;
 use crate::memory::default_memory_limit;
 use crate::memory::system::{cgroup_limit, usable_memory};
 use crate::sys::memory::memory_bytes;
@@ -101,8 +102,11 @@ impl RawDiskCache {
 pub(crate) fn suggested_memory(size: u64) -> u64 {
     default_memory_limit(
         size,
-        usable_memory().unwrap_or_else(|| memory_bytes() as u64),
-        cgroup_limit(),
+        usable_memory()
+            .ok_or_log("the size of the memory cannot be read")
+            .flatten()
+            .unwrap_or_else(|| memory_bytes() as u64),
+        cgroup_limit().ok_or_log("the memory limit cannot be read").flatten(),
     )
 }
 

@@ -14,6 +14,7 @@ use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::format::units::FOLIO_BYTES;
+use crate::logged::LoggedResult as _;
 use crate::sys::file::{self, FileExt, ReadHandles, allocate, length};
 use crate::sys::identity::FileIdentity;
 use crate::sys::joined::JoinedMapping;
@@ -143,7 +144,11 @@ impl CacheFile {
             let reason = format!("the device has only {len} bytes");
             return Err(CacheError::Geometry { what: "cache size", value: size, reason });
         }
-        let direct = if access.portable { None } else { page_cache::open_direct(path) };
+        let direct = if access.portable {
+            None
+        } else {
+            page_cache::open_direct(path).ok_or_log("direct I/O is unavailable")
+        };
         if !access.portable {
             // Disable the kernel's read-ahead. The cache requests exactly the ranges that it needs, so read-ahead would only waste memory.
             page_cache::stop_read_ahead(&buffered);
@@ -160,7 +165,11 @@ impl CacheFile {
         lock(path, || file::try_lock_for_reading(&buffered))?;
         let (len, _) = length(&buffered).map_err(io_error("measuring the cache file"))?;
         page_cache::stop_read_ahead(&buffered);
-        Ok(Self::new(buffered, page_cache::open_direct(path), len))
+        Ok(Self::new(
+            buffered,
+            page_cache::open_direct(path).ok_or_log("direct I/O is unavailable"),
+            len,
+        ))
     }
 
     fn new(buffered: File, direct: Option<File>, size: u64) -> Self {
@@ -476,9 +485,13 @@ fn lock(path: &Path, try_lock: impl Fn() -> Result<(), TryLockError>) -> Result<
 }
 
 /// The length of a block device; `None` for anything else.
-pub(crate) fn block_device_len(path: &Path) -> Option<u64> {
-    let (len, is_block_device) = length(&File::open(path).ok()?).ok()?;
-    is_block_device.then_some(len)
+pub(crate) fn block_device_len(path: &Path) -> io::Result<Option<u64>> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let (len, is_block_device) = length(&file)?;
+    Ok(is_block_device.then_some(len))
 }
 
 fn preallocate(file: &File, path: &Path, size: u64, was_created: bool) -> Result<(), CacheError> {

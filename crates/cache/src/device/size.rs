@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::device::file::block_device_len;
 use crate::format::layout::FileLayout;
 use crate::format::location::MAX_FILE_BYTES;
+use crate::logged::LoggedResult as _;
 use crate::sys::file::{allocated_bytes, free_bytes};
 
 /// Computed sizes are rounded down to a multiple of this many bytes, which every block size divides.
@@ -13,10 +14,11 @@ const SIZE_STEP_BYTES: u64 = 1 << 20;
 /// Computes `percent` of the block device at `path`, or of the free space on its file system, in bytes. Space that the cache file already
 /// occupies counts as free, so the result is the same after a restart.
 pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
-    let space = match block_device_len(path) {
-        Some(len) => len,
-        None => space_available_to(path)?,
-    };
+    let space =
+        match block_device_len(path).ok_or_log("the cache file cannot be measured").flatten() {
+            Some(len) => len,
+            None => space_available_to(path)?,
+        };
     Ok(round_down_to_step((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::logged::LoggedResult as _;
 use crate::sys::page_cache::CloseEvents;
 use crate::sys::residency::tick_ms;
 
@@ -19,7 +20,7 @@ pub(super) struct OtherWriters {
 impl OtherWriters {
     pub(super) fn watch(file: &File) -> Self {
         Self {
-            close_events: CloseEvents::watch(file),
+            close_events: CloseEvents::watch(file).ok_or_log("other writers go unnoticed"),
             last_poll_ms: AtomicU64::new(0),
             count: AtomicU64::new(0),
         }

@@ -1,6 +1,7 @@
 //! Reads the headers of a segment's objects. Reads of small objects are batched, because a segment may hold 100,000 of them.
 use std::sync::Arc;
 
+use crate::error::CacheError;
 use crate::evict::EvictionContext;
 use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
@@ -34,13 +35,16 @@ impl<'a> HeaderReader<'a> {
         }
     }
 
-    /// Reads the metadata of the object or body part at `location`. Returns `None` if its header is damaged or unreadable.
-    pub(super) fn describe(&mut self, location: Location) -> Option<Arc<ExtentDescription>> {
+    /// Reads the metadata of the object or body part at `location`. Fails if its header is damaged or unreadable.
+    pub(super) fn describe(
+        &mut self,
+        location: Location,
+    ) -> Result<Arc<ExtentDescription>, CacheError> {
         let version = Version { unit: location.offset_units(), seq: self.segment.seq };
         let cached = self.catalog.descriptions.find(version);
         cached
             .or_else(|| self.parse_in_window(version))
-            .or_else(|| self.reads.load_header_blocking(version).ok())
+            .map_or_else(|| self.reads.load_header_blocking(version), Ok)
     }
 
     fn parse_in_window(&mut self, version: Version) -> Option<Arc<ExtentDescription>> {

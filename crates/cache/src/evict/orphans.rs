@@ -67,7 +67,7 @@ impl OrphanSearch {
     fn step(mut self, eviction: &Arc<EvictionContext>) -> Option<Self> {
         let some = self.records.len().saturating_sub(MAX_PARTS_PER_CHANGE);
         for (hash, location) in self.records.drain(some..) {
-            let Ok(record) = Object::try_pin_latest(&eviction.reads, hash, location) else {
+            let Ok(record) = Object::pin_latest(&eviction.reads, hash, location) else {
                 // Abort the search. Any part might belong to this unreadable header, so no part is safe to remove.
                 eviction.catalog.orphans.end_search(false);
                 return None;

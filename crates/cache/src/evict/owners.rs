@@ -10,6 +10,7 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::evict::EvictionContext;
 use crate::format::location::{ExtentRole, Location};
 use crate::format::part::parse_body_id;
+use crate::logged::LoggedResult as _;
 use crate::meta::Version;
 use crate::read::Object;
 use crate::state::claim::PARTS_PER_BATCH;
@@ -70,7 +71,9 @@ impl EvictionContext {
             .index
             .find(hash)
             .filter(|location| location.role() == ExtentRole::Divided)?;
-        let record = Object::pin_latest(&self.reads, hash, location)?;
+        let record = Object::pin_latest(&self.reads, hash, location)
+            .ok_or_log("an object cannot be read")
+            .flatten()?;
         // Compare the body IDs, because the key may have been overwritten with a different body.
         let body_id = record.description().annex.divided.map(|divided| divided.body_id);
         (body_id == parse_body_id(&part.meta.key)).then_some(record)
@@ -137,7 +140,11 @@ impl EvictionContext {
         if location.is_same_extent(record.location()) {
             return Some(record.clone());
         }
-        let renewed = Object::pin_latest(&self.reads, record.hash, location)?.description().clone();
+        let renewed = Object::pin_latest(&self.reads, record.hash, location)
+            .ok_or_log("an object cannot be read")
+            .flatten()?
+            .description()
+            .clone();
         (renewed.annex.divided == record.annex.divided).then_some(renewed)
     }
 

@@ -8,6 +8,7 @@ use crate::evict::headers::HeaderReader;
 use crate::evict::owners::{IndexEntry, PartOwner, VictimObject};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
+use crate::logged::LoggedResult as _;
 use crate::segment::space::Segment;
 use crate::state::catalog::Catalog;
 use crate::state::description::ExtentDescription;
@@ -118,6 +119,7 @@ impl<'a> SegmentEviction<'a> {
             ExtentRole::Part => false,
             ExtentRole::Object | ExtentRole::Divided => header_reader
                 .describe(extent.1)
+                .ok_or_log("a header cannot be read for eviction")
                 .is_some_and(|description| is_kept(&description, footprint(&[**extent]))),
         });
         let mut kept_extents: Vec<IndexEntry> = standalone_extents.copied().collect();

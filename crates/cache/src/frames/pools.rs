@@ -5,6 +5,7 @@ use straightway_buffer::{BufferError, BufferPool, LargeBufferPool, PoolConfig};
 
 use super::FrameCache;
 use crate::format::units::LONG_BUFFER_BYTES;
+use crate::logged::LoggedResult as _;
 use crate::memory::system::usable_memory;
 use crate::sys::memory::memory_bytes;
 
@@ -35,7 +36,12 @@ impl MemoryPools {
             ..PoolConfig::tiered()
         };
         Ok(Self {
-            frames: Arc::new(FrameCache::new(usable_memory().unwrap_or(memory_bytes() as u64))),
+            frames: Arc::new(FrameCache::new(
+                usable_memory()
+                    .ok_or_log("the size of the memory cannot be read")
+                    .flatten()
+                    .unwrap_or(memory_bytes() as u64),
+            )),
             short: LargeBufferPool::new(short),
             long: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, POOLED_LONG_BUFFERS)?,
             spare: BufferPool::new(spare)?,

@@ -6,6 +6,7 @@ use crate::format::location::Location;
 use crate::format::rule::RuleScope;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::list::{ListContext, names};
+use crate::logged::LoggedResult as _;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
 use crate::read::ReadContext;
@@ -144,7 +145,10 @@ impl ObjectIter {
     /// Advances past the entry that [`Self::peek`] returned, and pins its object even if eviction has moved it since. Blocks.
     fn advance_and_pin(&mut self, hash: u64, location: Location) -> Option<Object> {
         self.advance_past(hash);
-        Object::pin_latest(&self.reads, hash, location).map(Object::with_pinned_parts)
+        Object::pin_latest(&self.reads, hash, location)
+            .ok_or_log("an object cannot be read")
+            .flatten()
+            .map(Object::with_pinned_parts)
     }
 
     /// Returns the next index entry without advancing. Call [`Self::advance_past`] to advance.

@@ -127,7 +127,7 @@ fn visit_pinned(
     location: Location,
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
-    let object = Object::try_pin_latest(reads, hash, location).map_err(|error| {
+    let object = Object::pin_latest(reads, hash, location).map_err(|error| {
         std::thread::sleep(FAILED_SCAN_DELAY);
         WalkError::Read(error)
     })?;

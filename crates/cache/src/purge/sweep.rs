@@ -10,6 +10,7 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::format::location::Location;
 use crate::list::names;
 use crate::list::walk::{WalkError, walk};
+use crate::logged::LoggedResult as _;
 use crate::purge::PurgeContext;
 use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
@@ -124,7 +125,10 @@ impl<'a> RemovalBatch<'a> {
 
     fn queue_if_purged(&mut self, hash: u64, location: Location) {
         let catalog = &self.context.catalog;
-        let Some(object) = Object::pin_latest(&self.context.reads, hash, location) else {
+        let Some(object) = Object::pin_latest(&self.context.reads, hash, location)
+            .ok_or_log("an object cannot be read")
+            .flatten()
+        else {
             self.has_failed |= !catalog.is_gone(hash, location);
             return;
         };
@@ -241,9 +245,12 @@ mod tests {
         let description = engine.reads.peek("k").await.expect("looked up").expect("stored");
         let before =
             Location::new(now.offset_units(), description.version.seq + 1, description.units());
-        let pinned = Object::pin_latest(&engine.reads, hash, before).expect("found");
+        let pinned = Object::pin_latest(&engine.reads, hash, before).expect("read").expect("found");
         assert!(pinned.location().is_same_extent(now));
         engine.catalog.index.remove(hash);
-        assert!(Object::pin_latest(&engine.reads, hash, before).is_none(), "it is gone");
+        assert!(
+            Object::pin_latest(&engine.reads, hash, before).expect("read").is_none(),
+            "it is gone"
+        );
     }
 }

@@ -7,6 +7,7 @@ use straightway_buffer::Reason;
 use super::object::Object;
 use super::slices::Slices;
 use crate::error::CacheError;
+use crate::logged::LoggedResult as _;
 use crate::observe::Removal;
 use crate::state::description::WINDOW_BYTES;
 use crate::zero_copy::FileRange;
@@ -25,7 +26,9 @@ impl Object {
         self.register_as_owner();
         if let Some(layout) = self.part_layout() {
             if layout.part_count(self.len()) > 1 {
-                return self.joined_bytes(layout);
+                return self
+                    .joined_bytes(layout)
+                    .ok_or_log("parts cannot be mapped side by side")?;
             }
             return self.slice(0..self.len());
         }

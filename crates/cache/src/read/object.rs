@@ -148,19 +148,9 @@ impl Object {
         Ok(guard.into_object(description, location, None))
     }
 
-    /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone or unreadable. A
-    /// damaged object is removed from the index.
-    pub(crate) fn pin_latest(
-        reads: &Arc<ReadContext>,
-        hash: u64,
-        location: Location,
-    ) -> Option<Self> {
-        Self::try_pin_latest(reads, hash, location).ok()?
-    }
-
     /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone, and an error if
-    /// a disk read fails but the object remains in the index.
-    pub(crate) fn try_pin_latest(
+    /// a disk read fails but the object remains in the index. A damaged object is removed from the index.
+    pub(crate) fn pin_latest(
         reads: &Arc<ReadContext>,
         hash: u64,
         mut location: Location,

@@ -1,4 +1,5 @@
 //! Reads a body in parts. Each part is pinned and verified like an object of its own.
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -296,32 +297,29 @@ impl Object {
         Ok(())
     }
 
-    /// Returns a multi-part body as one slice, by memory-mapping its parts at adjacent addresses. Returns `None` if they cannot be mapped.
-    pub(crate) fn joined_bytes(&self, layout: DividedBody) -> Option<Bytes> {
+    /// Returns a multi-part body as one slice, by memory-mapping its parts at adjacent addresses. Returns `None` if the file is not
+    /// mapped, a part is missing, or there are too many mappings.
+    pub(crate) fn joined_bytes(&self, layout: DividedBody) -> io::Result<Option<Bytes>> {
         let body_range = 0..self.len();
         let reads = self.reads();
-        let file = reads.disk.mapped_file()?;
-        let locations = &self.part_pins()?.locations;
+        let Some(file) = reads.disk.mapped_file() else { return Ok(None) };
+        let Some(pins) = self.part_pins() else { return Ok(None) };
+        let locations = &pins.locations;
         let mut cached_mapping = locations.joined_mapping.lock();
         if let Some(mapping) = cached_mapping.upgrade() {
-            return Some(self.wrap_pinned(JoinedBytes(mapping)));
+            return Ok(Some(self.wrap_pinned(JoinedBytes(mapping))));
         }
         if !reads.joined_maps.has_capacity_for(locations.parts.len()) {
-            return None;
+            return Ok(None);
         }
         let ranges = self
             .part_ranges(layout, &body_range)
             .map(|(part, range_in_part)| self.part_file_range(part, &range_in_part));
-        let mapping = match file.map_contiguous(&ranges.collect::<Option<Vec<_>>>()?) {
-            Ok(mapping) => Arc::new(mapping),
-            Err(error) => {
-                tracing::debug!(%error, "parts cannot be mapped side by side");
-                return None;
-            }
-        };
+        let Some(ranges) = ranges.collect::<Option<Vec<_>>>() else { return Ok(None) };
+        let mapping = Arc::new(file.map_contiguous(&ranges)?);
         reads.joined_maps.add(&mapping);
         *cached_mapping = Arc::downgrade(&mapping);
-        Some(self.wrap_pinned(JoinedBytes(mapping)))
+        Ok(Some(self.wrap_pinned(JoinedBytes(mapping))))
     }
 
     pub(super) fn corrupt_error(&self) -> CacheError {

@@ -9,6 +9,7 @@ use crate::format::extent::{self, ExtentHeader, HeaderExtras};
 use crate::format::hash::hash_key;
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
+use crate::logged::LoggedResult as _;
 use crate::meta::ObjectMeta;
 use crate::read::Object;
 use crate::segment::reserve::PinnedReservation;
@@ -101,8 +102,10 @@ impl WriteContext {
     ) -> io::Result<()> {
         let hash = self.catalog.hash(&blob_key(number));
         let location = self.catalog.index.find(hash).ok_or(io::ErrorKind::NotFound)?;
-        let blob =
-            Object::pin_latest(&self.reads, hash, location).ok_or(io::ErrorKind::NotFound)?;
+        let blob = Object::pin_latest(&self.reads, hash, location)
+            .ok_or_log("an object cannot be read")
+            .flatten()
+            .ok_or(io::ErrorKind::NotFound)?;
         let range = offset as u64..(offset + buffer.len()) as u64;
         if range.end > blob.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());

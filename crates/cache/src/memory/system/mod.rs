@@ -67,13 +67,13 @@ struct Mount {
 
 /// Returns the machine's total memory or the process's lowest cgroup limit, whichever is smaller, in bytes. Returns `None` if neither is
 /// known.
-pub(crate) fn usable_memory() -> Option<u64> {
-    SystemMemory::new().read().ok()?.capacities.iter().map(|capacity| capacity.limit).min()
+pub(crate) fn usable_memory() -> io::Result<Option<u64>> {
+    Ok(SystemMemory::new().read()?.capacities.iter().map(|capacity| capacity.limit).min())
 }
 
 /// The lowest limit of this process's cgroups, in bytes, if one can be read.
-pub(crate) fn cgroup_limit() -> Option<u64> {
-    SystemMemory::new().read().ok()?.capacities.iter().skip(1).map(|capacity| capacity.limit).min()
+pub(crate) fn cgroup_limit() -> io::Result<Option<u64>> {
+    Ok(SystemMemory::new().read()?.capacities.iter().skip(1).map(|capacity| capacity.limit).min())
 }
 
 impl SystemMemory {

@@ -77,8 +77,8 @@ pub(crate) mod huge_pages {
 pub(crate) mod page_cache {
     use super::{File, Infallible, io};
 
-    pub(crate) fn open_direct(_: &std::path::Path) -> Option<File> {
-        None
+    pub(crate) fn open_direct(_: &std::path::Path) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     pub(crate) fn stop_read_ahead(_: &File) {}
@@ -97,8 +97,8 @@ pub(crate) mod page_cache {
     pub(crate) struct CloseEvents(Infallible);
 
     impl CloseEvents {
-        pub(crate) fn watch(_: &File) -> Option<Self> {
-            None
+        pub(crate) fn watch(_: &File) -> io::Result<Self> {
+            Err(io::ErrorKind::Unsupported.into())
         }
 
         pub(crate) fn take(&self) -> bool {

@@ -11,9 +11,9 @@ use rustix::fs::{Advice, OFlags, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 /// Opens a file with `O_DIRECT`, if its file system allows that.
-pub(crate) fn open_direct(path: &Path) -> Option<File> {
-    let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
-    OpenOptions::new().read(true).write(true).custom_flags(flags).open(path).ok()
+pub(crate) fn open_direct(path: &Path) -> io::Result<File> {
+    let flags = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
+    OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)
 }
 
 /// Turns the kernel's read-ahead off for this descriptor.
@@ -55,12 +55,11 @@ pub(crate) fn is_memory(file: &File) -> bool {
 pub(crate) struct CloseEvents(OwnedFd);
 
 impl CloseEvents {
-    pub(crate) fn watch(file: &File) -> Option<Self> {
+    pub(crate) fn watch(file: &File) -> io::Result<Self> {
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let watched = init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).and_then(|events| {
-            add_watch(&events, path, WatchFlags::CLOSE_WRITE).map(|_| Self(events))
-        });
-        watched.inspect_err(|error| tracing::debug!(%error, "other writers go unnoticed")).ok()
+        let events = init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        add_watch(&events, path, WatchFlags::CLOSE_WRITE)?;
+        Ok(Self(events))
     }
 
     /// Whether any writer has closed the file since the last call.

@@ -106,7 +106,7 @@ fn a_group_without_files_is_hidden() {
 
 #[test]
 fn only_linux_says_how_much_memory_there_is() {
-    assert_eq!(usable_memory().is_some(), cfg!(target_os = "linux"));
+    assert_eq!(usable_memory().expect("read").is_some(), cfg!(target_os = "linux"));
     let empty = tempfile::tempdir().expect("a folder");
     assert_eq!(
         SystemMemory::with_root(empty.path()).read().expect("read"),
