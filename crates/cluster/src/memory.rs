@@ -42,7 +42,7 @@ pub enum Fault {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct MemoryContents {
     objects: HashMap<ObjectId, (ObjectInfo, Bytes)>,
     attributes: HashMap<ObjectId, Bytes>,
     fault: Fault,
@@ -52,7 +52,7 @@ struct Inner {
     blocked_operations: u64,
 }
 
-impl Inner {
+impl MemoryContents {
     /// Subtracts `len` bytes from the free space that [`Fault::Full`] simulates, or fails if too little is left.
     fn take_space(&mut self, len: u64) -> Result<(), StoreError> {
         if let Fault::Full(free_bytes) = &mut self.fault {
@@ -65,7 +65,7 @@ impl Inner {
 /// An [`ObjectStore`] in memory. Clones share it.
 #[derive(Clone, Default)]
 pub struct MemoryStore {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<MemoryContents>>,
     fault_changed: Arc<Notify>,
 }
 
@@ -155,8 +155,12 @@ impl ObjectStore for MemoryStore {
         Box::pin(async move {
             let object = self.get(id);
             let attributes = self.attributes(id);
-            let reader =
-                object.map(|(info, body)| Reader { store: self.clone(), info, attributes, body });
+            let reader = object.map(|(info, body)| MemoryReader {
+                store: self.clone(),
+                info,
+                attributes,
+                body,
+            });
             Ok(reader.map(|reader| Box::new(reader) as Box<dyn ObjectReader>))
         })
     }
@@ -196,14 +200,14 @@ impl ObjectStore for MemoryStore {
 }
 
 #[derive(Debug)]
-struct Reader {
+struct MemoryReader {
     store: MemoryStore,
     info: ObjectInfo,
     attributes: Bytes,
     body: Bytes,
 }
 
-impl ObjectReader for Reader {
+impl ObjectReader for MemoryReader {
     fn info(&self) -> &ObjectInfo {
         &self.info
     }

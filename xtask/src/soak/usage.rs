@@ -17,7 +17,7 @@ const WARM_AFTER: Duration = Duration::from_mins(10);
 const MAX_MIB: u64 = 150;
 
 /// Anonymous memory in MiB, open descriptors, threads.
-type Sample = [u64; 3];
+type UsageSample = [u64; 3];
 const NAMES: [&str; 3] = ["MiB of anonymous memory", "descriptors", "threads"];
 
 /// Samples the node, and reports growth. `long_life` is the part of the run in which the node is not restarted.
@@ -59,7 +59,7 @@ pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     }
 }
 
-fn sample(pid: u32) -> Option<Sample> {
+fn sample(pid: u32) -> Option<UsageSample> {
     let number = |name| process_status(pid, name)?.trim_end_matches(" kB").parse::<u64>().ok();
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64;
     // The kernel starts and ends the workers of io_uring as the disk's speed varies.

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The place of a module in its crate: `["a", "b"]` for `src/a/b.rs`.
-type Module<'a> = Vec<&'a str>;
+type ModulePath<'a> = Vec<&'a str>;
 
 /// The imports of one file.
 #[derive(Debug, Default)]
 struct Imports<'a> {
     /// Paths of items, from the top of the crate.
-    paths: BTreeSet<Module<'a>>,
+    paths: BTreeSet<ModulePath<'a>>,
     /// Names that `use` brings into the module, where others may find them again.
-    names: BTreeMap<&'a str, Module<'a>>,
+    names: BTreeMap<&'a str, ModulePath<'a>>,
 }
 
 /// Checks all crates, including the benchmarks and xtask. `files` has the path and the code of each file.
@@ -48,7 +48,7 @@ pub(super) fn split_at_crate(path: &str) -> Option<(&str, &str)> {
 
 /// The groups of files, and of folders and files side by side, that import each other.
 fn circles(files: &[(&str, &str)]) -> BTreeSet<Vec<String>> {
-    let modules: BTreeMap<Module, Imports> =
+    let modules: BTreeMap<ModulePath, Imports> =
         files.iter().map(|(path, code)| (module(path), imports(&module(path), code))).collect();
     let mut of_files = Arrows::new();
     let mut of_siblings = Arrows::new();
@@ -87,7 +87,7 @@ fn groups<'a>(arrows: &'a Arrows<'a>) -> impl Iterator<Item = Vec<String>> {
 }
 
 /// The module of a file. Both `a/mod.rs` and `a.rs` are the module `a`.
-fn module(path: &str) -> Module<'_> {
+fn module(path: &str) -> ModulePath<'_> {
     let path = path.trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);
     path.split('/').filter(|part| !matches!(*part, "lib" | "main")).collect()
@@ -95,10 +95,10 @@ fn module(path: &str) -> Module<'_> {
 
 /// The module whose file has the item, behind a few re-exports at most.
 fn home<'m, 'a>(
-    modules: &'m BTreeMap<Module<'a>, Imports<'a>>,
+    modules: &'m BTreeMap<ModulePath<'a>, Imports<'a>>,
     path: &[&'a str],
     followed: usize,
-) -> Option<&'m Module<'a>> {
+) -> Option<&'m ModulePath<'a>> {
     let longest = (0..=path.len()).rev().find_map(|len| modules.get_key_value(&path[..len]));
     let (module, imports) = longest?;
     let rest = &path[module.len()..];
@@ -108,7 +108,7 @@ fn home<'m, 'a>(
     }
 }
 
-fn imports<'a>(module: &Module<'a>, code: &'a str) -> Imports<'a> {
+fn imports<'a>(module: &ModulePath<'a>, code: &'a str) -> Imports<'a> {
     let tokens = tokens(code);
     let declared = tokens.windows(3).filter(|next| next[0] == "mod" && next[2] == ";");
     let declared: BTreeSet<&str> = declared.map(|next| next[1]).collect();
@@ -166,7 +166,7 @@ fn read_path<'a>(
     tokens: &[&'a str],
     mut at: usize,
     before: &[&'a str],
-    leaves: &mut Vec<(Module<'a>, &'a str)>,
+    leaves: &mut Vec<(ModulePath<'a>, &'a str)>,
 ) -> usize {
     let token = |at: usize| tokens.get(at).copied().unwrap_or_default();
     let mut path = before.to_vec();
@@ -200,7 +200,7 @@ fn read_path<'a>(
 }
 
 /// The path from the top of the crate.
-fn absolute<'a>(module: &Module<'a>, path: &[&'a str]) -> Module<'a> {
+fn absolute<'a>(module: &ModulePath<'a>, path: &[&'a str]) -> ModulePath<'a> {
     let mut absolute = if path[0] == "crate" { Vec::new() } else { module.clone() };
     for part in path {
         match *part {

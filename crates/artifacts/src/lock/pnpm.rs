@@ -8,7 +8,7 @@ use super::package::{ParsedLockFile, check_count};
 use super::tree::walk_yaml;
 
 #[derive(Default)]
-struct Package {
+struct PnpmPackage {
     entry: NpmEntry,
     /// The package's `resolution.type` field, such as `git`. Empty for a tarball.
     source: String,
@@ -18,7 +18,7 @@ struct Package {
 
 pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
-    let mut package = Package::default();
+    let mut package = PnpmPackage::default();
     let mut has_snapshots = false;
     let mut lacks_snapshots = false;
     // pnpm installs even a package for another platform, unless it is optional. From lock file version 7 on, the `optional` flag is in the
@@ -77,7 +77,7 @@ fn text_before(text: &str, separator: char) -> &str {
     text.split(separator).next().unwrap_or_default()
 }
 
-impl Package {
+impl PnpmPackage {
     fn set_resolution_field(&mut self, field: &str, value: &str) {
         self.has_resolution = true;
         match field {

@@ -11,27 +11,27 @@ use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Part {
+struct PylockPart {
     lock_version: Option<String>,
     #[serde(default)]
-    packages: Vec<Package>,
+    packages: Vec<PylockPackage>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Package {
+struct PylockPackage {
     name: String,
     version: Option<String>,
     marker: Option<String>,
     index: Option<String>,
     directory: Option<IgnoredAny>,
-    sdist: Option<Archive>,
-    wheels: Vec<Archive>,
+    sdist: Option<PylockArchive>,
+    wheels: Vec<PylockArchive>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Archive {
+struct PylockArchive {
     name: Option<String>,
     url: String,
     hashes: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ struct Archive {
 
 pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
-    for_each_part(text, |part: Part| {
+    for_each_part(text, |part: PylockPart| {
         if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))
         {
             return Err(format!(
@@ -51,7 +51,7 @@ pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockF
     Ok(lock)
 }
 
-impl Package {
+impl PylockPackage {
     fn add_to(&self, lock: &mut ParsedLockFile, machines: &[TargetMachine]) -> Result<(), String> {
         let target_machines = matching_machines(self.marker.as_deref(), machines)?;
         if target_machines.is_empty() || self.directory.is_some() {
@@ -84,7 +84,7 @@ impl Package {
     }
 }
 
-impl Archive {
+impl PylockArchive {
     fn file_name(&self) -> String {
         file_name(self.name.as_deref().unwrap_or(&self.url))
     }

@@ -46,11 +46,11 @@ pub(super) struct SegmentFactory {
     volume: Arc<dyn Volume>,
     storage_id: StorageId,
     default_len: u64,
-    state: Mutex<State>,
+    state: Mutex<PreparationState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct PreparationState {
     next_generation: u64,
     spares: Vec<String>,
     /// The number of segment files that have been set aside as spares, used to give each spare a unique name. A segment's sequence number
@@ -71,7 +71,11 @@ impl SegmentFactory {
             volume,
             storage_id,
             default_len,
-            state: Mutex::new(State { next_generation, spares: Vec::new(), next_spare_id: 0 }),
+            state: Mutex::new(PreparationState {
+                next_generation,
+                spares: Vec::new(),
+                next_spare_id: 0,
+            }),
         };
         let names =
             factory.volume.list().map_err(ClusterError::file("list", factory.volume.path("")))?;

@@ -56,7 +56,7 @@ pub(crate) enum TransferFrame {
 }
 
 #[derive(Debug)]
-enum State {
+enum ParseState {
     Header { bytes: [u8; MAX_HEADER_SIZE], have: usize },
     Payload { header: MessageHeader, gather: ReassemblyBuffer },
 }
@@ -100,7 +100,7 @@ impl ReassemblyBuffer {
     }
 }
 
-impl State {
+impl ParseState {
     const START: Self = Self::Header { bytes: [0; MAX_HEADER_SIZE], have: 0 };
 }
 
@@ -111,7 +111,7 @@ pub(crate) struct TransferParser {
     pool: MemoryPool,
     current_input: Bytes,
     queued_inputs: VecDeque<Bytes>,
-    state: State,
+    state: ParseState,
     /// The sequence number of the last chunk or end frame received.
     last_seq: u32,
 }
@@ -122,7 +122,7 @@ impl TransferParser {
             pool,
             current_input: Bytes::new(),
             queued_inputs: VecDeque::new(),
-            state: State::START,
+            state: ParseState::START,
             last_seq: 0,
         }
     }
@@ -138,18 +138,18 @@ impl TransferParser {
 
     /// Whether the input so far ends on a frame boundary.
     pub(crate) fn is_idle(&self) -> bool {
-        self.current_input.is_empty() && matches!(self.state, State::Header { have: 0, .. })
+        self.current_input.is_empty() && matches!(self.state, ParseState::Header { have: 0, .. })
     }
 
     /// Returns the next frame, or `None` if more input is needed. After an error, the rest of the stream cannot be parsed.
     pub(crate) fn next_frame(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             match &mut self.state {
-                State::Header { bytes, have: filled_len } => {
+                ParseState::Header { bytes, have: filled_len } => {
                     let header_len = MessageHeader::peek_len(&bytes[..*filled_len])?.unwrap_or(2);
                     if *filled_len == header_len && *filled_len > 2 {
                         let header = MessageHeader::decode(&bytes[..header_len])?;
-                        self.state = State::START;
+                        self.state = ParseState::START;
                         if let Some(frame) = self.begin_frame(header)? {
                             return Ok(Some(frame));
                         }
@@ -164,13 +164,13 @@ impl TransferParser {
                     *filled_len += copied_len;
                     self.advance(copied_len);
                 }
-                State::Payload { gather: buffer, .. } => {
+                ParseState::Payload { gather: buffer, .. } => {
                     let copied_len = buffer.write(&self.current_input);
                     let missing_bytes = buffer.missing_bytes();
                     self.advance(copied_len);
                     if missing_bytes == 0 {
-                        let state = std::mem::replace(&mut self.state, State::START);
-                        if let State::Payload { header, gather: buffer } = state {
+                        let state = std::mem::replace(&mut self.state, ParseState::START);
+                        if let ParseState::Payload { header, gather: buffer } = state {
                             return self.complete(&header, buffer.finish()).map(Some);
                         }
                     }
@@ -221,7 +221,7 @@ impl TransferParser {
         } else {
             ReassemblyBuffer::Control { bytes: Vec::new(), len }
         };
-        self.state = State::Payload { header, gather: buffer };
+        self.state = ParseState::Payload { header, gather: buffer };
         Ok(None)
     }
 

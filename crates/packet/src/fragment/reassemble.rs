@@ -112,7 +112,7 @@ pub struct ReassemblyStats {
 #[derive(Debug, Default)]
 pub struct Reassembler {
     limits: Limits,
-    waiting: HashMap<Key, Datagram>,
+    waiting: HashMap<Key, WaitingDatagram>,
     /// The earliest time at which a buffered datagram can expire. `expire` skips its scan until then.
     due: Option<Duration>,
     bytes: usize,
@@ -131,7 +131,7 @@ struct Key {
 }
 
 #[derive(Debug)]
-struct Datagram {
+struct WaitingDatagram {
     since: Duration,
     state: State,
 }
@@ -296,7 +296,7 @@ impl Reassembler {
             let due = now.saturating_add(self.limits.max_age(key.from));
             self.due = Some(self.due.map_or(due, |next| next.min(due)));
         }
-        let datagram = self.waiting.entry(key).or_insert_with(|| Datagram {
+        let datagram = self.waiting.entry(key).or_insert_with(|| WaitingDatagram {
             since: now,
             state: State::Gathering(PartialDatagram::default()),
         });
@@ -352,12 +352,12 @@ impl Reassembler {
 
     fn evict_bytes(&mut self) {
         while self.bytes > self.limits.bytes {
-            self.evict_from_largest_source(Datagram::bytes);
+            self.evict_from_largest_source(WaitingDatagram::bytes);
         }
     }
 
     /// Finds the source address whose datagrams have the highest total `weight`, and evicts its oldest datagram of non-zero weight.
-    fn evict_from_largest_source(&mut self, weight: impl Fn(&Datagram) -> usize) {
+    fn evict_from_largest_source(&mut self, weight: impl Fn(&WaitingDatagram) -> usize) {
         let mut held: HashMap<IpAddr, usize> = HashMap::new();
         for (key, datagram) in &self.waiting {
             *held.entry(key.from).or_default() += weight(datagram);
@@ -369,7 +369,7 @@ impl Reassembler {
     }
 
     /// Evicts the oldest datagram for which `among` returns `true`. Returns `false` if no datagram matches.
-    fn evict_oldest(&mut self, among: impl Fn(&Key, &Datagram) -> bool) -> bool {
+    fn evict_oldest(&mut self, among: impl Fn(&Key, &WaitingDatagram) -> bool) -> bool {
         let candidates = self.waiting.iter().filter(|(key, datagram)| among(key, datagram));
         let oldest = candidates.min_by_key(|(_, datagram)| datagram.since);
         let oldest = oldest.map(|(key, _)| *key);
@@ -382,7 +382,7 @@ impl Reassembler {
     }
 }
 
-impl Datagram {
+impl WaitingDatagram {
     fn bytes(&self) -> usize {
         match &self.state {
             State::Gathering(pieces) => pieces.bytes(),

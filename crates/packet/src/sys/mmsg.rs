@@ -14,7 +14,7 @@ use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 /// An aligned buffer for one datagram's control messages (cmsg).
 #[derive(Clone, Copy)]
 #[repr(C, align(8))]
-struct Control<const BYTES: usize>([u8; BYTES]);
+struct ControlBuffer<const BYTES: usize>([u8; BYTES]);
 
 /// Size of the control message (cmsg) buffer for one received message. The kernel writes the GRO segment length after timestamps and any
 /// other ancillary data enabled on the socket, so a small buffer could lose it.
@@ -31,7 +31,7 @@ pub(crate) struct SendMany {
     headers: Vec<libc::mmsghdr>,
     slices: Vec<libc::iovec>,
     names: Vec<RawAddress>,
-    controls: Vec<Control<SEGMENT_SPACE>>,
+    controls: Vec<ControlBuffer<SEGMENT_SPACE>>,
 }
 
 impl std::fmt::Debug for SendMany {
@@ -108,8 +108,8 @@ impl SendMany {
 const SEGMENT_SPACE: usize = (CMSG_HEADER + size_of::<u16>()).next_multiple_of(align_of::<usize>());
 
 /// Builds the `UDP_SEGMENT` control message that sets the GSO segment size. Returns a zeroed buffer if `segment` is `None`.
-fn segment_control(segment: Option<u16>) -> Control<SEGMENT_SPACE> {
-    let mut control = Control([0; SEGMENT_SPACE]);
+fn segment_control(segment: Option<u16>) -> ControlBuffer<SEGMENT_SPACE> {
+    let mut control = ControlBuffer([0; SEGMENT_SPACE]);
     if let Some(segment) = segment {
         let len = CMSG_HEADER + size_of::<u16>();
         control.0[..CMSG_LEVEL].copy_from_slice(&len.to_ne_bytes());
@@ -130,7 +130,7 @@ pub(crate) struct ReceiveMany {
     headers: Vec<libc::mmsghdr>,
     slices: Vec<libc::iovec>,
     names: Vec<RawAddress>,
-    controls: Vec<Control<CONTROL_BYTES>>,
+    controls: Vec<ControlBuffer<CONTROL_BYTES>>,
 }
 
 impl std::fmt::Debug for ReceiveMany {
@@ -149,7 +149,7 @@ impl ReceiveMany {
             headers: vec![empty_header(); messages],
             slices: vec![libc::iovec { iov_base: ptr::null_mut(), iov_len: 0 }; messages],
             names: vec![RawAddress::empty(); messages],
-            controls: vec![Control([0; CONTROL_BYTES]); messages],
+            controls: vec![ControlBuffer([0; CONTROL_BYTES]); messages],
         }
     }
 

@@ -70,11 +70,11 @@ struct Cli {
     #[command(flatten)]
     global: GlobalOptions,
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum CliCommand {
     /// Run a node: a mirror, a caching proxy or a store of files
     Serve(Box<serve::ServeArgs>),
     /// Check a configuration file and show each error with its line
@@ -129,7 +129,7 @@ enum Command {
     Man(manual::ManArgs),
 }
 
-impl Command {
+impl CliCommand {
     /// Whether the command prints only a status report to standard output, so that `--quiet` can mute all of it. Other commands handle
     /// `--quiet` themselves.
     fn only_reports(&self) -> bool {
@@ -155,7 +155,7 @@ pub fn main() -> ExitCode {
         return exit_code(Err(Failure::Error(reason.into())), &global);
     }
     let warnings = variables::warnings(&self::command());
-    if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
+    if !global.quiet && !global.json && !matches!(command, CliCommand::Serve(_)) {
         for warning in &warnings {
             eprintln!("warning: {}", output::escape_controls(warning));
         }
@@ -164,32 +164,32 @@ pub fn main() -> ExitCode {
         output::mute();
     }
     let outcome = match command {
-        Command::Serve(serve) => serve.run(&global, &matches, &warnings),
-        Command::Check(check) => check.run(&global),
-        Command::Put(put) => run_client_command(put.run(&global)),
-        Command::Sync(sync) => run_client_command(sync.run(&global)),
-        Command::Get(get) => run_client_command(get.run(&global)),
-        Command::Warm(warm) => run_client_command(warm.run(&global)),
-        Command::Export(export) => run_client_command(export.run(&global)),
-        Command::Import(import) => run_client_command(import.run(&global)),
-        Command::Verify(verify) => run_client_command(verify.run(&global)),
-        Command::History(history) => run_client_command(history.run(&global)),
-        Command::Ls(ls) => run_client_command(ls.run(&global)),
-        Command::Du(du) => run_client_command(du.run(&global)),
-        Command::Stat(stat) => run_client_command(stat.run(&global)),
-        Command::Explain(explain) => run_client_command(explain.run(&global)),
-        Command::Rm(rm) => run_client_command(rm.run(&global)),
-        Command::Prune(prune) => run_client_command(prune.run(&global)),
-        Command::Purge(purge) => run_client_command(purge.run(&global)),
-        Command::Reload(reload) => run_client_command(reload.run(&global)),
-        Command::Watch(watch) => run_client_command(watch.run(&global)),
-        Command::Top(top) => run_client_command(top.run(&global)),
-        Command::Cluster(cluster) => run_client_command(cluster.run(&global)),
-        Command::Fsck(fsck) => fsck.run(&global),
-        Command::Probe(probe) => probe.run(&global),
-        Command::Bench(bench) => run_client_command(bench.run(&global)),
-        Command::Completions(completions) => completions.run(self::command()),
-        Command::Man(man) => man.run(self::command()),
+        CliCommand::Serve(serve) => serve.run(&global, &matches, &warnings),
+        CliCommand::Check(check) => check.run(&global),
+        CliCommand::Put(put) => run_client_command(put.run(&global)),
+        CliCommand::Sync(sync) => run_client_command(sync.run(&global)),
+        CliCommand::Get(get) => run_client_command(get.run(&global)),
+        CliCommand::Warm(warm) => run_client_command(warm.run(&global)),
+        CliCommand::Export(export) => run_client_command(export.run(&global)),
+        CliCommand::Import(import) => run_client_command(import.run(&global)),
+        CliCommand::Verify(verify) => run_client_command(verify.run(&global)),
+        CliCommand::History(history) => run_client_command(history.run(&global)),
+        CliCommand::Ls(ls) => run_client_command(ls.run(&global)),
+        CliCommand::Du(du) => run_client_command(du.run(&global)),
+        CliCommand::Stat(stat) => run_client_command(stat.run(&global)),
+        CliCommand::Explain(explain) => run_client_command(explain.run(&global)),
+        CliCommand::Rm(rm) => run_client_command(rm.run(&global)),
+        CliCommand::Prune(prune) => run_client_command(prune.run(&global)),
+        CliCommand::Purge(purge) => run_client_command(purge.run(&global)),
+        CliCommand::Reload(reload) => run_client_command(reload.run(&global)),
+        CliCommand::Watch(watch) => run_client_command(watch.run(&global)),
+        CliCommand::Top(top) => run_client_command(top.run(&global)),
+        CliCommand::Cluster(cluster) => run_client_command(cluster.run(&global)),
+        CliCommand::Fsck(fsck) => fsck.run(&global),
+        CliCommand::Probe(probe) => probe.run(&global),
+        CliCommand::Bench(bench) => run_client_command(bench.run(&global)),
+        CliCommand::Completions(completions) => completions.run(self::command()),
+        CliCommand::Man(man) => man.run(self::command()),
     };
     let tip =
         outcome.as_ref().err().and_then(|failure| argument_tips::for_failure(&matches, failure));

@@ -12,7 +12,7 @@ const WAYS: usize = 8;
 /// The used allowance of each client, in a set-associative table. Clients cannot predict the hash that chooses their set.
 pub(super) struct AllowanceTable {
     hasher: RandomState,
-    sets: Box<[Mutex<[Client; WAYS]>]>,
+    sets: Box<[Mutex<[ClientUsage; WAYS]>]>,
 }
 
 /// A client's rate limiter state (GCRA): the times at which its request and byte allowances will be fully restored, in nanoseconds since
@@ -24,7 +24,7 @@ pub(super) struct UsedAllowance {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Client {
+struct ClientUsage {
     /// The client's address as a number (see [`client_key`]), or 0 for an entry without a client.
     key: u64,
     usage: UsedAllowance,
@@ -55,7 +55,7 @@ impl AllowanceTable {
         if let Some(entry) = set.iter_mut().find(|entry| entry.key == client) {
             return update(&mut entry.usage);
         }
-        let mut entry = Client { key: client, usage: UsedAllowance::default() };
+        let mut entry = ClientUsage { key: client, usage: UsedAllowance::default() };
         let result = update(&mut entry.usage);
         if let Some(least_used) = set
             .iter_mut()

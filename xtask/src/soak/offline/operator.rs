@@ -18,10 +18,10 @@ use crate::soak::site::MIRROR;
 /// The part of the run in which the first member is spared, so that a leak shows.
 pub(super) const LONG_LIFE: Range<f64> = 0.0..0.6;
 
-type Step = fn(&mut Operator<'_>, &Arc<SoakNode>) -> io::Result<()>;
+type OperatorStep = fn(&mut Operator<'_>, &Arc<SoakNode>) -> io::Result<()>;
 
 /// The operator's actions, with their names. Each round takes all of them in a random order.
-const STEPS: [(&str, Step); 6] = [
+const STEPS: [(&str, OperatorStep); 6] = [
     ("restarts", restart),
     ("kills", kill),
     ("lost disks", lose_disk),

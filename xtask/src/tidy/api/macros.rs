@@ -7,13 +7,13 @@ use syn::parse::discouraged::Speculative;
 use syn::parse::{ParseStream, Parser};
 
 /// A piece of a rule's pattern or body.
-enum Part {
+enum RulePart {
     Token(TokenTree),
-    Group(Delimiter, Vec<Part>),
+    Group(Delimiter, Vec<RulePart>),
     /// `$name`, with the kind of its fragment in a pattern.
     Variable(String, String),
     /// `$(...)*`, with its separator.
-    Repetition(Vec<Part>, Option<TokenTree>),
+    Repetition(Vec<RulePart>, Option<TokenTree>),
 }
 
 enum Binding {
@@ -39,13 +39,13 @@ pub(super) fn expand(rules: &TokenStream, input: &TokenStream) -> Option<TokenSt
     })
 }
 
-fn parts(tokens: TokenStream, is_pattern: bool) -> Vec<Part> {
+fn parts(tokens: TokenStream, is_pattern: bool) -> Vec<RulePart> {
     let mut tokens = tokens.into_iter();
     let mut all = Vec::new();
     while let Some(token) = tokens.next() {
         all.push(match token {
             TokenTree::Group(group) => {
-                Part::Group(group.delimiter(), parts(group.stream(), is_pattern))
+                RulePart::Group(group.delimiter(), parts(group.stream(), is_pattern))
             }
             TokenTree::Punct(punct) if punct.as_char() == '$' => match tokens.next() {
                 Some(TokenTree::Group(group)) => {
@@ -54,43 +54,45 @@ fn parts(tokens: TokenStream, is_pattern: bool) -> Vec<Part> {
                     if separator.is_some() {
                         tokens.next();
                     }
-                    Part::Repetition(parts(group.stream(), is_pattern), separator)
+                    RulePart::Repetition(parts(group.stream(), is_pattern), separator)
                 }
                 Some(name) => {
                     let kind = if is_pattern { tokens.nth(1) } else { None };
                     let kind = kind.map(|kind| kind.to_string()).unwrap_or_default();
-                    Part::Variable(name.to_string(), kind)
+                    RulePart::Variable(name.to_string(), kind)
                 }
                 None => break,
             },
-            token => Part::Token(token),
+            token => RulePart::Token(token),
         });
     }
     all
 }
 
-fn variables(parts: &[Part]) -> Vec<&str> {
+fn variables(parts: &[RulePart]) -> Vec<&str> {
     let names = parts.iter().flat_map(|part| match part {
-        Part::Token(_) => Vec::new(),
-        Part::Variable(name, _) => vec![name.as_str()],
-        Part::Group(_, inner) | Part::Repetition(inner, _) => variables(inner),
+        RulePart::Token(_) => Vec::new(),
+        RulePart::Variable(name, _) => vec![name.as_str()],
+        RulePart::Group(_, inner) | RulePart::Repetition(inner, _) => variables(inner),
     });
     names.collect()
 }
 
-fn bind_all(pattern: &[Part], input: TokenStream, bindings: &mut Bindings) -> syn::Result<()> {
+fn bind_all(pattern: &[RulePart], input: TokenStream, bindings: &mut Bindings) -> syn::Result<()> {
     (|input: ParseStream| bind(pattern, input, bindings)).parse2(input)
 }
 
-fn bind(pattern: &[Part], input: ParseStream, bindings: &mut Bindings) -> syn::Result<()> {
+fn bind(pattern: &[RulePart], input: ParseStream, bindings: &mut Bindings) -> syn::Result<()> {
     for part in pattern {
         match part {
-            Part::Token(token) => skip(token, input)?,
-            Part::Group(_, inner) => bind_all(inner, input.parse::<Group>()?.stream(), bindings)?,
-            Part::Variable(name, kind) => {
+            RulePart::Token(token) => skip(token, input)?,
+            RulePart::Group(_, inner) => {
+                bind_all(inner, input.parse::<Group>()?.stream(), bindings)?
+            }
+            RulePart::Variable(name, kind) => {
                 bindings.insert(name.clone(), Binding::One(fragment(kind, input)?));
             }
-            Part::Repetition(inner, separator) => {
+            RulePart::Repetition(inner, separator) => {
                 let mut rounds = Vec::new();
                 while !input.is_empty() {
                     let ahead = input.fork();
@@ -132,7 +134,7 @@ fn fragment(kind: &str, input: ParseStream) -> syn::Result<TokenStream> {
 }
 
 /// Writes a rule's body with its variables replaced. `rounds` has the index in each repetition around `body`.
-fn transcribe(body: &[Part], bindings: &Bindings, rounds: &[usize]) -> TokenStream {
+fn transcribe(body: &[RulePart], bindings: &Bindings, rounds: &[usize]) -> TokenStream {
     let value = |name: &str| {
         rounds.iter().try_fold(bindings.get(name)?, |binding, round| match binding {
             Binding::Many(values) => values.get(*round),
@@ -142,16 +144,16 @@ fn transcribe(body: &[Part], bindings: &Bindings, rounds: &[usize]) -> TokenStre
     let mut out = TokenStream::new();
     for part in body {
         match part {
-            Part::Token(token) => token.to_tokens(&mut out),
-            Part::Group(delimiter, inner) => {
+            RulePart::Token(token) => token.to_tokens(&mut out),
+            RulePart::Group(delimiter, inner) => {
                 Group::new(*delimiter, transcribe(inner, bindings, rounds)).to_tokens(&mut out);
             }
-            Part::Variable(name, _) => match value(name) {
+            RulePart::Variable(name, _) => match value(name) {
                 Some(Binding::One(tokens)) => tokens.to_tokens(&mut out),
                 // `$crate`
                 _ => quote::format_ident!("{name}").to_tokens(&mut out),
             },
-            Part::Repetition(inner, separator) => {
+            RulePart::Repetition(inner, separator) => {
                 let len = variables(inner).into_iter().find_map(|name| match value(name)? {
                     Binding::Many(values) => Some(values.len()),
                     Binding::One(_) => None,

@@ -67,7 +67,7 @@ pub fn serve(
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     epoll::add(&poller, listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
     // By their descriptors.
-    let mut connections: Vec<Option<Connection>> = Vec::new();
+    let mut connections: Vec<Option<AcceptedConnection>> = Vec::new();
     let mut events = Vec::with_capacity(64);
     let mut request = [0; 4096];
     loop {
@@ -89,7 +89,7 @@ pub fn serve(
                     EventFlags::IN | EventFlags::OUT | EventFlags::ET,
                 )?;
                 connections.resize_with(connections.len().max(index + 1), || None);
-                connections[index] = Some(Connection {
+                connections[index] = Some(AcceptedConnection {
                     socket,
                     way,
                     head: Vec::new(),
@@ -127,7 +127,7 @@ enum Pace {
     Herd,
 }
 
-struct Connection {
+struct AcceptedConnection {
     socket: TcpStream,
     way: SendMethod,
     head: Vec<u8>,
@@ -137,7 +137,7 @@ struct Connection {
     left: u64,
 }
 
-impl Connection {
+impl AcceptedConnection {
     /// Reads a request, if there is one, and prepares its response. Requests are short and not pipelined, so one read has all of one.
     fn read(&mut self, buffer: &mut [u8], data: &DataFile) -> io::Result<Option<Pace>> {
         let len = match self.socket.read(buffer) {

@@ -31,7 +31,7 @@ use crate::state::NodeState;
 
 /// The response to `/api/explain`.
 #[derive(Debug, Serialize)]
-pub(super) struct Explanation {
+pub(super) struct ExplainResponse {
     url: String,
     /// The name of the route that matches the request. `None` if the request is for an object stored directly on the node.
     route: Option<String>,
@@ -47,7 +47,7 @@ pub(super) struct Explanation {
     advice: Advice,
 }
 
-pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<ExplainResponse, Problem> {
     let request = ExplainRequest::parse(query, &node.url)?;
     let Some(name) = parse_name_unless_key(node, &request.input, false).await? else {
         return explain_target(node, request).await;
@@ -59,7 +59,10 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation,
     Ok(explanation)
 }
 
-async fn explain_target(node: &NodeState, request: ExplainRequest) -> Result<Explanation, Problem> {
+async fn explain_target(
+    node: &NodeState,
+    request: ExplainRequest,
+) -> Result<ExplainResponse, Problem> {
     if let Some(proxy) = node.proxy() {
         let routes = proxy.routes.load_full();
         // Try the operator's host first and then the host in the URL, because clients may reach the node by a different name.
@@ -81,7 +84,7 @@ async fn explain_route(
     proxy: &Arc<Proxy>,
     ExplainRequest { input, mut headers, .. }: ExplainRequest,
     ResolvedKey { key, host, target, .. }: ResolvedKey,
-) -> Result<Explanation, Problem> {
+) -> Result<ExplainResponse, Problem> {
     let uri: Uri = target.parse().map_err(|_| bad_request("this is not a path or URL"))?;
     let route = proxy.routes.load().choose(&host, uri.path()).ok().flatten().cloned();
     let route = route.ok_or_else(|| Problem::busy("the routes have just changed; ask again"))?;
@@ -100,7 +103,7 @@ async fn explain_route(
         ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), headers, client);
     let finding = proxy.explain(&Arc::new(request)).await;
     let scheme = if is_https { "https" } else { "http" };
-    Ok(Explanation {
+    Ok(ExplainResponse {
         url: redacted(&format!("{scheme}://{host}{target}")).into_owned(),
         route: Some(route.name().to_string()),
         key: redacted_key(&key),
@@ -117,7 +120,7 @@ async fn explain_route(
     })
 }
 
-async fn explain_own_object(node: &NodeState, input: &str) -> Result<Explanation, Problem> {
+async fn explain_own_object(node: &NodeState, input: &str) -> Result<ExplainResponse, Problem> {
     let key = if is_url(input) || input.starts_with('/') {
         let target = target_in(input);
         let (path, query) =
@@ -153,7 +156,7 @@ async fn explain_own_object(node: &NodeState, input: &str) -> Result<Explanation
         let summary = "No route leads this path to an origin, and the node has no object of its own with this key.";
         (ProxyCacheOutcome::Miss, summary, vec![advice.to_owned()])
     };
-    Ok(Explanation {
+    Ok(ExplainResponse {
         url: redacted(input).into_owned(),
         route: None,
         key: redacted_key(&key),

@@ -26,22 +26,24 @@ pub(super) fn parse_outputs(message: &[u8]) -> Option<ActionOutputs> {
     for field in Fields(message) {
         match field? {
             // Field 2 is `output_files`. Each file has a `digest` (field 2), and may have inline `contents` (field 5).
-            (2, Value::Bytes(file)) => {
+            (2, ProtobufValue::Bytes(file)) => {
                 let mut digest = None;
                 let mut is_inline = false;
                 for field in Fields(file) {
                     match field? {
-                        (2, Value::Bytes(message)) => digest = Some(read_digest(message)?),
-                        (5, Value::Bytes(contents)) => is_inline = !contents.is_empty(),
+                        (2, ProtobufValue::Bytes(message)) => digest = Some(read_digest(message)?),
+                        (5, ProtobufValue::Bytes(contents)) => is_inline = !contents.is_empty(),
                         _ => {}
                     }
                 }
                 outputs.files.extend(digest.filter(|_| !is_inline));
             }
             // Field 3 is `output_directories`. Each directory has its `tree_digest` in field 3.
-            (3, Value::Bytes(directory)) => outputs.directories.extend(digest_in(directory, 3)?),
+            (3, ProtobufValue::Bytes(directory)) => {
+                outputs.directories.extend(digest_in(directory, 3)?)
+            }
             // Fields 6 and 8 are `stdout_digest` and `stderr_digest`.
-            (6 | 8, Value::Bytes(message)) => outputs.files.push(read_digest(message)?),
+            (6 | 8, ProtobufValue::Bytes(message)) => outputs.files.push(read_digest(message)?),
             _ => {}
         }
     }
@@ -53,10 +55,10 @@ pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
     let mut files = Vec::new();
     for field in Fields(message) {
         // Fields 1 and 2 of a `Tree` are `root` and `children`, which both hold `Directory` messages.
-        if let (1 | 2, Value::Bytes(directory)) = field? {
+        if let (1 | 2, ProtobufValue::Bytes(directory)) = field? {
             for field in Fields(directory) {
                 // Field 1 of a `Directory` is `files`. Each file has its `digest` in field 2.
-                if let (1, Value::Bytes(file)) = field? {
+                if let (1, ProtobufValue::Bytes(file)) = field? {
                     files.extend(digest_in(file, 2)?);
                 }
             }
@@ -72,7 +74,7 @@ fn digest_in(message: &[u8], number: u64) -> Option<Option<OutputDigest>> {
     let mut last_digest = None;
     for field in Fields(message) {
         match field? {
-            (field_number, Value::Bytes(digest)) if field_number == number => {
+            (field_number, ProtobufValue::Bytes(digest)) if field_number == number => {
                 last_digest = Some(read_digest(digest)?);
             }
             _ => {}
@@ -86,8 +88,8 @@ fn read_digest(message: &[u8]) -> Option<OutputDigest> {
     let mut size = 0;
     for field in Fields(message) {
         match field? {
-            (1, Value::Bytes(text)) => hash = parse_sha256(std::str::from_utf8(text).ok()?),
-            (2, Value::Number(number)) => size = number,
+            (1, ProtobufValue::Bytes(text)) => hash = parse_sha256(std::str::from_utf8(text).ok()?),
+            (2, ProtobufValue::Number(number)) => size = number,
             _ => {}
         }
     }
@@ -98,7 +100,7 @@ fn read_digest(message: &[u8]) -> Option<OutputDigest> {
 struct Fields<'a>(&'a [u8]);
 
 #[derive(Debug, PartialEq, Eq)]
-enum Value<'a> {
+enum ProtobufValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
     /// A 32-bit or 64-bit fixed-size value. These are skipped, because the parsed messages do not use them.
@@ -106,7 +108,7 @@ enum Value<'a> {
 }
 
 impl<'a> Iterator for Fields<'a> {
-    type Item = Option<(u64, Value<'a>)>;
+    type Item = Option<(u64, ProtobufValue<'a>)>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
@@ -121,16 +123,16 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn read_field(&mut self) -> Option<(u64, Value<'a>)> {
+    fn read_field(&mut self) -> Option<(u64, ProtobufValue<'a>)> {
         let tag = self.read_varint()?;
         let value = match tag & 7 {
-            0 => Value::Number(self.read_varint()?),
-            1 => self.take(8).map(|_| Value::Other)?,
+            0 => ProtobufValue::Number(self.read_varint()?),
+            1 => self.take(8).map(|_| ProtobufValue::Other)?,
             2 => {
                 let len = usize::try_from(self.read_varint()?).ok()?;
-                Value::Bytes(self.take(len)?)
+                ProtobufValue::Bytes(self.take(len)?)
             }
-            5 => self.take(4).map(|_| Value::Other)?,
+            5 => self.take(4).map(|_| ProtobufValue::Other)?,
             _ => return None,
         };
         (tag >> 3 != 0).then_some((tag >> 3, value))
