@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::losses::KnownLosses;
 use super::messages::KeepLoss;
-use crate::cluster::{MemberAnswer, MemberCall, try_call};
+use crate::cluster::{CallError, MemberAnswer, MemberCall, log_failed_call, try_call};
 use crate::error::KeepError;
 use crate::ledger::SiteLedger;
 use crate::storage::KeepStorage;
@@ -129,12 +129,19 @@ impl MemberCaches {
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
     pub(super) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
-        let keys_of_member = |member| async move {
+        let keys_of_member = |member: Option<u64>| async move {
+            let log_failure = |error: &CallError| {
+                if let Some(member) = member {
+                    log_failed_call(member)(error);
+                } else {
+                    tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
+                }
+            };
             let mut all_keys = Vec::new();
             let mut next_cursor = Some(0);
             while let Some(cursor) = next_cursor
-                && let Some(MemberAnswer::Tagged { keys, cursor }) =
-                    self.tagged_keys_at(member, tag, cursor).await
+                && let Ok(MemberAnswer::Tagged { keys, cursor }) =
+                    self.tagged_keys_at(member, tag, cursor).await.inspect_err(log_failure)
             {
                 all_keys.extend(keys);
                 next_cursor = cursor;
@@ -151,15 +158,12 @@ impl MemberCaches {
         member: Option<u64>,
         tag: &str,
         cursor: u64,
-    ) -> Option<MemberAnswer> {
+    ) -> Result<MemberAnswer, CallError> {
         if let Some((cluster, member)) = self.ledger.cluster().map(Arc::as_ref).zip(member) {
             return try_call(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor })
                 .await;
         }
-        let warn = |error: &KeepError| {
-            tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
-        };
-        self.local_tagged_keys(tag, cursor).await.inspect_err(warn).ok()
+        self.local_tagged_keys(tag, cursor).await.map_err(|error| CallError(error.to_string()))
     }
 
     /// Lists one page of this node's kept keys that carry the purge tag `tag`, starting at `cursor`.
@@ -257,7 +261,10 @@ impl MemberCaches {
         let calls: Vec<_> = self
             .other_members()
             .into_iter()
-            .map(|member| try_call(cluster, member, call()))
+            .map(|member| {
+                let answer = try_call(cluster, member, call());
+                async move { answer.await.inspect_err(log_failed_call(member)) }
+            })
             .collect();
         join_all(calls).await.into_iter().flatten().collect()
     }

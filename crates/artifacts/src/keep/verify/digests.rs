@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use straightway_mirrors::Hasher;
 use straightway_proxy::keep::{Replica, ReplicaSource as _};
 
-use crate::cluster::{Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
+use crate::cluster::{CallError, Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, MemberCall};
 use crate::keep::fingerprint::PartHasher;
 use crate::keep::replicas::{ReplicaSources, is_complete};
 use crate::keep::service::Keeps;
@@ -144,22 +144,25 @@ impl PartReader<'_> {
         let mut findings = DigestFindings::default();
         for (&(member, _), parts) in sources.iter().zip(outcomes) {
             match parts {
-                Some(parts) if parts.is_empty() => {}
-                Some(parts) => drop(findings.corrupt_parts.insert(member, parts)),
-                None => drop(findings.unreadable_members.insert(member)),
+                Ok(parts) if parts.is_empty() => {}
+                Ok(parts) => drop(findings.corrupt_parts.insert(member, parts)),
+                Err(error) => {
+                    tracing::debug!(member, %error, "a member does not hash its replica");
+                    findings.unreadable_members.insert(member);
+                }
             }
         }
         findings
     }
 
-    /// Returns the indices of the slices in a member's replica that differ from `verified_read`, a read that matched the digest. Returns
-    /// `None` if the member cannot read a slice.
+    /// Returns the indices of the slices in a member's replica that differ from `verified_read`, a read that matched the digest. Fails
+    /// if the member cannot read a slice.
     async fn find_corrupt_parts(
         &self,
         member: u64,
         replica: &Replica,
         verified_read: &HashedBody,
-    ) -> Option<Vec<u64>> {
+    ) -> Result<Vec<u64>, CallError> {
         let mut corrupt_parts = Vec::new();
         for (part, (sender, expected)) in replica.parts().zip(&verified_read.parts) {
             if *sender == member || !replica.has(part) {
@@ -170,18 +173,14 @@ impl PartReader<'_> {
             match self
                 .keeps
                 .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)
-                .await
+                .await?
             {
-                Ok(MemberAnswer::Fingerprint(Some(actual))) if actual.len == expected.len => {
+                MemberAnswer::Fingerprint(Some(actual)) if actual.len == expected.len => {
                     corrupt_parts.extend((actual != *expected).then_some(part));
                 }
-                Ok(_) => return None,
-                Err(error) => {
-                    tracing::debug!(member, %error, "a member does not hash its replica");
-                    return None;
-                }
+                _ => return Err("it cannot read a slice".into()),
             }
         }
-        Some(corrupt_parts)
+        Ok(corrupt_parts)
     }
 }
