@@ -9,7 +9,8 @@ use straightway_mirrors::record::{
 };
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
-    BundleOperator, EntrySelector, ExpectedFile, HolderCall, HolderClient, TransferMirror, collect,
+    BundleOperator, EntrySelector, ExpectedFile, HolderCall, HolderClient, TransferError,
+    TransferMirror, collect,
 };
 use tokio::task::spawn_blocking;
 
@@ -54,7 +55,9 @@ impl ModelCard {
                 if !has_public_readme(&holders, &site, model).await {
                     return card;
                 }
-                return Some(card.unwrap_or_default().or(card_from_readme(&reader, model).await));
+                let readme_card =
+                    card_from_readme(&reader, model).await.inspect_err(log_unreadable_card);
+                return Some(card.unwrap_or_default().or(readme_card.unwrap_or_default()));
             }
             let recorded_description =
                 model.records.iter().find_map(|record| record.description.as_ref());
@@ -63,7 +66,9 @@ impl ModelCard {
                 card = card.or(card_from_descriptions(&holders, &site, model, is_admin).await);
             }
             if !card.is_complete() {
-                card = card.or(card_from_readme(&reader, model).await);
+                let readme_card =
+                    card_from_readme(&reader, model).await.inspect_err(log_unreadable_card);
+                card = card.or(readme_card.unwrap_or_default());
             }
             Some(card)
         })
@@ -184,16 +189,21 @@ async fn card_from_descriptions(
     card
 }
 
-async fn card_from_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCard> {
-    let file = model.files.iter().find(|file| file.name == README && file.missing.is_none())?;
-    let bytes = reader
-        .read_file(model, file, MAX_DOCUMENT_BYTES)
-        .await
-        .inspect_err(|error| tracing::debug!(%error, "a model card cannot be read"))
-        .ok()?;
+fn log_unreadable_card(error: &TransferError) {
+    tracing::debug!(%error, "a model card cannot be read");
+}
+
+/// Builds the card from the model's `README.md`. Returns `None` if that file is not stored or has no valid metadata.
+async fn card_from_readme(
+    reader: &ArtifactReader,
+    model: &Artifact,
+) -> Result<Option<ModelCard>, TransferError> {
+    let readme = model.files.iter().find(|file| file.name == README && file.missing.is_none());
+    let Some(file) = readme else { return Ok(None) };
+    let bytes = reader.read_file(model, file, MAX_DOCUMENT_BYTES).await?;
     let parse =
         move || card_description(&bytes).ok().flatten().as_ref().map(ModelCard::from_description);
-    spawn_blocking(parse).await.ok().flatten()
+    Ok(spawn_blocking(parse).await.ok().flatten())
 }
 
 /// Whether `path`, which must belong to `repository`, requests its description: `api/models/NAME` or `api/datasets/NAME`, with or without a

@@ -569,7 +569,7 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(LoadedKeeps, LoadedLedger)
     let found_keeps = LoadedKeeps { records, ..found_keeps? };
     let (ledger, found_keeps) =
         run_blocking(|| (found_keeps.ledger_from(stored_ledger), found_keeps)).await?;
-    Ok((found_keeps, ledger.ok_or(KeepError::NewerLedger)?))
+    Ok((found_keeps, ledger?))
 }
 
 pub(super) fn log_write_failure(error: &impl std::fmt::Display) {

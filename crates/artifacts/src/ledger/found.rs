@@ -11,6 +11,7 @@ use super::ids::{blank_ledger, new_id};
 use super::legacy::{LegacyCacheKeeps, migrate};
 use super::protection::EvictionProtection;
 use super::store::{LedgerLoadError, StoredRecords};
+use crate::error::KeepError;
 use crate::placement::StemClaim;
 
 /// The name of the placeholder keep (an entry that protects files from eviction) that is created when both stored copies of the ledger are
@@ -62,14 +63,17 @@ impl LoadedKeeps {
         }
     }
 
-    /// Rebuilds the ledger from the entries found in the cache. Returns `None` if a later release wrote the ledger.
-    pub(super) fn rebuild_ledger(&self) -> Option<LoadedLedger> {
+    /// Rebuilds the ledger from the entries found in the cache. Fails if a later release wrote the ledger.
+    pub(super) fn rebuild_ledger(&self) -> Result<LoadedLedger, KeepError> {
         self.ledger_from(replay(&self.records))
     }
 
     /// Builds the startup ledger from `replay_result`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps.
-    /// Returns `None` if a newer release wrote the ledger.
-    pub(super) fn ledger_from(&self, replay_result: ReplayResult) -> Option<LoadedLedger> {
+    /// Fails if a newer release wrote the ledger.
+    pub(super) fn ledger_from(
+        &self,
+        replay_result: ReplayResult,
+    ) -> Result<LoadedLedger, KeepError> {
         let (mut ledger, mut source, pending_discards) = match replay_result {
             Ok(Some((ledger, pending_discards))) => (ledger, LedgerSource::Store, pending_discards),
             Ok(None)
@@ -82,7 +86,7 @@ impl LoadedKeeps {
             Ok(None) | Err(LedgerLoadError::Damaged) => {
                 (self.salvage(), LedgerSource::Salvage, BTreeSet::new())
             }
-            Err(LedgerLoadError::Newer) => return None,
+            Err(LedgerLoadError::Newer) => return Err(KeepError::NewerLedger),
         };
         if !self.legacy.is_empty() && !self.records.replaces_legacy_keeps() {
             migrate(&mut ledger, self.legacy.records());
@@ -92,7 +96,7 @@ impl LoadedKeeps {
                 LedgerSource::OwnKeeps
             };
         }
-        Some(LoadedLedger { ledger, source, pending_discards })
+        Ok(LoadedLedger { ledger, source, pending_discards })
     }
 
     fn salvage(&self) -> Ledger {

@@ -67,7 +67,7 @@ pub fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredica
     });
     // If a newer release wrote either ledger, retain everything. That is safe, because the node refuses to start with a ledger that it
     // cannot read.
-    let Some((old_state, new_state)) = old_keeps.rebuild_ledger().zip(new_keeps.rebuild_ledger())
+    let (Ok(old_state), Ok(new_state)) = (old_keeps.rebuild_ledger(), new_keeps.rebuild_ledger())
     else {
         return Arc::new(|_, _| true);
     };

@@ -154,24 +154,25 @@ impl StoredRecords {
         if head.format > FORMAT {
             return Err(LedgerLoadError::Newer);
         }
-        let stream = self.join_pieces(&head).ok_or(LedgerLoadError::Damaged)?;
+        let stream = self.join_pieces(&head)?;
         Ok(Some((head, stream)))
     }
 
-    /// Reassembles the ledger's JSON from the records that `head` lists, followed by `head.tail`. Returns `None` if a record is missing or
+    /// Reassembles the ledger's JSON from the records that `head` lists, followed by `head.tail`. Fails if a record is missing or
     /// unreadable.
-    fn join_pieces(&self, head: &LedgerHead) -> Option<Vec<u8>> {
-        let pieces_len =
-            usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>()).ok()?;
+    fn join_pieces(&self, head: &LedgerHead) -> Result<Vec<u8>, LedgerLoadError> {
+        let pieces_len = usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>())
+            .map_err(|_| LedgerLoadError::Damaged)?;
         let mut stream = vec![0; pieces_len + head.tail.len()];
         let mut end = 0;
         for run in &head.runs {
             for name in run.names() {
-                end += run.decode(self.get(&name)?, &mut stream[end..pieces_len])?;
+                let content = self.get(&name).ok_or(LedgerLoadError::Damaged)?;
+                end += run.decode(content, &mut stream[end..pieces_len])?;
             }
         }
         stream[pieces_len..].copy_from_slice(&head.tail);
-        (end == pieces_len).then_some(stream)
+        if end == pieces_len { Ok(stream) } else { Err(LedgerLoadError::Damaged) }
     }
 
     /// Whether the ledger is absent on purpose. A member stores no ledger while its cluster still records eviction exemptions in an earlier
@@ -472,14 +473,15 @@ impl PieceRun {
         }
     }
 
-    /// Decodes the stored record `content` into the start of `buffer`. Returns the decoded length, or `None` if the record is corrupt or
+    /// Decodes the stored record `content` into the start of `buffer`. Returns the decoded length. Fails if the record is corrupt or
     /// does not fit.
-    fn decode(&self, content: &[u8], buffer: &mut [u8]) -> Option<usize> {
+    fn decode(&self, content: &[u8], buffer: &mut [u8]) -> Result<usize, LedgerLoadError> {
         if self.is_compressed {
-            return lz4_flex::decompress_into(content, buffer).ok();
+            return lz4_flex::decompress_into(content, buffer)
+                .map_err(|_| LedgerLoadError::Damaged);
         }
-        buffer.get_mut(..content.len())?.copy_from_slice(content);
-        Some(content.len())
+        buffer.get_mut(..content.len()).ok_or(LedgerLoadError::Damaged)?.copy_from_slice(content);
+        Ok(content.len())
     }
 
     async fn release(storage: &KeepStorage, runs: &[Self]) -> Result<(), CacheError> {

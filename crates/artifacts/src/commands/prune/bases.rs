@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::ItemId;
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::transfer::BundleOperator;
+use straightway_proxy::transfer::{BundleOperator, TransferError};
 
 use super::messages::PruneReason;
 use crate::bundle::ArtifactReader;
@@ -46,7 +46,10 @@ impl Artifacts {
         let reader = ArtifactReader::new(proxy, operator);
         let mut adapters = Vec::new();
         for model in models {
-            let bases = bases_of(&reader, &model).await;
+            let bases = bases_of(&reader, &model)
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
+                .ok();
             adapters.push(AdapterVersion {
                 id: model.item_id(),
                 name: model.versioned_name(),
@@ -68,17 +71,16 @@ fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     (!model.files.is_empty()).then_some(model)
 }
 
-async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<ArtifactName>> {
+async fn bases_of(
+    reader: &ArtifactReader,
+    model: &Artifact,
+) -> Result<Vec<ArtifactName>, TransferError> {
     let mut dependencies = DependencyCollector::new(&model.name);
     for file in &model.files {
-        let bytes = reader
-            .read_file(model, file, MAX_CONFIGURATION_BYTES)
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "a configuration cannot be read"))
-            .ok()?;
+        let bytes = reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await?;
         dependencies.read(&file.name, &bytes);
     }
-    Some(dependencies.finish().into_iter().filter_map(|dependency| dependency.name).collect())
+    Ok(dependencies.finish().into_iter().filter_map(|dependency| dependency.name).collect())
 }
 
 /// Returns the models in `pruned_models` (those about to be pruned) that a remaining adapter needs as its base.

@@ -5,6 +5,7 @@ use futures_util::future::{BoxFuture, join_all};
 use straightway_ledger::{Action, Command, File, ItemId, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::StoreError;
 
 use crate::cluster::LedgerSyncState;
 use crate::keep::members::MAX_CONCURRENT_READS;
@@ -43,16 +44,15 @@ impl ItemDamage {
     }
 }
 
-/// Scans the kept `items` for lost files, and returns the damaged items. Returns `None` if the cache is unreadable or this member is out of
-/// date.
+/// Scans the kept `items` for lost files, and returns the damaged items. Returns `None` if this member is out of date.
 pub(super) async fn scan_for_damage(
     keeps: &Keeps,
     filter_complete: &CompleteVersionFilter<'_>,
     items: &ItemSelection,
-) -> Option<BTreeMap<ItemId, ItemDamage>> {
+) -> Result<Option<BTreeMap<ItemId, ItemDamage>>, StoreError> {
     let is_in_doubt = keeps.storage().responses.missed_purge_count().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
-        return None;
+        return Ok(None);
     }
     let routes = keeps.routes();
     let mut damaged_items = BTreeMap::new();
@@ -75,7 +75,7 @@ pub(super) async fn scan_for_damage(
             damaged_items.entry(id).and_modify(|damage| damage.is_complete = true);
         }
     }
-    Some(damaged_items)
+    Ok(Some(damaged_items))
 }
 
 async fn damage_of(
@@ -83,9 +83,9 @@ async fn damage_of(
     routes: &Routes,
     item: &HeldItem,
     new_tags: &mut NewTags,
-) -> Option<ItemDamage> {
+) -> Result<ItemDamage, StoreError> {
     if *item.name == *DAMAGED_LEDGER {
-        return Some(ItemDamage {
+        return Ok(ItemDamage {
             name: item.name.clone(),
             unrouted_files: item.files.clone(),
             ..ItemDamage::default()
@@ -103,7 +103,7 @@ async fn damage_of(
             join_all(parts.iter().map(|stored_stem| responses.summarize_stem(stored_stem.stem)))
                 .await;
         for (stored_stem, content) in parts.into_iter().zip(contents) {
-            let content = content.ok()?;
+            let content = content?;
             let file = stored_stem.file;
             if !stored_stem.is_stored_in(&content) {
                 lost_stems.push(stored_stem);
@@ -126,7 +126,7 @@ async fn damage_of(
     let is_unrouted = |file: &&File| {
         !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
     };
-    Some(ItemDamage {
+    Ok(ItemDamage {
         name: item.name.clone(),
         lost_files: lost_stems
             .into_iter()

@@ -88,7 +88,10 @@ async fn run_job(
     let started_at = Instant::now();
     match job {
         WatchJob::LossScan(items) => {
-            let damaged = census::scan_for_damage(keeps, filter_complete, &items).await;
+            let damaged = census::scan_for_damage(keeps, filter_complete, &items)
+                .await
+                .inspect_err(|error| tracing::debug!(%error, "the scan for lost files failed"))
+                .unwrap_or_default();
             JobOutcome::LossScan { items, damaged, took: started_at.elapsed() }
         }
         WatchJob::Refetch(id, damage, attempts) => {
