@@ -83,8 +83,12 @@ async fn handle_incoming(
         tokio::time::timeout(shared.limits.hello, complete_handshake(&shared, incoming, address))
             .await;
     let connection = match handshake_result {
-        Ok(Some(connection)) => connection,
-        Ok(None) => return,
+        Ok(Ok(connection)) => connection,
+        Ok(Err(HandshakeFailure::NotMember)) => return,
+        Ok(Err(HandshakeFailure::Refused(reason, cause))) => {
+            shared.refusals.count(reason, format_args!("{address}: {cause}"));
+            return;
+        }
         Err(_) => {
             shared.refusals.count(Refusal::Handshake, format_args!("{address} was too slow"));
             return;
@@ -96,44 +100,40 @@ async fn handle_incoming(
     }
 }
 
+/// Why the handshake of an incoming connection did not complete.
+enum HandshakeFailure {
+    /// The `MembersOnly` hook rejected the connection and has already counted the refusal.
+    NotMember,
+    /// A refusal that is still to be counted, with its cause.
+    Refused(Refusal, String),
+}
+
+impl From<ConnectionError> for HandshakeFailure {
+    fn from(error: ConnectionError) -> Self {
+        let reason = if is_wrong_alpn(&error) { Refusal::WrongAlpn } else { Refusal::Handshake };
+        Self::Refused(reason, error.to_string())
+    }
+}
+
 async fn complete_handshake(
     shared: &NetworkState,
     incoming: Incoming,
     address: SocketAddr,
-) -> Option<Connection> {
-    let count_refusal = |reason, error: &dyn std::fmt::Display| {
-        shared.refusals.count(reason, format_args!("{address}: {error}"));
-    };
-    let count_failure = |error: &ConnectionError| {
-        count_refusal(
-            if is_wrong_alpn(error) { Refusal::WrongAlpn } else { Refusal::Handshake },
-            error,
-        );
-    };
-    let mut accepting = incoming.accept().inspect_err(count_failure).ok()?;
+) -> Result<Connection, HandshakeFailure> {
+    let mut accepting = incoming.accept()?;
     let is_join = match accepting.alpn().await {
         Ok(alpn) => alpn == JOIN_ALPN,
-        Err(AlpnError::ConnectionError { source, .. }) => {
-            count_failure(&source);
-            return None;
-        }
-        Err(error) => {
-            count_refusal(Refusal::Handshake, &error);
-            return None;
-        }
+        Err(AlpnError::ConnectionError { source, .. }) => return Err(source.into()),
+        Err(error) => return Err(HandshakeFailure::Refused(Refusal::Handshake, error.to_string())),
     };
     if is_join && !shared.join_limiter.lock().admit(address.ip(), Instant::now()) {
-        count_refusal(Refusal::RateLimited, &"attempts to join");
-        return None;
+        return Err(HandshakeFailure::Refused(Refusal::RateLimited, "attempts to join".to_owned()));
     }
-    match accepting.await {
-        Ok(connection) => return Some(connection),
-        // The `MembersOnly` hook rejected the connection and has already counted the refusal.
-        Err(ConnectingError::LocallyRejected { .. }) => {}
-        Err(ConnectingError::ConnectionError { source, .. }) => count_failure(&source),
-        Err(error) => count_refusal(Refusal::Handshake, &error),
-    }
-    None
+    accepting.await.map_err(|error| match error {
+        ConnectingError::LocallyRejected { .. } => HandshakeFailure::NotMember,
+        ConnectingError::ConnectionError { source, .. } => source.into(),
+        error => HandshakeFailure::Refused(Refusal::Handshake, error.to_string()),
+    })
 }
 
 fn is_wrong_alpn(error: &ConnectionError) -> bool {

@@ -139,14 +139,16 @@ impl PeerList {
             addresses.ok()?.first().copied()
         };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();
+        let log_no_route = |error: &io::Error| tracing::debug!(%error, "a peer has no route");
         let mut sources = Vec::new();
         while let Some(lookup_result) = lookups.join_next().await {
             let Ok(Some(peer)) = lookup_result else { continue };
             match source_ip_for(peer) {
-                Some(source) if source == peer.ip() && !source.is_loopback() => {
+                Ok(source) if source == peer.ip() && !source.is_loopback() => {
                     return Some(source);
                 }
-                source => sources.extend(source),
+                Ok(source) => sources.push(source),
+                Err(error) => log_no_route(&error),
             }
         }
         // Choose loopback only if all peers resolve to it. One loopback result proves nothing, because Debian resolves a machine's own name
@@ -155,17 +157,17 @@ impl PeerList {
         let best_source = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
         best_source
             .filter(|source| all_resolved || !source.is_loopback())
-            .or_else(|| source_ip_for(previous_address?))
+            .or_else(|| source_ip_for(previous_address?).inspect_err(log_no_route).ok())
     }
 }
 
 /// The address from which the system would send to `peer`. Nothing is sent.
-fn source_ip_for(peer: SocketAddr) -> Option<IpAddr> {
+fn source_ip_for(peer: SocketAddr) -> io::Result<IpAddr> {
     let wildcard_ip: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((wildcard_ip, 0)).ok()?;
-    socket.connect(peer).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+    let socket = UdpSocket::bind((wildcard_ip, 0))?;
+    socket.connect(peer)?;
+    Ok(socket.local_addr()?.ip())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Makes snapshot installation crash-safe. The catalogue is replaced first, then the log. A marker file lets recovery tell a crash between
 //! the two steps from a truncated log.
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
 use crate::error::ClusterError;
@@ -34,13 +34,18 @@ pub(crate) fn finish(
     // Compare the term as well, because the log may hold a different entry, from a deposed leader, at this index.
     let log_lacks_entry =
         index >= snapshot_index && recovered.term(index) != Some(applied_mark.term);
-    if log_lacks_entry && read_marker(data_dir) == Some(index) {
+    let path = data_dir.join(MARKER_FILE);
+    let warn = |error: &io::Error| {
+        let path = path.display();
+        tracing::warn!(%error, %path, "the marker of a snapshot cannot be read; check --data-dir");
+    };
+    if log_lacks_entry && read_marker(data_dir).inspect_err(warn).unwrap_or_default() == Some(index)
+    {
         tracing::info!(index, "finishing the installation of a snapshot that a crash interrupted");
         let _synced = log.append(Batch { snapshot: Some(applied_mark), ..Batch::default() })?;
         recovered.entries.clear();
         recovered.snapshot = Some(applied_mark.clone());
     }
-    let path = data_dir.join(MARKER_FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(ClusterError::file("remove", path)(error))
@@ -49,17 +54,12 @@ pub(crate) fn finish(
     }
 }
 
-/// The index in the marker file. A file that cannot be read is logged, and counts as absent.
-fn read_marker(data_dir: &Path) -> Option<u64> {
-    let path = data_dir.join(MARKER_FILE);
-    match fs::read_to_string(&path) {
-        Ok(text) => text.parse().ok(),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => {
-            let path = path.display();
-            tracing::warn!(%error, %path, "the marker of a snapshot cannot be read; check --data-dir");
-            None
-        }
+/// The index in the marker file. `None` if the file is absent, or a crash has left it without a number.
+fn read_marker(data_dir: &Path) -> io::Result<Option<u64>> {
+    match fs::read_to_string(data_dir.join(MARKER_FILE)) {
+        Ok(text) => Ok(text.parse().ok()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
             assert_eq!(ends, (41, 40, Some(5)), "{last}");
             assert_eq!(log.synced().snapshot, Some(applied));
             assert_eq!(log.synced().entries, []);
-            assert_eq!(read_marker(place.path()), None, "and that is over");
+            assert_eq!(read_marker(place.path()).unwrap(), None, "and that is over");
         }
     }
 
