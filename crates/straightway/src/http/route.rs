@@ -94,7 +94,9 @@ async fn respond(
         (None, None) => check_host(exchange, parts),
         (None, Some(proxy)) => {
             if body.is_end_stream()
-                && let Some(response) = proxied::plain::try_serve(exchange, proxy, parts).await
+                && let Ok(Some(response)) = proxied::plain::try_serve(exchange, proxy, parts)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%error, "a hot response cannot be read"))
             {
                 return Ok(response);
             }

@@ -19,11 +19,11 @@ const MAX_BINARY_BYTES: usize = 4096;
 /// The length of the fixed part of a PROXY protocol v2 header, before the addresses. The shortest v1 header is one byte shorter.
 const BINARY_HEAD_BYTES: usize = 16;
 
-/// Reads the PROXY header if the peer is configured to send one, and records the client address. Returns `None`, closing the connection, if
-/// that header is missing or invalid.
-pub(super) async fn admit(stream: TcpStream, exchange: &Exchange) -> Option<TcpStream> {
-    if !is_expected(&stream, exchange) {
-        return Some(stream);
+/// Reads the PROXY header if the peer is configured to send one, and records the client address. Fails if that header is missing or
+/// invalid.
+pub(super) async fn admit(stream: &mut TcpStream, exchange: &Exchange) -> io::Result<()> {
+    if !is_expected(stream, exchange) {
+        return Ok(());
     }
     // Box the future, so that its size does not add to the memory of connections without a PROXY header.
     Box::pin(read_from(stream, exchange)).await
@@ -41,27 +41,30 @@ fn is_expected(stream: &TcpStream, exchange: &Exchange) -> bool {
         .any(|proxy_peer| proxy_peer.network.contains(peer.ip()) && matches_port(proxy_peer.port))
 }
 
-async fn read_from(mut stream: TcpStream, exchange: &Exchange) -> Option<TcpStream> {
+async fn read_from(stream: &mut TcpStream, exchange: &Exchange) -> io::Result<()> {
     let timeout = exchange.node().limits().header_timeout;
-    let failure = match tokio::time::timeout(timeout, read(&mut stream)).await {
-        Ok(Ok(client)) => {
-            if let Some(client) = client {
-                exchange.client.set_proxy_protocol_client(client);
-            }
-            return Some(stream);
-        }
-        // Log no warning, because load balancers check a port by connecting and closing without sending data.
-        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "it did not come in time".to_owned(),
-    };
+    let client = tokio::time::timeout(timeout, read(stream))
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "it did not come in time"))??;
+    if let Some(client) = client {
+        exchange.client.set_proxy_protocol_client(client);
+    }
+    Ok(())
+}
+
+/// Logs that a connection is closed because [`admit`] failed.
+pub(super) fn log_refusal(stream: &TcpStream, error: &io::Error) {
+    // Log no warning, because load balancers check a port by connecting and closing without sending data.
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return;
+    }
+    let failure = error.to_string();
     let peer = stream.peer_addr().ok();
     tracing::warn!(
         ?peer,
         failure,
         "a connection without a valid PROXY header was closed; have the peer send it, or take it out of --proxy-protocol"
     );
-    None
 }
 
 /// Reads exactly the PROXY header, and returns the client address. Returns `None` for the load balancer's own connections, or if the client

@@ -205,13 +205,23 @@ fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
     });
 }
 
-async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<Exchange>) {
-    let Some(stream) = proxy_protocol::admit(stream, &exchange).await else { return };
+async fn drive(pool: &Arc<WorkerConnections>, mut stream: TcpStream, exchange: Arc<Exchange>) {
+    if let Err(error) = proxy_protocol::admit(&mut stream, &exchange).await {
+        proxy_protocol::log_refusal(&stream, &error);
+        return;
+    }
     let Some(acceptor) = pool.tls.as_ref().filter(|_| exchange.is_encrypted()) else {
         return connection::serve(pool, stream, &exchange).await;
     };
     // Box the handshake future, so that its memory is freed when the handshake ends.
-    let Some(stream) = Box::pin(handshake(acceptor, stream, &exchange)).await else { return };
+    let stream = match Box::pin(handshake(acceptor, stream, &exchange)).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::debug!(%error, "a TLS handshake failed");
+            bump(&exchange.counters().tls_failures, 1);
+            return;
+        }
+    };
     if stream.get_ref().1.alpn_protocol() == Some(tls::ALPN_HTTP2) {
         Box::pin(http2::serve(pool, ClientSocket::new(stream, exchange.clone()), exchange)).await;
     } else {
@@ -219,20 +229,16 @@ async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<E
     }
 }
 
-/// Runs the TLS handshake, limited by the request header timeout. On an error or timeout, increments `tls_failures` and returns `None`.
+/// Runs the TLS handshake, limited by the request header timeout.
 async fn handshake(
     acceptor: &TlsAcceptor,
     stream: TcpStream,
     exchange: &Exchange,
-) -> Option<Box<TlsStream<TcpStream>>> {
+) -> io::Result<Box<TlsStream<TcpStream>>> {
     let accept_future =
         acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(MAX_ENCRYPTED_BYTES)));
     // The handshake needs its own timer, because the periodic timeout check does not cover it. It uses the request header timeout.
-    match tokio::time::timeout(exchange.node().limits().header_timeout, accept_future).await {
-        Ok(Ok(stream)) => return Some(Box::new(stream)),
-        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
-        Err(_) => {}
-    }
-    bump(&exchange.counters().tls_failures, 1);
-    None
+    tokio::time::timeout(exchange.node().limits().header_timeout, accept_future)
+        .await?
+        .map(Box::new)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response};
-use straightway_cache::Object;
+use straightway_cache::{CacheError, Object};
 use straightway_proxy::{HotBody, HotHit, MirrorHit, Proxy};
 
 use super::reply::{body_in_memory, stored_body, with_fallback};
@@ -14,22 +14,22 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::served::ProxyCacheOutcome;
 
-/// The fast path: serves a bodyless request from this thread's table of recently used fresh responses. On `None`, the caller takes the
-/// regular path, which fills that table.
+/// The fast path: serves a bodyless request from this thread's table of recently used fresh responses. On `None` or an error, the caller
+/// takes the regular path, which fills that table.
 pub(in crate::http) async fn try_serve(
     exchange: &Arc<Exchange>,
     proxy: &Arc<Proxy>,
     parts: &mut Parts,
-) -> Option<Response<Body>> {
-    let (HotHit { status, fields, body, route, hash }, mirror_hit) =
-        proxy.find_hot(parts, exchange.is_https())?;
+) -> Result<Option<Response<Body>>, CacheError> {
+    let Some((HotHit { status, fields, body, route, hash }, mirror_hit)) =
+        proxy.find_hot(parts, exchange.is_https())
+    else {
+        return Ok(None);
+    };
     let (mut body, len, stored_range) = match body {
         HotBody::Stored(_, range) if range.is_empty() => (Body::Empty, 0, None),
         HotBody::Stored(object, range) => {
-            let body = stored_body(exchange, &object, range.clone())
-                .await
-                .inspect_err(|error| tracing::debug!(%error, "a hot response cannot be read"))
-                .ok()?;
+            let body = stored_body(exchange, &object, range.clone()).await?;
             (body, range.end - range.start, Some((object, range)))
         }
         HotBody::Generated(bytes) => {
@@ -56,7 +56,7 @@ pub(in crate::http) async fn try_serve(
     let mut response = Response::new(body);
     *response.status_mut() = status;
     *response.headers_mut() = fields;
-    Some(response)
+    Ok(Some(response))
 }
 
 /// Wraps a cached `body` so that, if a cache read fails midway, the rest is fetched from the origin. The origin request is built only after
