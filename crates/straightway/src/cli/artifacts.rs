@@ -130,10 +130,9 @@ pub(super) async fn list(
     if is_empty { report_no_match(global, &name.to_string(), Some(name)) } else { Ok(()) }
 }
 
-/// The artifacts of all kinds. `None` if there are none, or the node cannot list them.
-pub(super) async fn fetch_all(admin: &Client) -> Option<ArtifactList> {
-    let list = fetch_json::<ArtifactList>(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await;
-    list.ok().filter(|list| !list.artifacts.is_empty())
+/// The artifacts of all kinds.
+pub(super) async fn fetch_all(admin: &Client) -> Result<ArtifactList, Failure> {
+    fetch_json(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await
 }
 
 pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), Failure> {

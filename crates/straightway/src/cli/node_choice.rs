@@ -2,6 +2,7 @@
 //!
 //! The file alone is unreliable: flags may have overridden it, it may have been edited since startup, or its node may be stopped. This
 //! module therefore probes the listeners.
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -48,9 +49,9 @@ impl CommandRisk {
 /// Queries the listeners of this machine, without sending a token.
 trait Machine {
     fn accepts(&self, listener: SocketAddr) -> bool;
-    /// Asks the admin listener at `admin` for its node's addresses. Returns `None` if no node listens there, the node is still starting, or
+    /// Asks the admin listener at `admin` for its node's addresses. Fails if no node listens there, the node is still starting, or
     /// it is too old to support the query.
-    fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses>;
+    fn ask(&self, admin: SocketAddr) -> io::Result<NodeAddresses>;
 }
 
 struct ThisMachine;
@@ -60,18 +61,19 @@ impl Machine for ThisMachine {
         TcpStream::connect_timeout(&listener, PROBE_TIMEOUT).is_ok()
     }
 
-    fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
-        let client = Client::new(&format!("http://{admin}"), None, None).ok()?;
+    fn ask(&self, admin: SocketAddr) -> io::Result<NodeAddresses> {
+        let client =
+            Client::new(&format!("http://{admin}"), None, None).map_err(io::Error::other)?;
         let request = Box::pin(async {
-            let response =
-                client.send(Method::GET, "/api/listeners", HeaderMap::new(), None).await.ok()?;
-            serde_json::from_str::<NodeAddresses>(&response.text(64 * 1024).await).ok()
+            let response = client
+                .send(Method::GET, "/api/listeners", HeaderMap::new(), None)
+                .await
+                .map_err(io::Error::other)?;
+            serde_json::from_str::<NodeAddresses>(&response.text(64 * 1024).await)
+                .map_err(io::Error::other)
         });
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        runtime
-            .block_on(async { tokio::time::timeout(PROBE_TIMEOUT, request).await })
-            .ok()
-            .flatten()
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, request).await })?
     }
 }
 
@@ -145,11 +147,11 @@ fn choose(
 /// Returns whether the node described by the configuration file is running. Looks for it at the admin address in the file, and then at
 /// `default_admin`. If a running node reports that it was started with this file, its actual addresses are copied into `node`.
 fn locate(node: &mut LocalNode, default_admin: SocketAddr, machine: &impl Machine) -> bool {
-    let id = config_id(&node.config_path);
+    let id = config_id(&node.config_path).ok();
     let mut admin_addresses = vec![node.admin_address(), default_admin];
     admin_addresses.dedup();
     for admin in admin_addresses {
-        let Some(actual_addresses) = machine.ask(admin) else { continue };
+        let Ok(actual_addresses) = machine.ask(admin) else { continue };
         if id.is_some() && actual_addresses.config_id == id {
             node.adopt_addresses(&actual_addresses, admin);
             return true;
@@ -179,8 +181,8 @@ fn should_use_configured_admin(
         return false;
     }
     match machine.ask(node.admin_address()) {
-        Some(actual_addresses) => node.matches_addresses(&actual_addresses),
-        None => machine.accepts(node.admin_address()) || !machine.accepts(data_address),
+        Ok(actual_addresses) => node.matches_addresses(&actual_addresses),
+        Err(_) => machine.accepts(node.admin_address()) || !machine.accepts(data_address),
     }
 }
 
@@ -205,9 +207,13 @@ mod tests {
             self.nodes.iter().any(|node| node.0 == listener.port() || node.1 == listener.port())
         }
 
-        fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
-            let (data, _, has_file) = *self.nodes.iter().find(|node| node.1 == admin.port())?;
-            Some(NodeAddresses {
+        fn ask(&self, admin: SocketAddr) -> io::Result<NodeAddresses> {
+            let (data, _, has_file) = *self
+                .nodes
+                .iter()
+                .find(|node| node.1 == admin.port())
+                .ok_or(io::ErrorKind::ConnectionRefused)?;
+            Ok(NodeAddresses {
                 config_id: self.id.clone().filter(|_| has_file),
                 http: vec![SocketAddr::from(([127, 0, 0, 1], data))],
                 https: Vec::new(),
@@ -225,7 +231,7 @@ mod tests {
         let matches = super::super::command().try_get_matches_from(words).unwrap();
         let mut global = GlobalOptions::from_arg_matches(&matches).unwrap();
         global.local = Some(LocalNode::read(&file, false, |_| None, |_| true));
-        let machine = Simulated { nodes, id: config_id(&file) };
+        let machine = Simulated { nodes, id: config_id(&file).ok() };
         if choose(
             &mut global,
             line.contains("--url"),

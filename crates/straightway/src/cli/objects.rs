@@ -111,7 +111,8 @@ impl LsArgs {
             && !global.json
             && std::io::stdout().is_terminal()
             && objects.iter().any(is_response)
-            && let Some(list) = artifacts::fetch_all(&client).await
+            && let Ok(list) = artifacts::fetch_all(&client).await
+            && !list.artifacts.is_empty()
         {
             artifacts::print_list(global, list)?;
             return Ok(print_below_artifacts(objects)?);

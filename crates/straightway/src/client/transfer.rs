@@ -222,7 +222,8 @@ pub(crate) async fn download_to_file(
         .await
         .map_err(file_error("locking (does another get write it?)", &part_path))?;
     let mut hasher = Sha256::new();
-    let resume_state = read_resume_state(&state_path, key).await;
+    // Without a usable state, the download starts at the first byte.
+    let resume_state = read_resume_state(&state_path).await.ok().filter(|state| state.key == key);
     let downloaded_len = match &resume_state {
         Some(_) => hash_existing_bytes(&mut file, &mut hasher)
             .await
@@ -536,9 +537,9 @@ fn resume_state_from_reply(response: &Reply, key: &str) -> Result<ResumeState, C
     Ok(ResumeState { key, etag: etag.to_owned(), total, is_of_origin: false })
 }
 
-async fn read_resume_state(state_path: &Path, key: &str) -> Option<ResumeState> {
-    let text = tokio::fs::read(state_path).await.ok()?;
-    serde_json::from_slice::<ResumeState>(&text).ok().filter(|resume_state| resume_state.key == key)
+async fn read_resume_state(state_path: &Path) -> std::io::Result<ResumeState> {
+    let text = tokio::fs::read(state_path).await?;
+    Ok(serde_json::from_slice(&text)?)
 }
 
 async fn hash_existing_bytes(file: &mut File, hasher: &mut Sha256) -> std::io::Result<u64> {

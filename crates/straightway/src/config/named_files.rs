@@ -1,4 +1,5 @@
 //! The token, key and certificate files that the settings refer to.
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
@@ -57,12 +58,15 @@ impl ReferencedFile {
     }
 
     /// Hashes the file's content, ignoring the text encoding, blank lines and surrounding white space. Returns `None` if the file is
-    /// unreadable or not a regular file. Pipes are skipped because they can be read only once.
-    pub(crate) fn digest(&self) -> Option<[u8; 32]> {
+    /// missing or not a regular file. Pipes are skipped because they can be read only once.
+    pub(crate) fn digest(&self) -> io::Result<Option<[u8; 32]>> {
         let path = parse_path(&self.name);
-        let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
+        if !path.is_file() {
+            return Ok(None);
+        }
+        let bytes = std::fs::read(&path)?;
         let text = encoding::text(&bytes).map(|text| token_file::lines(&text).join("\n"));
-        Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into())
+        Ok(Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into()))
     }
 
     /// Returns a warning if this is a world-readable token file. Files on a separate read-only mount, such as container secrets, are

@@ -1,5 +1,6 @@
 //! Compares the sizes of the cache files with the space on their file systems.
 use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -18,7 +19,7 @@ pub(crate) fn warnings(options: &ServeOptions, default_path: &Path) -> Vec<(&'st
     let mut warnings = Vec::new();
     for disk in parse_disks(&cache_setting).unwrap_or_default() {
         let Some(target_size) = disk.size.or(default_size) else { continue };
-        let Some((device, free_bytes)) = free_space(&disk.path) else { continue };
+        let Ok(Some((device, free_bytes))) = free_space(&disk.path) else { continue };
         let free_bytes = free_by_device.entry(device).or_insert(free_bytes);
         let current_size = disk.path.metadata().map_or(0, |file| file.len());
         if let Some(remaining) = free_bytes.checked_sub(target_size.saturating_sub(current_size)) {
@@ -36,18 +37,18 @@ pub(crate) fn warnings(options: &ServeOptions, default_path: &Path) -> Vec<(&'st
     warnings
 }
 
-/// Returns `(device ID, free bytes)` for the file system that holds `cache`. `None` if the cache is a block device or cannot be created on
-/// this machine.
-fn free_space(cache: &Path) -> Option<(u64, u64)> {
-    let cache = std::path::absolute(cache).ok()?;
+/// Returns `(device ID, free bytes)` for the file system that holds `cache`. `None` if the cache is a block device or its file system is
+/// read-only.
+fn free_space(cache: &Path) -> io::Result<Option<(u64, u64)>> {
+    let cache = std::path::absolute(cache)?;
     let existing_path = match cache.metadata() {
         Ok(metadata) if metadata.is_file() => cache.as_path(),
-        Ok(_) => return None,
-        Err(_) => cache.parent()?,
+        Ok(_) => return Ok(None),
+        Err(error) => cache.parent().ok_or(error)?,
     };
-    let mount = statvfs(existing_path).ok()?;
+    let mount = statvfs(existing_path)?;
     if mount.f_flag.contains(StatVfsMountFlags::RDONLY) {
-        return None;
+        return Ok(None);
     }
-    Some((existing_path.metadata().ok()?.dev(), mount.f_bavail.saturating_mul(mount.f_frsize)))
+    Ok(Some((existing_path.metadata()?.dev(), mount.f_bavail.saturating_mul(mount.f_frsize))))
 }

@@ -47,7 +47,7 @@ type FileDigests = BTreeMap<ReferencedFile, [u8; 32]>;
 
 fn digest_referenced_files(settings_table: &toml::Table) -> FileDigests {
     let files = ReferencedFile::all(settings_table).into_iter();
-    files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
+    files.filter_map(|file| file.digest().ok().flatten().map(|digest| (file, digest))).collect()
 }
 
 /// Reads and validates the configuration for a reload. Runs on a blocking thread, because it reads files.

@@ -1,4 +1,5 @@
 //! [`NodeAddresses`], the response of `/api/listeners`. CLI commands use it to check that a node was started with their configuration file.
+use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -28,7 +29,7 @@ impl NodeAddresses {
     ) -> Self {
         let file =
             sources.map(|sources| sources.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE)));
-        let config_id = file.and_then(config_id);
+        let config_id = file.and_then(|file| config_id(file).ok());
         if is_encrypted {
             Self {
                 config_id,
@@ -45,10 +46,10 @@ impl NodeAddresses {
 
 /// Returns a stable ID for a configuration file: a hash of its path and its directory's device and inode. The ID survives an editor
 /// replacing the file, and differs for the same path in another container.
-pub(crate) fn config_id(file: &Path) -> Option<String> {
-    let canonical_path = file.canonicalize().ok()?;
-    let folder_metadata = canonical_path.parent()?.metadata().ok()?;
+pub(crate) fn config_id(file: &Path) -> io::Result<String> {
+    let canonical_path = file.canonicalize()?;
+    let folder_metadata = canonical_path.parent().ok_or(io::ErrorKind::IsADirectory)?.metadata()?;
     let identity =
         format!("{} {} {}", folder_metadata.dev(), folder_metadata.ino(), canonical_path.display());
-    Some(HEXLOWER.encode(&Sha256::digest(identity)))
+    Ok(HEXLOWER.encode(&Sha256::digest(identity)))
 }

@@ -134,7 +134,8 @@ fn list_snapshots(
         }
         let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
         model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
-        let file_list = read_file_list(folder, &snapshot_dir);
+        // The list is optional, so an unreadable one does not fail the import.
+        let file_list = read_file_list(folder, &snapshot_dir).unwrap_or_default();
         let mut local_files = scan.list(&snapshot_dir, is_ignored)?;
         local_files.retain_mut(|file| {
             // Take the expected digest from the symlink's target, or else from the file list. On a file system without symlinks, the
@@ -172,9 +173,14 @@ fn read_refs(
 }
 
 /// Reads the complete file list of a snapshot's commit, keyed by file name. `None` if the client has not cached a usable list.
-fn read_file_list(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
+fn read_file_list(
+    folder: &Path,
+    snapshot: &Path,
+) -> Result<Option<BTreeMap<String, RecordedFile>>, SourceError> {
     let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
-    let CachedTree { files } = serde_json::from_slice(&read_document(&path).ok()??).ok()?;
+    let Some(document) = read_document(&path)? else { return Ok(None) };
+    let CachedTree { files } =
+        serde_json::from_slice(&document).map_err(|error| SourceError::Read(path, error.into()))?;
     let to_recorded_file = |(name, entry): (String, TreeEntry)| {
         let digest = parse_digest(&entry.lfs_sha256.unwrap_or(entry.blob_id))
             .filter(|_| is_safe_path(&name))?;
@@ -191,7 +197,7 @@ fn read_file_list(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, Rec
             },
         ))
     };
-    files.into_iter().map(to_recorded_file).collect()
+    Ok(files.into_iter().map(to_recorded_file).collect())
 }
 
 fn is_ignored(path: &Path) -> bool {
