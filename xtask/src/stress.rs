@@ -1,4 +1,5 @@
 //! Runs the tests with random delays after system calls. Tests that depend on timing fail here first.
+use std::io;
 use std::path::Path;
 use std::process::Command;
 
@@ -21,7 +22,7 @@ pub(crate) fn run(times: u32, one_in: u32, most_ms: u32, filter: &str) -> bool {
         );
         return false;
     }
-    let (Ok(library), Some(runner)) = (std::fs::canonicalize(LIBRARY), runner()) else {
+    let (Ok(library), Ok(runner)) = (std::fs::canonicalize(LIBRARY), runner()) else {
         println!("{LIBRARY} cannot be found, or `rustc` does not say what it builds for");
         return false;
     };
@@ -39,8 +40,15 @@ pub(crate) fn run(times: u32, one_in: u32, most_ms: u32, filter: &str) -> bool {
 }
 
 /// The environment variable that tells cargo how to start test binaries.
-fn runner() -> Option<String> {
-    let asked = Command::new("rustc").args(["--print", "host-tuple"]).output().ok()?;
-    let host = String::from_utf8(asked.stdout).ok()?.trim().to_uppercase().replace(['-', '.'], "_");
-    (!host.is_empty()).then(|| format!("CARGO_TARGET_{host}_RUNNER"))
+fn runner() -> io::Result<String> {
+    let asked = Command::new("rustc").args(["--print", "host-tuple"]).output()?;
+    let host = String::from_utf8(asked.stdout)
+        .map_err(io::Error::other)?
+        .trim()
+        .to_uppercase()
+        .replace(['-', '.'], "_");
+    if host.is_empty() {
+        return Err(io::Error::other("`rustc` names no host"));
+    }
+    Ok(format!("CARGO_TARGET_{host}_RUNNER"))
 }

@@ -81,15 +81,15 @@ impl OpenCache {
         }
     }
 
-    pub async fn look_up(&self, key: &str) -> Option<Bytes> {
-        match self {
-            Self::ZeroCopy(cache) => cache.lookup_zero_copy(key).await.ok()?,
-            Self::Regular(cache) => cache.lookup(key).await.ok()?,
-            Self::FoyerDisk(cache) | Self::FoyerMemory(cache) => cache.get(key).await.ok()?.map(|entry| entry.value().clone()),
-            Self::Cacache(folder) => cacache::read(folder, key).await.ok().map(Bytes::from),
-            Self::CacacheSync(folder) => cacache::read_sync(folder, key).ok().map(Bytes::from),
-            Self::Files(folder) => fs::read(folder.join(key)).ok().map(Bytes::from),
-        }
+    pub async fn look_up(&self, key: &str) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(match self {
+            Self::ZeroCopy(cache) => cache.lookup_zero_copy(key).await?.ok_or("a miss")?,
+            Self::Regular(cache) => cache.lookup(key).await?.ok_or("a miss")?,
+            Self::FoyerDisk(cache) | Self::FoyerMemory(cache) => cache.get(key).await?.ok_or("a miss")?.value().clone(),
+            Self::Cacache(folder) => Bytes::from(cacache::read(folder, key).await?),
+            Self::CacacheSync(folder) => Bytes::from(cacache::read_sync(folder, key)?),
+            Self::Files(folder) => Bytes::from(fs::read(folder.join(key))?),
+        })
     }
 
     /// Sends an object by `sendfile` where the contestant can, and by a lookup and a write otherwise.

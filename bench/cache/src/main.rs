@@ -80,7 +80,7 @@ async fn measure_reads(objects: &Objects, samples: &mut Samples) {
     for (number, contestant) in turns(0) {
         let cache = filled(contestant, &folder(number), objects).await.cooled(&folder(number)).await;
         for (key, body) in objects.iter() {
-            assert!(cache.look_up(key).await.as_ref() == Some(body), "{}: a miss or wrong bytes", contestant.name());
+            assert!(cache.look_up(key).await.expect("a hit") == *body, "{}: wrong bytes", contestant.name());
         }
         caches.insert(number, cache);
     }

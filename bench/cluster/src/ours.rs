@@ -1,5 +1,5 @@
 //! `straightway serve`, three times or once.
-use std::io::{BufRead as _, BufReader};
+use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -40,10 +40,10 @@ fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
     (child, data, admin)
 }
 
-async fn ask(admin: &str, method: Method, path: &str) -> Option<serde_json::Value> {
+async fn ask(admin: &str, method: Method, path: &str) -> io::Result<serde_json::Value> {
     let client = Client::new(admin, None, None).expect("a URL");
-    let reply = client.send(method, path, HeaderMap::new(), None).await.ok()?;
-    serde_json::from_str(&reply.text(1 << 20).await).ok()
+    let reply = client.send(method, path, HeaderMap::new(), None).await.map_err(io::Error::other)?;
+    serde_json::from_str(&reply.text(1 << 20).await).map_err(io::Error::other)
 }
 
 pub async fn alone(folder: &Path) -> (ServerProcesses, WriteTarget) {
@@ -70,7 +70,7 @@ pub async fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     loop {
         assert!(begun.elapsed() < Duration::from_secs(60), "no cluster of three");
         for (data, admin) in &nodes {
-            let Some(status) = ask(admin, Method::GET, "/api/cluster").await else { continue };
+            let Ok(status) = ask(admin, Method::GET, "/api/cluster").await else { continue };
             let voters = status["members"].as_array().map_or(0, |members| members.iter().filter(|member| member["role"] != "learner").count());
             if voters == 3 && status["leader"].is_u64() && status["leader"] == status["node"] {
                 return (processes, WriteTarget::Http(data.clone()));

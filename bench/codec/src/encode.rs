@@ -16,7 +16,7 @@ pub const COUNTED: &str = "counted-encode";
 type Visit<'a> = &'a mut dyn FnMut(&str, usize, &mut [TimedOperation<'_>; 4]);
 
 pub fn compare() {
-    let counts = instructions::of_run(COUNTED).unwrap_or_default();
+    let counts = instructions::of_run(COUNTED).inspect_err(|error| eprintln!("instructions are not counted: {error}")).unwrap_or_default();
     let mut counts = counts.as_chunks().0.iter();
     println!("\n| message | bytes | encode ns | compat ns | rkyv ns | serde_json ns | serde_json, of encode | of compat | instructions of encode, of rkyv's | of compat |\n|---|---|---|---|---|---|---|---|---|---|");
     visit_all(&mut |name, len, acts| {

@@ -1,7 +1,7 @@
 //! Counts the instructions of operations, in one run of this program under callgrind.
 use std::hint::black_box;
 use std::process::{self, Command};
-use std::{env, fs};
+use std::{env, fs, io};
 
 use crate::timing::TimedOperation;
 
@@ -21,19 +21,20 @@ pub fn count(act: &mut TimedOperation<'_>) {
     end_of_part();
 }
 
-/// The instructions of one call, for each [`count`] of a run with this argument. `None`: callgrind did not run.
-pub fn of_run(argument: &str) -> Option<Vec<f64>> {
+/// The instructions of one call, for each [`count`] of a run with this argument.
+pub fn of_run(argument: &str) -> io::Result<Vec<f64>> {
     let folder = env::temp_dir().join(format!("bench-codec-{}", process::id()));
-    fs::create_dir(&folder).ok()?;
+    fs::create_dir(&folder)?;
     let run = Command::new("valgrind")
         .args(["--tool=callgrind", "--dump-before=*::end_of_part", "--callgrind-out-file=part"])
-        .arg(env::current_exe().ok()?)
+        .arg(env::current_exe()?)
         .arg(argument)
         .current_dir(&folder)
         .output();
     let counted_parts = (2..).step_by(2).map_while(|part| fs::read_to_string(folder.join(format!("part.{part}"))).ok());
     let total = |part: String| part.lines().find_map(|line| line.strip_prefix("summary: ")?.parse::<f64>().ok());
-    let counts = counted_parts.map(|part| Some(total(part)? / f64::from(CALLS))).collect();
-    fs::remove_dir_all(&folder).ok()?;
-    run.ok()?.status.success().then_some(counts)?
+    let counts: Option<Vec<f64>> = counted_parts.map(|part| Some(total(part)? / f64::from(CALLS))).collect();
+    fs::remove_dir_all(&folder)?;
+    let status = run?.status;
+    counts.filter(|_| status.success()).ok_or_else(|| io::Error::other(format!("callgrind gave no counts ({status})")))
 }

@@ -1,6 +1,6 @@
 //! Servers as processes: started, and stopped with all below them.
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -50,11 +50,12 @@ pub fn tree(root: u32) -> Vec<u32> {
 }
 
 /// The anonymous resident memory of a process, which leaves out the page cache.
-pub fn anonymous_kib(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+pub fn anonymous_kib(pid: u32) -> io::Result<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     status
         .lines()
         .find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok())
+        .ok_or_else(|| io::Error::other("the process has ended"))
 }
 
 /// The middle value; the upper one of two.

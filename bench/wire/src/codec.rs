@@ -95,7 +95,7 @@ pub fn run() {
             }
         }
         let times: Vec<_> = times.into_iter().map(median).collect();
-        let instructions = instructions(number, ops.len());
+        let instructions = instructions(number, ops.len()).inspect_err(|error| eprintln!("instructions are not counted: {error}")).ok();
         for (at, (op, act)) in ops.iter_mut().enumerate().skip(1) {
             let ours = if op.starts_with("encode") { 1 } else { 6 };
             let before = allocated();
@@ -129,19 +129,19 @@ fn calibrate(act: &mut dyn FnMut()) -> u32 {
 }
 
 /// Instructions of one of each operation, as callgrind counts them.
-fn instructions(message: usize, ops: usize) -> Option<Vec<f64>> {
-    let program = std::env::current_exe().ok()?;
+fn instructions(message: usize, ops: usize) -> std::io::Result<Vec<f64>> {
+    let program = std::env::current_exe()?;
     let counted = |op: usize, times: u32| {
         let output = Command::new("valgrind")
             .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
             .arg(&program)
             .args(["codec", &message.to_string(), &op.to_string(), &times.to_string()])
-            .output()
-            .ok()?;
+            .output()?;
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        let line = stderr.lines().find_map(|line| line.split("Collected : ").nth(1))?;
-        line.trim().parse::<f64>().ok()
+        let line = stderr.lines().find_map(|line| line.split("Collected : ").nth(1));
+        let line = line.ok_or_else(|| std::io::Error::other("callgrind gave no count"))?;
+        line.trim().parse::<f64>().map_err(std::io::Error::other)
     };
     // The difference between two lengths leaves out the work that happens once.
-    (0..ops).map(|op| Some((counted(op, 220)? - counted(op, 20)?) / 200.0)).collect()
+    (0..ops).map(|op| Ok((counted(op, 220)? - counted(op, 20)?) / 200.0)).collect()
 }

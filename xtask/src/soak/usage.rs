@@ -1,5 +1,6 @@
 //! Samples memory, descriptors and threads of the long-lived node, and checks that they stay flat.
 use std::fs::{self, DirEntry};
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     let mut samples = Vec::new();
     while report.pause(report.duration / SAMPLES) {
         let is_long_lived = long_life.contains(&report.progress());
-        let Some(sample) = node.pid().filter(|_| is_long_lived).and_then(sample) else { continue };
+        let Some(Ok(sample)) = node.pid().filter(|_| is_long_lived).map(sample) else { continue };
         if samples.len() % PRINTED == 0 {
             let values: Vec<_> =
                 sample.iter().zip(NAMES).map(|(value, name)| format!("{value:3} {name}")).collect();
@@ -59,15 +60,16 @@ pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     }
 }
 
-fn sample(pid: u32) -> Option<UsageSample> {
+fn sample(pid: u32) -> io::Result<UsageSample> {
     let number = |name| process_status(pid, name)?.trim_end_matches(" kB").parse::<u64>().ok();
-    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64;
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64;
     // The kernel starts and ends the workers of io_uring as the disk's speed varies.
     let is_own = |task: &DirEntry| {
         fs::read_to_string(task.path().join("comm")).is_ok_and(|name| !name.starts_with("iou-wrk"))
     };
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten().filter(is_own).count();
-    Some([number("RssAnon")? >> 10, descriptors, threads as u64])
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten().filter(is_own).count();
+    let memory_kib = number("RssAnon").ok_or_else(|| io::Error::other("the process has ended"))?;
+    Ok([memory_kib >> 10, descriptors, threads as u64])
 }
 
 /// The medians of the second quarter and of the last one. The first quarter is the warm-up.

@@ -201,7 +201,7 @@ fn cable() {
                 xdp.push(figure);
             }
             sh(&format!("ip -n {b} addr add 10.77.0.2/24 dev wire0"));
-            iperf.extend(iperf3(a, b, len));
+            iperf.extend(iperf3(a, b, len).inspect_err(|error| eprintln!("iperf3 is left out: {error}")));
             sh(&format!("ip -n {b} addr flush dev wire0"));
         }
         println!("\n### veth, {len} bytes of payload: thousand frames for a CPU second of the sender\n\n| sender | k/s | against send |\n|---|---|---|");
@@ -226,8 +226,8 @@ fn cable() {
 }
 
 /// Packets per CPU second of iperf3's sender.
-fn iperf3(a: &str, b: &str, len: usize) -> Option<f64> {
-    let mut server = Command::new("ip").args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"]).stdout(Stdio::null()).spawn().ok()?;
+fn iperf3(a: &str, b: &str, len: usize) -> std::io::Result<f64> {
+    let mut server = Command::new("ip").args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"]).stdout(Stdio::null()).spawn()?;
     let mut report = figure_of(&String::new());
     for _ in 0..20 {
         let text = sh(&format!("ip netns exec {a} taskset -c 1 iperf3 -c 10.77.0.2 -u -b 0 -l {len} -t 1 -J"));
@@ -239,7 +239,7 @@ fn iperf3(a: &str, b: &str, len: usize) -> Option<f64> {
     }
     let _ = server.kill();
     let _ = server.wait();
-    report
+    report.ok_or_else(|| std::io::Error::other("it gave no report"))
 }
 
 /// Computes the packets per CPU second from iperf3's JSON.

@@ -87,7 +87,7 @@ fn bind(pattern: &[RulePart], input: ParseStream, bindings: &mut Bindings) -> sy
         match part {
             RulePart::Token(token) => skip(token, input)?,
             RulePart::Group(_, inner) => {
-                bind_all(inner, input.parse::<Group>()?.stream(), bindings)?
+                bind_all(inner, input.parse::<Group>()?.stream(), bindings)?;
             }
             RulePart::Variable(name, kind) => {
                 bindings.insert(name.clone(), Binding::One(fragment(kind, input)?));

@@ -44,7 +44,7 @@ impl Node {
     }
 
     pub fn anonymous_mib(&self) -> io::Result<f64> {
-        Ok(processes::anonymous_kib(self.process.id()).ok_or_else(ended)? as f64 / 1024.0)
+        Ok(processes::anonymous_kib(self.process.id())? as f64 / 1024.0)
     }
 
     pub fn processor_seconds(&self) -> io::Result<f64> {

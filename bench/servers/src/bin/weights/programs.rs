@@ -28,7 +28,9 @@ pub fn python() -> io::Result<PathBuf> {
         |python: &PathBuf| reports(Command::new(python).args(["-sc", VERSIONS]).args(PACKAGES));
     let installed = || {
         // PyPI's build of torch would bring gigabytes of CUDA.
-        let python = install("python3", &["python=3.12", "pip", "pytorch-cpu", "numpy"])?;
+        let python = install("python3", &["python=3.12", "pip", "pytorch-cpu", "numpy"])
+            .inspect_err(print_install_error)
+            .ok()?;
         let pip = ["-Im", "pip", "install", "--quiet"];
         Command::new(&python).args(pip).args(PACKAGES).status().ok()?;
         Some(python).filter(has_clients)
@@ -44,7 +46,9 @@ pub fn python() -> io::Result<PathBuf> {
 /// The program of SeaweedFS. Prints its version.
 pub fn weed() -> Option<PathBuf> {
     let runs = |weed: &PathBuf| reports(Command::new(weed).arg("version"));
-    candidates("weed").find(runs).or_else(|| install("weed", &["seaweedfs>=4.18"]).filter(runs))
+    candidates("weed").find(runs).or_else(|| {
+        install("weed", &["seaweedfs>=4.18"]).inspect_err(print_install_error).ok().filter(runs)
+    })
 }
 
 /// The paths that a program may have: on the `PATH`, and from an earlier installation.
@@ -65,11 +69,18 @@ fn reports(command: &mut Command) -> bool {
     true
 }
 
-fn install(program: &str, packages: &[&str]) -> Option<PathBuf> {
+fn install(program: &str, packages: &[&str]) -> io::Result<PathBuf> {
     let folder = Path::new(PLACE).join(program);
     let create = ["create", "--yes", "--quiet", "--override-channels", "-c", "conda-forge", "-p"];
-    let mut child =
-        Command::new("micromamba").args(create).arg(&folder).args(packages).spawn().ok()?;
+    let mut child = Command::new("micromamba").args(create).arg(&folder).args(packages).spawn()?;
     println!("installing {} in {} by micromamba", packages.join(" "), folder.display());
-    child.wait().ok()?.success().then(|| folder.join("bin").join(program))
+    let status = child.wait()?;
+    if !status.success() {
+        return Err(io::Error::other(status.to_string()));
+    }
+    Ok(folder.join("bin").join(program))
+}
+
+fn print_install_error(error: &io::Error) {
+    eprintln!("micromamba failed: {error}");
 }
