@@ -85,8 +85,11 @@ impl Replicator {
         censuses
     }
 
-    pub(super) async fn replica_report(&self, stem: &str) -> Option<StemReplicaReport> {
-        self.replica_reports(&[stem.to_owned()]).await.inspect_err(log_listing_error).ok()?.pop()
+    pub(super) async fn replica_report(
+        &self,
+        stem: &str,
+    ) -> Result<Option<StemReplicaReport>, StoreError> {
+        Ok(self.replica_reports(&[stem.to_owned()]).await?.pop())
     }
 
     async fn replica_reports(
@@ -133,6 +136,6 @@ impl ReplicaSource for Replicator {
     }
 }
 
-fn log_listing_error(error: &StoreError) {
+pub(super) fn log_listing_error(error: &StoreError) {
     tracing::debug!(%error, "this member cannot list its replicas");
 }

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::{File, FileParts, Item, Text};
-use straightway_proxy::keep::ReplicaError;
+use straightway_proxy::keep::{ReplicaError, StoreError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::census::{ReplicaListing, ReplicaSources, is_complete};
 use super::confirm::lease_name;
+use super::exchange::log_listing_error;
 use super::replicator::{POLL_TIMEOUT, Replicator, STEM_LOCKS};
 use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, log_failed_call, try_call};
 use crate::keep::members::split_into_batches;
@@ -95,7 +96,8 @@ impl Replicator {
                 .collect();
             let mut tasks = stream::iter(tasks).buffer_unordered(MAX_CONCURRENT_FILES);
             while let Some(outcome) = tasks.next().await {
-                report.add(outcome.unwrap_or(failed_report));
+                let stem_report = outcome.inspect_err(log_listing_error).unwrap_or_default();
+                report.add(stem_report.unwrap_or(failed_report));
             }
             // Update the reported shortages after a slow batch, so that they stay current during a long pass.
             if census_started_at.elapsed() > REPLICA_LISTING_TTL {
@@ -194,23 +196,27 @@ impl Replicator {
 }
 
 impl PassBatch<'_> {
-    /// Fetches this member's missing replicas under one stem (key prefix), and releases its surplus ones. Returns `None` if the local cache
-    /// cannot list its replicas now.
+    /// Fetches this member's missing replicas under one stem (key prefix), and releases its surplus ones. Returns `None` if the listing
+    /// lacks this member.
     async fn reconcile(
         &self,
         stem: &str,
         mut census: ReplicaListing,
-    ) -> Option<ReplicationPassReport> {
+    ) -> Result<Option<ReplicationPassReport>, StoreError> {
         let replicator = self.replicator;
         let local_id = self.replicator.cluster.id();
         let mut report = ReplicationPassReport::default();
         let lock_index =
             BuildHasherDefault::<DefaultHasher>::default().hash_one(stem) % STEM_LOCKS as u64;
-        let mut last_change =
-            replicator.stem_locks.get(usize::try_from(lock_index).ok()?)?.lock().await;
-        let assigned_extents = census.0.get(&local_id)?.duties.clone();
+        let stem_lock =
+            usize::try_from(lock_index).ok().and_then(|index| replicator.stem_locks.get(index));
+        let Some(stem_lock) = stem_lock else { return Ok(None) };
+        let mut last_change = stem_lock.lock().await;
+        let Some(listed_holding) = census.0.get(&local_id) else { return Ok(None) };
+        let assigned_extents = listed_holding.duties.clone();
         if *last_change >= Some(self.census_started_at) {
-            census.0.insert(local_id, replicator.replica_report(stem).await?);
+            let Some(holding) = replicator.replica_report(stem).await? else { return Ok(None) };
+            census.0.insert(local_id, holding);
         }
         for sources in census.current_versions() {
             match self.fetch(&census, &sources).await {
@@ -232,7 +238,8 @@ impl PassBatch<'_> {
         }
         if report.has_changed {
             *last_change = Some(Instant::now());
-            census.0.insert(local_id, replicator.replica_report(stem).await?);
+            let Some(holding) = replicator.replica_report(stem).await? else { return Ok(None) };
+            census.0.insert(local_id, holding);
         }
         let _placement_guard = replicator.placement_lock.read().await;
         let placement = replicator.placement();
@@ -259,7 +266,7 @@ impl PassBatch<'_> {
             .is_some_and(|id| !census.0.contains_key(&id) || census.depends_on(id))
             .into();
         report.is_unsettled |= self.count_replicas(stem, &census, &placement);
-        Some(report)
+        Ok(Some(report))
     }
 
     /// Fetches the missing slices of one response that are assigned to this member. Returns whether anything was fetched.
