@@ -56,7 +56,6 @@ impl SoakNode {
             flags.push(format!("--cluster-listen={data}"));
         }
         let limit = limit_bytes.map(|bytes| MemoryLimit::new(name, bytes)).transpose()?;
-        let (process, troubled_until) = Default::default();
         let disk_count = if WITH_TWO_DISKS.contains(&name) { 2 } else { 1 };
         let name = name.to_owned();
         let program = program.to_owned();
@@ -70,8 +69,8 @@ impl SoakNode {
             size_mib: 128,
             flags,
             limit,
-            process,
-            troubled_until,
+            process: Mutex::default(),
+            troubled_until: Mutex::default(),
         })
     }
 

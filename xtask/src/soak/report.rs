@@ -27,8 +27,14 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(duration: Duration) -> Self {
-        let (has_ended_early, counters, excuses, violations) = Default::default();
-        Self { began: Instant::now(), duration, has_ended_early, counters, excuses, violations }
+        Self {
+            began: Instant::now(),
+            duration,
+            has_ended_early: AtomicBool::default(),
+            counters: Mutex::default(),
+            excuses: Mutex::default(),
+            violations: Mutex::default(),
+        }
     }
 
     /// The share of the run that has passed, from 0 to 1 and beyond.

@@ -161,15 +161,14 @@ impl LockedPackage {
                     "`{name:.200}` has a malformed name or no exact version; make the lock again"
                 )
             })?;
-        let (hashes, files, indexes) = Default::default();
         Ok(Self {
             name,
             machines,
-            hashes,
-            files,
+            hashes: Vec::default(),
+            files: BTreeMap::default(),
             is_source_only: false,
             is_wheel_only: false,
-            indexes,
+            indexes: Vec::default(),
             lock: String::new(),
         })
     }

@@ -439,8 +439,8 @@ impl<'a> WarmRun<'a> {
     }
 
     fn check_capacity(&self) -> Result<(), WarmError> {
-        let [storable_items, kept_items] =
-            [self.select_items(WarmItem::may_be_stored), self.select_items(|item| item.is_kept)];
+        let storable_items = self.select_items(WarmItem::may_be_stored);
+        let kept_items = self.select_items(|item| item.is_kept);
         self.capacity.check_total_fits(self.bytes_of(&storable_items), self.bytes_of(&kept_items))
     }
 

@@ -55,7 +55,8 @@ impl Sealed for EchoHeader {
             (Addresses::V6 { .. }, false) => 128,
             (Addresses::V6 { .. }, true) => 129,
         };
-        let [[i0, i1], [s0, s1]] = [self.0.identifier.to_be_bytes(), self.0.sequence.to_be_bytes()];
+        let [i0, i1] = self.0.identifier.to_be_bytes();
+        let [s0, s1] = self.0.sequence.to_be_bytes();
         let mut header = [kind, 0, 0, 0, i0, i1, s0, s1];
         let mut sum = Checksum::new();
         if let Addresses::V6 { .. } = addresses {

@@ -47,7 +47,8 @@ impl Sealed for UdpHeader {
     #[inline]
     fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]) {
         let len = 8 + payload.len();
-        let [[s0, s1], [d0, d1]] = [self.ports.0.to_be_bytes(), self.ports.1.to_be_bytes()];
+        let [s0, s1] = self.ports.0.to_be_bytes();
+        let [d0, d1] = self.ports.1.to_be_bytes();
         // The length fits into 16 bits, because that was checked when the IP header was written.
         let [l0, l1] = u16::try_from(len).unwrap_or(u16::MAX).to_be_bytes();
         let mut header = [s0, s1, d0, d1, l0, l1, 0, 0];

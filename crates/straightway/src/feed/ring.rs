@@ -111,8 +111,13 @@ pub(crate) struct EventEncoder {
 
 impl EventEncoder {
     pub(super) fn new(encoder: Encoder) -> Self {
-        let (json_count, deflate_count, zstd_count) = Default::default();
-        Self { encoder, json_count, deflate_count, zstd_count, encoded_bytes: Arc::default() }
+        Self {
+            encoder,
+            json_count: AtomicU64::default(),
+            deflate_count: AtomicU64::default(),
+            zstd_count: AtomicU64::default(),
+            encoded_bytes: Arc::default(),
+        }
     }
 }
 

@@ -35,8 +35,13 @@ pub(super) struct OfflineCluster {
 impl OfflineCluster {
     pub(super) fn start(program: &Path) -> io::Result<Self> {
         let origin = Origin::answering(|_| Reply::status(503));
-        let (serving, joined, last_departure) = Default::default();
-        let members = Self { program: program.to_owned(), origin, serving, joined, last_departure };
+        let members = Self {
+            program: program.to_owned(),
+            origin,
+            serving: Mutex::default(),
+            joined: AtomicUsize::default(),
+            last_departure: Mutex::default(),
+        };
         for _ in 0..VOTERS {
             members.join("voter")?;
         }

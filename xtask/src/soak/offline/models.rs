@@ -26,8 +26,13 @@ pub(super) fn all() -> Arc<[Model]> {
     let lengths = [1000, 70_000, 300_000, 2 << 20, 9 << 20, (33 << 20) + 1];
     let model = |(number, len)| {
         let files = [("config.json", 200), (SHARED_FILE, 100_000), ("model.safetensors", len)];
-        let (published, imported, removed) = Default::default();
-        Model { name: format!("soak/model{number}"), files, published, imported, removed }
+        Model {
+            name: format!("soak/model{number}"),
+            files,
+            published: AtomicU32::default(),
+            imported: AtomicU32::default(),
+            removed: AtomicU32::default(),
+        }
     };
     lengths.into_iter().enumerate().map(model).collect()
 }

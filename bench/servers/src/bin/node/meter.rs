@@ -52,14 +52,13 @@ pub struct Meter {
 
 impl Meter {
     pub fn new(folder: &Path, client_core: usize, data_bytes: u64) -> io::Result<Self> {
-        let (stolen_seconds, measured_seconds) = Default::default();
         let touched_bytes = (data_bytes + data_bytes / 4) as usize;
         Ok(Self {
             folder: File::open(folder)?,
             client_core,
             touched_bytes,
-            stolen_seconds,
-            measured_seconds,
+            stolen_seconds: Cell::default(),
+            measured_seconds: Cell::default(),
         })
     }
 
