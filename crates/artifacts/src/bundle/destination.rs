@@ -124,5 +124,5 @@ async fn check_capacity(
 }
 
 fn is_kept(keeps: &Keeps, request: &ProxyRequest) -> bool {
-    keeps.storage().responses.is_kept_anywhere(request.key())
+    keeps.is_kept_anywhere(request.key())
 }

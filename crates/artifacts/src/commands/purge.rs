@@ -241,7 +241,7 @@ impl Artifacts {
             _ if !may_cover_responses(purge) => Ok(()),
             Some(cluster) => cluster.purge_softly(purge).await.map_err(KeepError::from),
             None => {
-                let responses = &self.keeps.storage().responses;
+                let responses = &self.keeps.responses;
                 responses.purge_softly(purge).await.map_err(KeepError::SoftPurgeNotPersisted)
             }
         };

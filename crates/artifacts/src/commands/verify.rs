@@ -211,7 +211,7 @@ impl Verification {
             .iter()
             .map(|document| (ResponseKey::parse(&document.key).kept_stem(), &document.path));
         for (stem, path) in documents.chain(files).collect::<Vec<_>>() {
-            if !self.artifacts.keeps.storage().responses.is_kept_anywhere(stem)
+            if !self.artifacts.keeps.is_kept_anywhere(stem)
                 && self
                     .histories
                     .get(stem)

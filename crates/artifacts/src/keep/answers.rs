@@ -56,22 +56,20 @@ impl Keeps {
                 MemberAnswer::Content(members.local_contents(&stems).await)
             }
             MemberCall::Losses => {
-                MemberAnswer::Losses(members.losses.local.borrow().clone().unwrap_or_default())
+                MemberAnswer::Losses(self.losses.local.borrow().clone().unwrap_or_default())
             }
             MemberCall::Tagged { tag, cursor } => {
                 members.local_tagged_keys(&tag, cursor).await.map_err(call_error)?
             }
             MemberCall::Offer(secrets) => {
-                self.storage().responses.add_secrets(secrets).await;
+                self.responses.add_secrets(secrets).await;
                 MemberAnswer::Offer(self.replicator()?.offer())
             }
             MemberCall::Pass { number, names, leaving } => {
                 let report = self.replicator()?.poll_pass(number, names, leaving).await;
                 MemberAnswer::Pass(report.map_err(call_error)?)
             }
-            MemberCall::Flush => {
-                MemberAnswer::Flush(self.storage().responses.flush().await.is_ok())
-            }
+            MemberCall::Flush => MemberAnswer::Flush(self.responses.flush().await.is_ok()),
             MemberCall::Shortages => {
                 MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
             }
@@ -111,7 +109,7 @@ impl Keeps {
                 },
             ),
             MemberCall::DropWrong(replica, parts) => {
-                self.storage().responses.drop_corrupt_parts(&replica, parts).await;
+                self.responses.drop_corrupt_parts(&replica, parts).await;
                 MemberAnswer::DropWrong
             }
             MemberCall::DropStrays(stems) => {

@@ -21,6 +21,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// Tracks the leases (temporary protection of files) that this node's commands and clients hold.
 #[derive(Debug)]
 pub(super) struct LocalLeases {
+    runtime: tokio::runtime::Handle,
     ledger: Arc<SiteLedger>,
     active_ids: Mutex<BTreeSet<LeaseId>>,
 }
@@ -38,7 +39,7 @@ pub(crate) struct CommandLease {
 
 impl LocalLeases {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Arc<Self> {
-        Arc::new(Self { ledger, active_ids: Mutex::default() })
+        Arc::new(Self { runtime: ledger.runtime.clone(), ledger, active_ids: Mutex::default() })
     }
 
     pub(super) async fn begin(
@@ -158,7 +159,7 @@ impl CommandLease {
         let leases = self.leases.clone();
         let id = self.id;
         let stamp = self.requester.stamp(now_ms());
-        Some(self.leases.ledger.runtime.spawn(async move {
+        Some(self.leases.runtime.spawn(async move {
             drop(leases.ledger.commit(stamp, action).await);
             leases.active_ids.lock().remove(&id);
         }))

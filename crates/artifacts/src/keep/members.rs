@@ -14,7 +14,6 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StemSummary;
 use tokio::time::{sleep, timeout};
 
-use super::losses::KnownLosses;
 use super::messages::KeepLoss;
 use crate::cluster::{CallError, MemberAnswer, MemberCall, log_failed_call, try_call};
 use crate::error::KeepError;
@@ -44,7 +43,6 @@ pub(super) struct MemberCaches {
     pub(super) storage: KeepStorage,
     /// The node's proxy, set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
-    pub(super) losses: KnownLosses,
     /// For each import running on this node, the stem (key prefix) of the body that it is currently storing.
     pub(super) imported_stems: Mutex<Vec<Weak<str>>>,
 }

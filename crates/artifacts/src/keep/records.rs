@@ -48,7 +48,7 @@ impl RecordCache {
             return None;
         }
         let key = format!("{}:{}", name.kind.about().name, name.repository);
-        let generation = self.ledger.copy.revision.count();
+        let generation = self.ledger.revision.count();
         if let Some((known, _)) =
             self.by_name.get(&key).filter(|(known, _)| known.generation == generation)
         {
@@ -68,7 +68,7 @@ impl RecordCache {
     /// Parses a repository's ledger records on the calling thread, or returns `None` if it has none. Bypasses the in-memory cache, so that
     /// a scan of all repositories does not evict the records that clients use.
     pub(crate) fn read_uncached(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        let generation = self.ledger.copy.revision.count();
+        let generation = self.ledger.revision.count();
         Some(parse(&self.items(name)?, generation))
     }
 

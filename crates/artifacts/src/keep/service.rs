@@ -10,7 +10,7 @@ use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, L
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{Completeness, StemSummary};
 use straightway_proxy::transfer::ImportPlacement;
-use straightway_proxy::{Proxy, Routes, redacted};
+use straightway_proxy::{Proxy, ResponseStore, Routes, redacted};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -45,6 +45,8 @@ const MAX_AWAITED_LEDGER_SIZE: usize = 50_000;
 pub struct Keeps {
     pub(crate) ledger: Arc<SiteLedger>,
     pub(crate) records: RecordCache,
+    pub(crate) responses: ResponseStore,
+    pub(super) losses: KnownLosses,
     pub(super) members: Arc<MemberCaches>,
     /// Replicates kept files between cluster members. `None` on a standalone node.
     pub(super) replicator: Option<Arc<Replicator>>,
@@ -60,11 +62,12 @@ impl Keeps {
             storage: ledger.copy.storage.clone(),
             ledger: ledger.clone(),
             proxy: OnceLock::new(),
-            losses: KnownLosses::default(),
             imported_stems: parking_lot::Mutex::default(),
         });
         let replicator = Replicator::start(&members).await;
         Arc::new(Self {
+            responses: ledger.responses.clone(),
+            losses: KnownLosses::default(),
             records: RecordCache::new(ledger.clone()),
             leases: LocalLeases::new(ledger.clone()),
             scrubber: Scrubber::new(ledger.copy.storage.clone()),
@@ -77,7 +80,7 @@ impl Keeps {
 
     /// Returns a report for each keep (a named set of files protected from eviction) that has lost files.
     pub fn losses(&self) -> Vec<KeepLoss> {
-        let mut losses = self.members.losses.all();
+        let mut losses = self.losses.all();
         losses.retain(|loss| self.contains(&loss.name));
         losses
     }
@@ -130,7 +133,7 @@ impl Keeps {
     /// Waits briefly for the first scan for lost files, so that a starting node does not report a wrong health status.
     pub async fn wait_for_first_scan(&self) {
         if self.ledger.protects_any() && self.ledger.read().size() <= MAX_AWAITED_LEDGER_SIZE {
-            let mut losses = self.members.losses.local.subscribe();
+            let mut losses = self.losses.local.subscribe();
             drop(timeout(FIRST_SCAN_TIMEOUT, losses.wait_for(Option::is_some)).await);
         }
     }
@@ -380,6 +383,10 @@ impl Keeps {
         self.ledger.cluster()
     }
 
+    pub(crate) fn is_kept_anywhere(&self, stem: &str) -> bool {
+        self.responses.is_kept_anywhere(stem)
+    }
+
     pub(crate) fn storage(&self) -> &KeepStorage {
         &self.members.storage
     }
@@ -434,7 +441,7 @@ impl Keeps {
         self.owns(task_name)
             && self.ledger.sync_state() == LedgerSyncState::Current
             && self.cluster().is_none_or(|cluster| {
-                cluster.may_serve() && self.storage().responses.missed_purge_count().is_none()
+                cluster.may_serve() && self.responses.missed_purge_count().is_none()
             })
     }
 

@@ -29,7 +29,7 @@ impl Keeps {
 
     /// Asks all members to free the orphaned slices (body slices without stored headers) of the leased files.
     pub(super) async fn drop_leased_strays(&self, lease: &CommandLease) {
-        let slice_len = self.storage().responses.slice_len();
+        let slice_len = self.responses.slice_len();
         let stems: Vec<_> = {
             let ledger = self.ledger.read();
             let Some(lease) = ledger.leases().get(&lease.id) else { return };
@@ -66,7 +66,7 @@ impl Keeps {
     }
 
     async fn drop_strays_under(&self, stem: &str) {
-        let responses = &self.storage().responses;
+        let responses = &self.responses;
         // List the slices before asking the members. Any import that wrote one of these slices is then either reported as running or has
         // already ended.
         let orphaned_slices = responses.find_orphaned_slices(stem).await;

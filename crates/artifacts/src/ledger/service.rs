@@ -5,15 +5,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::RwLockReadGuard;
-use straightway_cache::{CacheError, Purge};
+use parking_lot::{RwLock, RwLockReadGuard};
+use straightway_cache::{CacheError, Disks, Purge};
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, ChangeStamp, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId,
 };
 use straightway_mirrors::Preset;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::{Proxy, ResponseStore};
+use straightway_proxy::{ChangeCounter, Proxy, ResponseStore};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -26,6 +26,7 @@ use super::legacy;
 use super::spared;
 use crate::cluster::{CallError, ClusterLink, LedgerSyncState, MajorityMonitor, MemberAnswer};
 use crate::error::KeepError;
+use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
 
 /// How often a member checks whether its ledger copy has to catch up.
@@ -56,6 +57,8 @@ const NO_MAJORITY_ERROR: KeepError = KeepError::Busy(
 pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
     pub(crate) responses: ResponseStore,
+    pub(crate) revision: ChangeCounter,
+    disks: Disks,
     /// Applies Raft log entries to the ledger. `None` on a standalone node.
     follower: Option<LogFollower>,
     /// The link to the cluster, set once the node has joined.
@@ -116,6 +119,8 @@ impl SiteLedger {
             }
             Ok(Arc::new(Self {
                 responses: copy.storage.responses.clone(),
+                revision: copy.revision.clone(),
+                disks: copy.storage.disks.clone(),
                 copy,
                 follower,
                 cluster: OnceLock::new(),
@@ -160,6 +165,10 @@ impl SiteLedger {
         }
     }
 
+    pub(crate) fn claims(&self) -> &RwLock<MemberClaims> {
+        &self.copy.claims
+    }
+
     pub(crate) fn set_proxy(&self, proxy: &Arc<Proxy>) {
         self.copy.proxy.get_or_init(|| Arc::downgrade(proxy));
     }
@@ -184,13 +193,12 @@ impl SiteLedger {
         };
         let persist_loop = async {
             let mut changes = self.copy.change_sender.subscribe();
-            let mut disk_mask = self.copy.storage.disks.active_mask();
+            let mut disk_mask = self.disks.active_mask();
             let mut last_persisted_at = Instant::now();
             loop {
                 let has_changed =
                     timeout_at(next_check(CHECK_INTERVAL), changes.changed()).await.is_ok();
-                let previous_mask =
-                    std::mem::replace(&mut disk_mask, self.copy.storage.disks.active_mask());
+                let previous_mask = std::mem::replace(&mut disk_mask, self.disks.active_mask());
                 if has_changed
                     || previous_mask != disk_mask
                     || last_persisted_at.elapsed() >= MAINTENANCE_INTERVAL

@@ -204,7 +204,7 @@ impl RecordSource for Artifacts {
     }
 
     fn watch_changes(&self) -> Option<ChangeSnapshot> {
-        let watch = self.ledger.copy.revision.snapshot();
+        let watch = self.ledger.revision.snapshot();
         (!self.keeps.is_behind()).then_some(watch)
     }
 

@@ -37,7 +37,7 @@ impl ProxyMembership {
             return None;
         }
         let slice_len = self.responses.slice_len();
-        let placement = self.ledger.copy.claims.read().placement.clone();
+        let placement = self.ledger.claims().read().placement.clone();
         let receivers = placement.receivers(key, slice_len);
         if receivers.clone().any(|voter| voter == preferred) {
             return Some(preferred);

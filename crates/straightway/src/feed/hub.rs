@@ -425,7 +425,7 @@ impl FeedHub {
 
     fn flatten(&self, frames: &mut Vec<SharedPacket>, total_len: usize) {
         // If the pool has no buffer to merge the frames into, leave them separate. They can still be written that way.
-        let Ok(mut buffer) = self.shared.event_encoder.encoder.pool().acquire(total_len) else {
+        let Ok(mut buffer) = self.shared.event_encoder.pool().acquire(total_len) else {
             return;
         };
         for frame in &*frames {

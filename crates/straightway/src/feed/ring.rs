@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use straightway_buffer::{PooledBuffer, Reason, SharedPacket};
+use straightway_buffer::{BufferPool, PooledBuffer, Reason, SharedPacket};
 use straightway_codec::event::{Event, Gap, Kind, Scope, Stats};
 use straightway_codec::ws::{MAX_HEAD_BYTES, Opcode, put_head, put_head_deflated};
 use straightway_codec::{
@@ -118,6 +118,10 @@ impl EventEncoder {
             zstd_count: AtomicU64::default(),
             encoded_bytes: Arc::default(),
         }
+    }
+
+    pub(super) fn pool(&self) -> &BufferPool {
+        self.encoder.pool()
     }
 }
 
@@ -245,7 +249,7 @@ impl EventSlot {
         if let Some(urgent_copy) = self.urgent_copy.get() {
             return Ok(urgent_copy);
         }
-        let mut message = event_encoder.encoder.pool().acquire(HEADROOM + self.message().len())?;
+        let mut message = event_encoder.pool().acquire(HEADROOM + self.message().len())?;
         message.set_headroom(HEADROOM)?;
         message.fill_from(self.message(), Reason::Gather);
         Header::set_flags(&mut message, Flags::URGENT);
@@ -272,7 +276,7 @@ impl EventSlot {
             return Ok(None);
         }
         count(&event_encoder.deflate_count, 1);
-        let mut compressed = event_encoder.encoder.pool().acquire(MAX_HEAD_BYTES + text.len())?;
+        let mut compressed = event_encoder.pool().acquire(MAX_HEAD_BYTES + text.len())?;
         compressed.set_headroom(MAX_HEAD_BYTES)?;
         if !straightway_codec::ws::deflate(&text, &mut compressed) {
             return Ok(None);
@@ -313,7 +317,7 @@ impl EventSlot {
 
     fn try_json(&self, event_encoder: &EventEncoder) -> Result<JsonFrame, CodecError> {
         count(&event_encoder.json_count, 1);
-        let pool = event_encoder.encoder.pool();
+        let pool = event_encoder.pool();
         // Estimate the JSON to be slightly longer than the rkyv encoding. If escaping makes it longer still, the loop retries with a larger
         // buffer.
         let mut capacity = self.len() + 160;

@@ -296,7 +296,7 @@ impl FeedHub {
         bytes: &[u8],
     ) -> io::Result<()> {
         let shared = self.shared.clone();
-        let pool = shared.event_encoder.encoder.pool();
+        let pool = shared.event_encoder.pool();
         let limit = shared.limits.max_message;
         match Envelope::<Subscribe>::open(bytes, &shared.registry, pool, limit) {
             Ok(envelope) => {
@@ -359,7 +359,7 @@ impl FeedHub {
         reply: Subscribed,
         encoding: Encoding,
     ) -> io::Result<()> {
-        let pool = self.shared.event_encoder.encoder.pool();
+        let pool = self.shared.event_encoder.pool();
         let frame = match encoding {
             Encoding::Rkyv => {
                 let envelope = Envelope::new(id, reply);

@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use straightway_artifacts::Requester;
+use straightway_artifacts::keep::Keeps;
 use straightway_artifacts::keep::messages::{KeepRequest, LeaseRequest, LeaseResponse};
 use straightway_artifacts::warm::{
     KeepListFuture, Keeper, NodeReply, Transport, WarmError, display_path,
@@ -25,6 +26,7 @@ use crate::state::NodeState;
 /// Use it only on the first network thread, because origin connections belong to the thread that opened them.
 pub(crate) struct InProcessTransport {
     pub(crate) node: Arc<NodeState>,
+    pub(crate) keeps: Arc<Keeps>,
     /// The host by which clients reach the node, with its port.
     pub(crate) host: String,
     /// The node token to send to other cluster members, which require it for private paths.
@@ -132,23 +134,19 @@ impl Keeper for InProcessTransport {
     }
 
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepListFuture<'a> {
-        Box::pin(async move {
-            Ok(self.node.artifacts.keeps.release(name, lock, &self.requester).await?)
-        })
+        Box::pin(async move { Ok(self.keeps.release(name, lock, &self.requester).await?) })
     }
 
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseResponse, WarmError>> {
-        Box::pin(
-            async move { Ok(self.node.artifacts.keeps.lease(request, &self.requester).await?) },
-        )
+        Box::pin(async move { Ok(self.keeps.lease(request, &self.requester).await?) })
     }
 
     fn end_lease(&self, lease_id: u64) -> BoxFuture<'_, ()> {
-        self.node.artifacts.keeps.end_lease(lease_id, &self.requester)
+        self.keeps.end_lease(lease_id, &self.requester)
     }
 
     fn all(&self) -> KeepListFuture<'_> {
-        Box::pin(async move { Ok(self.node.artifacts.keeps.list()) })
+        Box::pin(async move { Ok(self.keeps.list()) })
     }
 }
 

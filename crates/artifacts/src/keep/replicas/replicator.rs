@@ -253,7 +253,7 @@ impl Replicator {
     }
 
     pub(super) fn claims(&self) -> &parking_lot::RwLock<MemberClaims> {
-        &self.ledger.copy.claims
+        self.ledger.claims()
     }
 
     pub(in crate::keep) fn placement(&self) -> Arc<Placement> {

@@ -184,7 +184,7 @@ impl Keeps {
                 .pop()
                 .unwrap_or_default();
         }
-        let responses = &self.storage().responses;
+        let responses = &self.responses;
         let holding = |replicas| {
             (
                 self.local_id(),

@@ -50,7 +50,7 @@ pub(super) async fn scan_for_damage(
     filter_complete: &CompleteVersionFilter<'_>,
     items: &ItemSelection,
 ) -> Result<Option<BTreeMap<ItemId, ItemDamage>>, StoreError> {
-    let is_in_doubt = keeps.storage().responses.missed_purge_count().is_some() || keeps.is_behind();
+    let is_in_doubt = keeps.responses.missed_purge_count().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return Ok(None);
     }
@@ -92,7 +92,7 @@ async fn damage_of(
         });
     }
     let mut lost_stems = Vec::new();
-    let responses = &keeps.storage().responses;
+    let responses = &keeps.responses;
     for files in item.files.chunks(MAX_CONCURRENT_READS) {
         let parts: Vec<_> = files
             .iter()
@@ -154,7 +154,7 @@ pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
         let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
         for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
             if !keeps.members.is_importing(stem) {
-                keeps.storage().responses.drop_replaced_slices(stem, || false).await;
+                keeps.responses.drop_replaced_slices(stem, || false).await;
             }
             tokio::task::consume_budget().await;
         }

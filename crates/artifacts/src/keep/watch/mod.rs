@@ -72,7 +72,7 @@ pub(crate) async fn watch(keeps: &Keeps, filter_complete: &CompleteVersionFilter
                 if plan.finish(Instant::now(), outcome.unwrap_or(JobOutcome::Cancelled)) {
                     let routes = keeps.routes();
                     let losses = plan.damaged().filter_map(|(damage, has_refetch_failed)| report::loss_of(&routes, damage, has_refetch_failed));
-                    keeps.members.losses.local.send_replace(Some(losses.collect()));
+                    keeps.losses.local.send_replace(Some(losses.collect()));
                 }
             }
             () = pause => {}
@@ -107,7 +107,7 @@ async fn run_job(
         }
         WatchJob::PollMembers => {
             let losses = keeps.members.losses_of_others().await;
-            *keeps.members.losses.remote.lock() = losses;
+            *keeps.losses.remote.lock() = losses;
             JobOutcome::PollMembers
         }
         WatchJob::Scrub => {

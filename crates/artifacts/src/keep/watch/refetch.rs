@@ -116,7 +116,7 @@ pub(in crate::keep) async fn refetch(
 }
 
 async fn is_missing_locally(keeps: &Keeps, stored_stem: &StoredStem<'_>) -> bool {
-    let responses = &keeps.storage().responses;
+    let responses = &keeps.responses;
     responses.is_kept_anywhere(stored_stem.stem)
         && responses
             .summarize_stem(stored_stem.stem)
