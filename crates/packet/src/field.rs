@@ -27,9 +27,9 @@ pub(crate) fn be32(bytes: &[u8], at: usize) -> u32 {
 }
 
 /// Writes fields one after the other into a slice that is long enough.
-pub struct Writer<'a>(pub(crate) &'a mut [u8]);
+pub struct FieldWriter<'a>(pub(crate) &'a mut [u8]);
 
-impl Writer<'_> {
+impl FieldWriter<'_> {
     #[inline]
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         let room = std::mem::take(&mut self.0);

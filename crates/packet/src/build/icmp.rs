@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use super::{PacketBuilder, sealed::Sealed};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
-use crate::field::Writer;
+use crate::field::FieldWriter;
 use crate::view::{Addresses, Echo, protocol};
 
 /// Builds echo requests and replies, as used by `ping`.
@@ -48,7 +48,7 @@ impl Sealed for EchoHeader {
         8
     }
 
-    fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]) {
+    fn write(&self, out: &mut FieldWriter<'_>, addresses: &Addresses, payload: &[u8]) {
         let kind = match (addresses, self.0.reply) {
             (Addresses::V4 { .. }, false) => 8,
             (Addresses::V4 { .. }, true) => 0,

@@ -16,7 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::addr::MacAddr;
 use crate::error::PacketError;
-use crate::field::Writer;
+use crate::field::FieldWriter;
 use crate::view::{Addresses, VlanTag};
 use ip::OuterHeaders;
 
@@ -47,14 +47,14 @@ pub struct PacketBuilder<T> {
 pub trait TransportHeader: sealed::Sealed {}
 
 pub(crate) mod sealed {
-    use crate::field::Writer;
+    use crate::field::FieldWriter;
     use crate::view::Addresses;
 
     pub trait Sealed {
         fn protocol(&self, addresses: &Addresses) -> u8;
         fn header_len(&self) -> usize;
         /// Writes the header, checksum included, for this payload.
-        fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]);
+        fn write(&self, out: &mut FieldWriter<'_>, addresses: &Addresses, payload: &[u8]);
     }
 }
 
@@ -202,7 +202,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
             out.get_mut(..size).ok_or(PacketError::TooLong { layer: "packet", len: size, max })?;
         let mut headers = [0; MAX_HEADERS_BYTES];
         let len = self.write_headers(&mut headers, payload)?;
-        let mut out = Writer(out);
+        let mut out = FieldWriter(out);
         out.put(&headers[..len]);
         out.put(payload);
         Ok(size)
@@ -219,7 +219,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
         let transport_len = self.transport.header_len();
         let protocol = self.transport.protocol(&envelope.addresses);
         let len = envelope.write(out, protocol, transport_len + payload.len())?;
-        self.transport.write(&mut Writer(&mut out[len..]), &envelope.addresses, payload);
+        self.transport.write(&mut FieldWriter(&mut out[len..]), &envelope.addresses, payload);
         Ok(len + transport_len)
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use super::{HeaderOptions, PacketBuilder, ports, sealed::Sealed};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
-use crate::field::Writer;
+use crate::field::FieldWriter;
 use crate::view::{Addresses, TcpFlags, protocol};
 
 /// Builds TCP segments; see [`PacketBuilder`] for an example.
@@ -137,10 +137,10 @@ impl Sealed for TcpHeader {
     }
 
     #[inline]
-    fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]) {
+    fn write(&self, out: &mut FieldWriter<'_>, addresses: &Addresses, payload: &[u8]) {
         let header_len = self.header_len();
         let mut header = [0; 60];
-        let mut fields = Writer(&mut header);
+        let mut fields = FieldWriter(&mut header);
         fields.put(&self.ports.0.to_be_bytes());
         fields.put(&self.ports.1.to_be_bytes());
         fields.put(&self.sequence.to_be_bytes());

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use super::{PacketBuilder, ports, sealed::Sealed};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
-use crate::field::Writer;
+use crate::field::FieldWriter;
 use crate::view::{Addresses, protocol};
 
 /// Builds UDP datagrams.
@@ -45,7 +45,7 @@ impl Sealed for UdpHeader {
     }
 
     #[inline]
-    fn write(&self, out: &mut Writer<'_>, addresses: &Addresses, payload: &[u8]) {
+    fn write(&self, out: &mut FieldWriter<'_>, addresses: &Addresses, payload: &[u8]) {
         let len = 8 + payload.len();
         let [s0, s1] = self.ports.0.to_be_bytes();
         let [d0, d1] = self.ports.1.to_be_bytes();
