@@ -67,7 +67,7 @@ options! {
         /// File with the token that changing requests need, as a bearer token or as the password of any user
         #[arg(env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", id = "serve_token_file")]
         token_file: Option<String>, Live => node.token = Some(token_file::read(&parse_path(text))?),
-        /// Certificate chain (PEM); the listeners of --listen then accept TLS only
+        /// Certificate chain (PEM); the listeners of --listen and --s3 then accept TLS only
         #[arg(env = "STRAIGHTWAY_TLS_CERT", value_name = "FILE")]
         tls_cert: Option<String>, Live => tls_paths_mut(node).cert = parse_path(text),
         /// Private key (PEM) of the certificate
