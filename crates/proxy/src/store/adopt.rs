@@ -105,11 +105,7 @@ impl ResponseStore {
 
     /// Whether slice `index` was verified against the digest and still passes the cache's checksums.
     async fn has_intact_slice(&self, body: &SlicedBody, index: u64) -> bool {
-        let Some(slice) =
-            self.open_slice(body, index).await.ok_or_log("a slice cannot be read").flatten()
-        else {
-            return false;
-        };
+        let Some(slice) = self.open_slice(body, index).await else { return false };
         let verify = || slice.prepare(0..slice.len());
         is_slice_verified(body, &slice)
             && self.disk_watch().limit(SLOW_DISK_TIMEOUT, verify).await.is_ok()
@@ -122,7 +118,7 @@ impl ResponseStore {
         index: u64,
     ) -> Result<(), CacheError> {
         let unreadable = || CacheError::Corrupt { key: source.slice_key(index) };
-        let slice = self.open_slice(source, index).await?.ok_or_else(unreadable)?;
+        let slice = self.try_open_slice(source, index).await?.ok_or_else(unreadable)?;
         let sum = stored_checksum(&slice);
         let writer =
             self.begin_slice(&destination.slice_key(index), &destination.head, slice.len()).await?;

@@ -207,13 +207,7 @@ impl ResponseStore {
     pub(crate) async fn is_fully_stored(&self, entry: &StoredResponse) -> bool {
         let Some(body) = entry.sliced_body() else { return true };
         for index in 0..body.slice_count() {
-            if self
-                .open_slice(&body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten()
-                .is_none()
-            {
+            if self.open_slice(&body, index).await.is_none() {
                 return false;
             }
         }
@@ -260,7 +254,7 @@ impl StoredBodyReader {
             let body =
                 self.sliced_body.as_ref().filter(|body| self.next_slice < body.slice_count());
             let Some(body) = body else { return Ok(None) };
-            self.open_object = self.store.open_slice(body, self.next_slice).await?;
+            self.open_object = self.store.try_open_slice(body, self.next_slice).await?;
             self.next_slice += 1;
             self.offset = 0;
             self.read_ahead_end = 0;

@@ -18,7 +18,6 @@ use super::timed::TimedWriter;
 use super::variants::VariantList;
 use super::verified::{ChecksumScope, is_slice_verified, stored_checksum};
 use crate::checksums::SliceChecksum;
-use crate::logged::LoggedResult as _;
 
 /// The disk timeout for copying a replica. It is long because no client is waiting.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
@@ -116,7 +115,7 @@ impl ResponseStore {
         };
         if let Some(index) = object.slice {
             let Some(body) = entry.sliced_body() else { return Ok(None) };
-            let Some(slice) = store.open_slice(&body, index).await? else { return Ok(None) };
+            let Some(slice) = store.try_open_slice(&body, index).await? else { return Ok(None) };
             entry.object = slice;
             header.sum = stored_checksum(&entry.object);
             header.is_right = is_slice_verified(&body, &entry.object);
@@ -211,14 +210,7 @@ impl ReplicaCopier<'_> {
 
     async fn store_slices(&self, body: &SlicedBody, parts: &[u64]) -> Result<(), ReplicaError> {
         for &index in parts {
-            if self
-                .store
-                .open_slice(body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten()
-                .is_some()
-            {
+            if self.store.open_slice(body, index).await.is_some() {
                 continue;
             }
             let (header, chunks) = self.pull(Some(index)).await?;

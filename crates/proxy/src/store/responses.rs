@@ -273,8 +273,13 @@ impl ResponseStore {
         Ok(writer)
     }
 
+    /// Opens a slice. `None` if it is missing or the cache fails.
+    pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
+        self.try_open_slice(body, index).await.ok_or_log("a slice cannot be read")?
+    }
+
     /// Opens slice `index` of `body`. Returns `Ok(None)` if the slice is missing or has the wrong length.
-    pub(crate) async fn open_slice(
+    pub(super) async fn try_open_slice(
         &self,
         body: &SlicedBody,
         index: u64,
@@ -284,17 +289,14 @@ impl ResponseStore {
         Ok(object.filter(|object| object.len() == range.end - range.start))
     }
 
-    /// Opens a slice that will be read much later. Returns `None` if the slice is missing or has the wrong length. Call
-    /// [`Self::is_intact`] just before reading, to check for corruption.
-    pub(crate) async fn pin_slice(
-        &self,
-        body: &SlicedBody,
-        index: u64,
-    ) -> Result<Option<Object>, CacheError> {
+    /// Opens a slice that will be read much later. Returns `None` if the slice is missing or the cache fails. Call [`Self::is_intact`] just
+    /// before reading, to check for corruption.
+    pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let key = body.slice_key(index);
         let range = body.slice_range(index);
-        let object = self.cache.open_slice(&key, body.len).await?;
-        Ok(object.filter(|object| object.len() == range.end - range.start))
+        let object =
+            self.cache.open_slice(&key, body.len).await.ok_or_log("a slice cannot be read")??;
+        (object.len() == range.end - range.start).then_some(object)
     }
 
     /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.

@@ -96,12 +96,7 @@ impl ResponseStore {
             return None;
         }
         stored_checksum(
-            &self
-                .pin_slice(body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten()
-                .filter(|slice| is_slice_verified(body, slice))?,
+            &self.pin_slice(body, index).await.filter(|slice| is_slice_verified(body, slice))?,
         )
     }
 

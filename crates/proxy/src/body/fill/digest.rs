@@ -141,9 +141,7 @@ async fn wait_for_slice(
         if received_body.is_some() || object.is_some() {
             return Some((received_body, object));
         }
-        if let Some(object) =
-            store.open_slice(&fill.body, index).await.ok_or_log("a slice cannot be read").flatten()
-        {
+        if let Some(object) = store.open_slice(&fill.body, index).await {
             return Some((None, Some(object)));
         }
         fill.update(|state| state.note_lost(index));

@@ -13,7 +13,6 @@ use super::digest;
 use super::error::SliceError;
 use super::interest::FillRegistration;
 use crate::body::service::BodyService;
-use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
@@ -191,12 +190,7 @@ impl SliceReader {
     async fn pin_ahead(&mut self) -> bool {
         let unpinned = self.remaining.clone().take(MAX_PINNED_AHEAD).skip(self.pinned_slices.len());
         for index in unpinned.take(PIN_BATCH_SLICES) {
-            let pinned = self
-                .store()
-                .pin_slice(&self.body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten();
+            let pinned = self.store().pin_slice(&self.body, index).await;
             match pinned {
                 Some(object) => self.pinned_slices.push_back(object),
                 None => return true,
@@ -207,13 +201,7 @@ impl SliceReader {
 
     async fn is_verified(&self) -> bool {
         for index in self.remaining.clone().skip(self.pinned_slices.len()) {
-            let slice = self
-                .bodies
-                .store
-                .pin_slice(&self.body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten();
+            let slice = self.bodies.store.pin_slice(&self.body, index).await;
             if !slice.is_some_and(|slice| is_slice_verified(&self.body, &slice)) {
                 return false;
             }
@@ -276,12 +264,7 @@ impl SliceReader {
                 self.bodies.store.is_intact(&object).await.then_some(object)
             }
             None if self.enrolment.is_some() => None,
-            _ => self
-                .store()
-                .open_slice(&self.body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten(),
+            _ => self.store().open_slice(&self.body, index).await,
         };
         // Check each slice, because the earlier digest check does not cover a slice that has been fetched again since.
         if (self.trusts_head || self.request.needs_verified)
@@ -350,13 +333,7 @@ impl SliceReader {
                 Err(SliceState::Failed) => return Err(SliceError::DownloadFailed),
                 Err(state) => state,
             };
-            if let Some(object) = self
-                .store()
-                .open_slice(&self.body, index)
-                .await
-                .ok_or_log("a slice cannot be read")
-                .flatten()
-            {
+            if let Some(object) = self.store().open_slice(&self.body, index).await {
                 return Ok(OpenSlice::Stored(object));
             }
         }

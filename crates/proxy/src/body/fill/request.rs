@@ -11,7 +11,6 @@ use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::body::writer::{BodyWriter, StoreFailure, warn_store_failed};
-use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::FirstHop;
 use crate::origin::verdict::ResponseVerdict;
@@ -273,12 +272,7 @@ impl SliceDownloader {
         write_done.await;
         let store = &self.bodies.store;
         let sliced_body = &self.fill.body;
-        let object = store
-            .uncounted()
-            .open_slice(sliced_body, index)
-            .await
-            .ok_or_log("a slice cannot be read")
-            .flatten();
+        let object = store.uncounted().open_slice(sliced_body, index).await;
         // Looking up the head also marks it as used. It is older than its slices, so it would otherwise be evicted first.
         let is_usable = store.has_head_of(sliced_body).await && object.is_some();
         self.fill.update(|state| {

@@ -311,7 +311,7 @@ impl HttpCache {
         for &(_, index) in &slices[..count] {
             let unreadable =
                 || StoreError::Unreadable(redacted(&body.slice_key(index)).into_owned());
-            let slice = store.pin_slice(body, index).await?.ok_or_else(unreadable)?;
+            let slice = store.pin_slice(body, index).await.ok_or_else(unreadable)?;
             let sum = if let Some(sum) = stored_checksum(&slice) {
                 sum
             } else {
