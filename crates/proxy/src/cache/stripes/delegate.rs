@@ -16,9 +16,7 @@ use http_body::Body as _;
 use straightway_caching::Stored;
 use tokio::time::timeout;
 
-use super::source::{
-    ACCEPT_ANY_AGE, ONLY_IF_CACHED_ANY_AGE, SliceFetchError, StripeSource, is_hit_at_sender,
-};
+use super::source::{ACCEPT_ANY_AGE, ONLY_IF_CACHED_ANY_AGE, StripeSource, is_hit_at_sender};
 use crate::body::delivery::stream::Delivery;
 use crate::body::fill::reader::SHORT_RANGE_BYTES;
 use crate::cache::response::ProxyResponse;
@@ -68,10 +66,9 @@ impl StripeSource {
             !self.is_read_only && range.end - range.start > SHORT_RANGE_BYTES.min(slice_len / 2);
         let (slice, is_hit) = match delegate {
             Some(member) => self.ask_delegate(member, request, range, may_copy).await?,
-            None if may_copy && plan.has_remote_reader.load(Relaxed) => self
-                .copy_as_delegate(&plan, request, range)
-                .await
-                .ok_or_log("a delegated slice cannot be copied")??,
+            None if may_copy && plan.has_remote_reader.load(Relaxed) => {
+                self.copy_as_delegate(&plan, request, range).await?
+            }
             None => return None,
         };
         // The copy may have made the owner fetch the slice, and the digest check has to know that.
@@ -154,14 +151,15 @@ impl StripeSource {
         plan: &DelegatePlan,
         request: &ProxyRequest,
         range: &Range<u64>,
-    ) -> Result<Option<(Delivery, bool)>, SliceFetchError> {
+    ) -> Option<(Delivery, bool)> {
         if !self.cache.prepare_copy(plan, request).await {
-            return Ok(None);
+            return None;
         }
         let request = Arc::new(as_local_request(request));
         let response = Box::pin(self.cache.get(&request, Extensions::new)).await;
-        let is_hit = response.as_ref().is_ok_and(|response| response.result.served.is_from_cache());
-        Ok(Some((self.extract_matching_body(response, range)?, is_hit)))
+        let response = response.ok_or_log("a delegated slice cannot be copied")?;
+        let is_hit = response.result.served.is_from_cache();
+        Some((self.extract_matching_body(Some(response), range).ok()?, is_hit))
     }
 
     /// Continues `range` at the slice's owner if `slice` fails or ends early.

@@ -73,7 +73,7 @@ impl StripeSource {
         let response =
             self.send_and_record_miss(self.request(&range, false, ACCEPT_ANY_AGE), false).await;
         let was_stored =
-            response.as_ref().is_ok_and(|response| response.result.served.is_from_cache());
+            response.as_ref().is_some_and(|response| response.result.served.is_from_cache());
         let mut body = self.extract_matching_body(response, &range)?;
         // Drain the body, because a connection can be reused only after its response has ended.
         while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
@@ -137,21 +137,21 @@ impl StripeSource {
     }
 
     /// Opens a range of a slice that is stored and verified locally. The stream fails instead of falling back to another source.
-    pub(super) async fn open_verified(
-        &self,
-        range: &Range<u64>,
-    ) -> Result<Delivery, SliceFetchError> {
-        let mut request = Arc::into_inner(self.request(range, true, ONLY_IF_CACHED_ANY_AGE))
-            .ok_or(SliceFetchError::Unavailable)?;
+    pub(super) async fn open_verified(&self, range: &Range<u64>) -> Option<Delivery> {
+        let mut request = Arc::into_inner(self.request(range, true, ONLY_IF_CACHED_ANY_AGE))?;
         let client_request = &self.fallback.request;
         request.client.takes_mapped = client_request.client.takes_mapped;
         request.needs_verified = true;
-        let response = self.cache.get(&Arc::new(request), Extensions::new).await;
-        if response.as_ref().is_ok_and(|response| response.result.served != ProxyCacheOutcome::Hit)
-        {
-            return Err(SliceFetchError::Unavailable);
-        }
-        self.extract_matching_body(response, range)
+        let response = self
+            .cache
+            .get(&Arc::new(request), Extensions::new)
+            .await
+            .ok_or_log("a verified slice cannot be read");
+        self.extract_matching_body(
+            response.filter(|response| response.result.served == ProxyCacheOutcome::Hit),
+            range,
+        )
+        .ok()
     }
 
     pub(super) fn request(
@@ -197,13 +197,13 @@ impl StripeSource {
         &self,
         request: Arc<ProxyRequest>,
         is_hot: bool,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let response = self.send(request, is_hot).await?;
+    ) -> Option<ProxyResponse> {
+        let response = self.send(request, is_hot).await.ok_or_log("a slice cannot be fetched")?;
         if response.head.status().is_success() && !response.result.served.is_from_cache() {
             (if is_hot { &self.has_copied } else { &self.has_fetched })
                 .store(true, Ordering::Relaxed);
         }
-        Ok(response)
+        Some(response)
     }
 
     async fn send(
@@ -267,11 +267,10 @@ impl StripeSource {
     /// Returns the body of `response` if it contains exactly `range` of the expected version.
     pub(super) fn extract_matching_body(
         &self,
-        response: Result<ProxyResponse, ProxyError>,
+        response: Option<ProxyResponse>,
         range: &Range<u64>,
     ) -> Result<Delivery, SliceFetchError> {
-        let ProxyResponse { head, body, .. } =
-            response.ok_or_log("a slice cannot be fetched").ok_or(SliceFetchError::Unavailable)?;
+        let ProxyResponse { head, body, .. } = response.ok_or(SliceFetchError::Unavailable)?;
         let status = head.status();
         let headers = head.headers();
         let body = body.into_delivery();

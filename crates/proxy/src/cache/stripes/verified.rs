@@ -10,7 +10,6 @@ use super::source::StripeSource;
 use crate::body::delivery::stream::Delivery;
 use crate::body::fallback::OriginFallback;
 use crate::checksums::{ChecksumVerifier, VerifiedChecksums};
-use crate::logged::LoggedResult as _;
 use crate::request::stripe::StripeRole;
 use crate::store::held::SliceSet;
 
@@ -77,8 +76,7 @@ impl VerifiedRead {
         }
         let slice = source
             .open_verified(&(remaining.start..remaining.end.min(remaining.start + slice_len)))
-            .await
-            .ok_or_log("a verified slice cannot be read");
+            .await;
         self.is_reading_local = slice.is_some();
         slice
     }
