@@ -200,16 +200,16 @@ impl From<&str> for CallError {
     }
 }
 
-/// Calls a member with the usual timeout.
+/// Makes a best-effort call to a member. On failure, logs the error and returns `None`.
 pub(crate) async fn try_call(
     cluster: &dyn ClusterLink,
     member: u64,
     call: MemberCall,
-) -> Result<MemberAnswer, CallError> {
-    cluster.call(member, call, MEMBER_CALL_TIMEOUT).await
-}
-
-/// Returns a function that logs a failed call, for callers that continue without `member`.
-pub(crate) fn log_failed_call(member: u64) -> impl Fn(&CallError) {
-    move |error: &CallError| tracing::debug!(member, %error, "a member does not answer about keeps")
+) -> Option<MemberAnswer> {
+    let result = cluster.call(member, call, MEMBER_CALL_TIMEOUT).await;
+    result
+        .inspect_err(
+            |error| tracing::debug!(member, %error, "a member does not answer about keeps"),
+        )
+        .ok()
 }

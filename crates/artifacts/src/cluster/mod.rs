@@ -21,5 +21,5 @@ pub use link::{
     CallError, ClusterLink, KeeperChoice, LegacyRecordContent, LegacyRecordEntry, LogError,
     ReplicationSettings,
 };
-pub(crate) use link::{MEMBER_CALL_TIMEOUT, log_failed_call, try_call};
+pub(crate) use link::{MEMBER_CALL_TIMEOUT, try_call};
 pub(crate) use majority::MajorityMonitor;

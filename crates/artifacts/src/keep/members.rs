@@ -15,7 +15,7 @@ use straightway_proxy::keep::StemSummary;
 use tokio::time::{sleep, timeout};
 
 use super::messages::KeepLoss;
-use crate::cluster::{CallError, MemberAnswer, MemberCall, log_failed_call, try_call};
+use crate::cluster::{MemberAnswer, MemberCall, try_call};
 use crate::error::KeepError;
 use crate::ledger::SiteLedger;
 use crate::storage::KeepStorage;
@@ -127,19 +127,12 @@ impl MemberCaches {
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
     pub(super) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
-        let keys_of_member = |member: Option<u64>| async move {
-            let log_failure = |error: &CallError| {
-                if let Some(member) = member {
-                    log_failed_call(member)(error);
-                } else {
-                    tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
-                }
-            };
+        let keys_of_member = |member| async move {
             let mut all_keys = Vec::new();
             let mut next_cursor = Some(0);
             while let Some(cursor) = next_cursor
-                && let Ok(MemberAnswer::Tagged { keys, cursor }) =
-                    self.tagged_keys_at(member, tag, cursor).await.inspect_err(log_failure)
+                && let Some(MemberAnswer::Tagged { keys, cursor }) =
+                    self.tagged_keys_at(member, tag, cursor).await
             {
                 all_keys.extend(keys);
                 next_cursor = cursor;
@@ -156,12 +149,15 @@ impl MemberCaches {
         member: Option<u64>,
         tag: &str,
         cursor: u64,
-    ) -> Result<MemberAnswer, CallError> {
+    ) -> Option<MemberAnswer> {
         if let Some((cluster, member)) = self.ledger.cluster().map(Arc::as_ref).zip(member) {
             return try_call(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor })
                 .await;
         }
-        self.local_tagged_keys(tag, cursor).await.map_err(|error| CallError(error.to_string()))
+        let warn = |error: &KeepError| {
+            tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
+        };
+        self.local_tagged_keys(tag, cursor).await.inspect_err(warn).ok()
     }
 
     /// Lists one page of this node's kept keys that carry the purge tag `tag`, starting at `cursor`.
@@ -259,10 +255,7 @@ impl MemberCaches {
         let calls: Vec<_> = self
             .other_members()
             .into_iter()
-            .map(|member| {
-                let answer = try_call(cluster, member, call());
-                async move { answer.await.inspect_err(log_failed_call(member)) }
-            })
+            .map(|member| try_call(cluster, member, call()))
             .collect();
         join_all(calls).await.into_iter().flatten().collect()
     }

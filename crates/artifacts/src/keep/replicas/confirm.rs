@@ -9,7 +9,7 @@ use straightway_proxy::redacted;
 use tokio::time::sleep;
 
 use super::replicator::Replicator;
-use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, log_failed_call, try_call};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, try_call};
 use crate::error::KeepError;
 use crate::keep::members::split_into_batches;
 use crate::keep::stored::stored_stems;
@@ -130,10 +130,8 @@ impl Replicator {
     /// Asks `members` to flush their caches to disk, and returns the members that succeeded.
     pub(super) async fn flush(&self, members: &[u64]) -> Vec<u64> {
         let flush = |member| async move {
-            let response = try_call(&*self.cluster, member, MemberCall::Flush)
-                .await
-                .inspect_err(log_failed_call(member));
-            matches!(response, Ok(MemberAnswer::Flush(true))).then_some(member)
+            let response = try_call(&*self.cluster, member, MemberCall::Flush).await;
+            matches!(response, Some(MemberAnswer::Flush(true))).then_some(member)
         };
         join_all(members.iter().copied().map(flush).collect::<Vec<_>>())
             .await

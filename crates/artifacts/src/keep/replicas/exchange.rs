@@ -6,8 +6,7 @@ use straightway_proxy::keep::{ReplicaObjectId, ReplicaSource, ReplicaStream, Sto
 use super::census::ReplicaListing;
 use super::replicator::Replicator;
 use crate::cluster::{
-    CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemReplicaReport, log_failed_call,
-    try_call,
+    CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemReplicaReport, try_call,
 };
 
 /// The error message with which a member refuses to list or send its replicas while it may have missed a purge.
@@ -62,8 +61,7 @@ impl Replicator {
         stems: &[String],
     ) -> Vec<ReplicaListing> {
         let calls = other_members.drain(..).map(|id| async move {
-            let answer = try_call(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await;
-            match answer.inspect_err(log_failed_call(id)).ok()? {
+            match try_call(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await? {
                 MemberAnswer::Holdings(holdings) => Some((id, holdings)),
                 _ => None,
             }
@@ -111,10 +109,7 @@ impl ReplicaSource for Replicator {
     fn pull(&self, member: u64, object: ReplicaObjectId) -> BoxFuture<'_, Option<ReplicaStream>> {
         Box::pin(async move {
             let permit = self.pull_permits.clone().acquire_owned().await;
-            let response = try_call(&*self.cluster, member, MemberCall::Object(object))
-                .await
-                .inspect_err(log_failed_call(member))
-                .ok()?;
+            let response = try_call(&*self.cluster, member, MemberCall::Object(object)).await?;
             let MemberAnswer::Object(ReplicaObjectStream((header, bytes))) = response else {
                 return None;
             };

@@ -15,7 +15,7 @@ use super::census::{ReplicaListing, ReplicaSources, is_complete};
 use super::confirm::lease_name;
 use super::exchange::log_listing_error;
 use super::replicator::{POLL_TIMEOUT, Replicator, STEM_LOCKS};
-use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, log_failed_call, try_call};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, try_call};
 use crate::keep::members::split_into_batches;
 use crate::keep::messages::ReplicaShortage;
 use crate::keep::views::{items_kept_as, keep_name};
@@ -142,10 +142,8 @@ impl Replicator {
             .other_members()
             .into_iter()
             .find(|id| ledger_copy.protects_any() && self.cluster.is_lasting(*id))
-            && let Ok(MemberAnswer::Shortages(voter_shortages)) =
-                try_call(&*self.cluster, voter, MemberCall::Shortages)
-                    .await
-                    .inspect_err(log_failed_call(voter))
+            && let Some(MemberAnswer::Shortages(voter_shortages)) =
+                try_call(&*self.cluster, voter, MemberCall::Shortages).await
         {
             shortages = voter_shortages;
         }

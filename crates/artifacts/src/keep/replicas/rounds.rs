@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::replicator::{POLL_TIMEOUT, Replicator};
-use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, log_failed_call, try_call};
+use crate::cluster::{MemberAnswer, MemberCall, ReplicationPassReport, try_call};
 use crate::error::KeepError;
 
 /// Maximum number of rounds, in each of which every member runs one replication pass. Four are typical: free space, copy, release surplus
@@ -128,10 +128,7 @@ impl Replicator {
                     } else {
                         let call =
                             MemberCall::Pass { number: pass_id, names, leaving: leaving_member };
-                        let MemberAnswer::Pass(report) = try_call(&*self.cluster, id, call)
-                            .await
-                            .inspect_err(log_failed_call(id))
-                            .ok()?
+                        let MemberAnswer::Pass(report) = try_call(&*self.cluster, id, call).await?
                         else {
                             return None;
                         };
