@@ -30,12 +30,6 @@ pub struct KeepStorage {
     pub checks_file: PathBuf,
 }
 
-/// Logs an error of [`KeepStorage::open_to_verify`].
-pub(crate) fn log_unverifiable(error: &CacheError) {
-    let error = error as &dyn std::error::Error;
-    tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
-}
-
 impl KeepStorage {
     pub(crate) async fn purge(&self, purge: Purge) -> Result<Purged, CacheError> {
         self.watch.limit(self.timeout, || self.disks.purge(purge)).await
@@ -78,12 +72,13 @@ impl KeepStorage {
         Err(CacheError::Stalled)
     }
 
-    /// Opens a replica's object in order to verify it. Returns `None` if it is missing.
-    pub(crate) async fn open_to_verify(
-        &self,
-        object: &ReplicaObjectId,
-    ) -> Result<Option<ReplicaStream>, CacheError> {
-        self.responses.send_replica(object, 0).await
+    /// Opens a replica's object in order to verify it. Returns `None` if it is missing, or after logging why it cannot be read.
+    pub(crate) async fn open_to_verify(&self, object: &ReplicaObjectId) -> Option<ReplicaStream> {
+        self.responses.send_replica(object, 0).await.unwrap_or_else(|error| {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
+            None
+        })
     }
 
     pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {

@@ -9,7 +9,6 @@ use super::replicas::Replicator;
 use super::service::Keeps;
 use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
 use crate::error::KeepError;
-use crate::storage::log_unverifiable;
 
 impl Keeps {
     /// The ID of this member, or 0 for a single node.
@@ -98,14 +97,9 @@ impl Keeps {
                 MemberAnswer::LastChecks(checks)
             }
             MemberCall::Fingerprint(replica_object) => MemberAnswer::Fingerprint(
-                match self
-                    .storage()
-                    .open_to_verify(&replica_object)
-                    .await
-                    .inspect_err(log_unverifiable)
-                {
-                    Ok(Some((_, bytes))) => PartHasher::default().hash_part(bytes).await,
-                    Ok(None) | Err(_) => None,
+                match self.storage().open_to_verify(&replica_object).await {
+                    Some((_, bytes)) => PartHasher::default().hash_part(bytes).await,
+                    None => None,
                 },
             ),
             MemberCall::DropWrong(replica, parts) => {

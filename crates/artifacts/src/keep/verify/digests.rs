@@ -14,7 +14,6 @@ use crate::cluster::{CallError, Fingerprint, MEMBER_CALL_TIMEOUT, MemberAnswer, 
 use crate::keep::fingerprint::PartHasher;
 use crate::keep::replicas::{ReplicaSources, is_complete};
 use crate::keep::service::Keeps;
-use crate::storage::log_unverifiable;
 
 /// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
 const MIN_HASH_BYTES_PER_SEC: u64 = 4 << 20;
@@ -117,13 +116,7 @@ impl PartReader<'_> {
             let stream =
                 match self.keeps.replicator.as_ref().filter(|_| member != self.keeps.local_id()) {
                     Some(replicator) => replicator.pull(member, replica.object(part)).await,
-                    None => self
-                        .keeps
-                        .storage()
-                        .open_to_verify(&replica.object(part))
-                        .await
-                        .inspect_err(log_unverifiable)
-                        .map_err(|_| member)?,
+                    None => self.keeps.storage().open_to_verify(&replica.object(part)).await,
                 };
             let bytes = stream.ok_or(member)?.1.map(|chunk| {
                 read_bytes += chunk.len() as u64;
