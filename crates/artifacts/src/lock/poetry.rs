@@ -13,9 +13,9 @@ use super::package::{
 use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
-struct PoetryPart {
+struct Part {
     #[serde(default)]
-    package: Vec<PoetryPackage>,
+    package: Vec<Package>,
     metadata: Option<Metadata>,
 }
 
@@ -23,18 +23,18 @@ struct PoetryPart {
 #[serde(default, rename_all = "kebab-case")]
 struct Metadata {
     lock_version: Option<String>,
-    files: BTreeMap<String, Vec<PoetryArchive>>,
+    files: BTreeMap<String, Vec<Archive>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct PoetryPackage {
+struct Package {
     name: String,
     version: String,
     groups: Vec<String>,
     markers: Option<Markers>,
     source: Source,
-    files: Vec<PoetryArchive>,
+    files: Vec<Archive>,
 }
 
 #[derive(Deserialize)]
@@ -53,7 +53,7 @@ struct Source {
 }
 
 #[derive(Deserialize)]
-struct PoetryArchive {
+struct Archive {
     file: String,
     hash: Option<String>,
 }
@@ -61,7 +61,7 @@ struct PoetryArchive {
 pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut packages = Vec::new();
     let mut metadata = Metadata::default();
-    for_each_part(text, |part: PoetryPart| {
+    for_each_part(text, |part: Part| {
         if let Some(part_metadata) = part.metadata {
             metadata = part_metadata;
         }
@@ -94,7 +94,7 @@ pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockF
     Ok(lock)
 }
 
-impl PoetryPackage {
+impl Package {
     fn add_to(&self, lock: &mut ParsedLockFile, machines: &[TargetMachine]) -> Result<(), String> {
         let mut target_machines = Vec::new();
         for machine in machines {
@@ -112,7 +112,7 @@ impl PoetryPackage {
         let mut package = LockedPackage::new("pypi", &self.name, &self.version, target_machines)?;
         package.indexes.push(strip_url_secrets(&self.source.url).unwrap_or_default());
         // Poetry also lists files that it cannot install, such as installers for Windows.
-        for PoetryArchive { file, hash } in
+        for Archive { file, hash } in
             self.files.iter().filter(|archive| version_of(&archive.file).is_some())
         {
             package

@@ -11,27 +11,27 @@ use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct PylockPart {
+struct Part {
     lock_version: Option<String>,
     #[serde(default)]
-    packages: Vec<PylockPackage>,
+    packages: Vec<Package>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct PylockPackage {
+struct Package {
     name: String,
     version: Option<String>,
     marker: Option<String>,
     index: Option<String>,
     directory: Option<IgnoredAny>,
-    sdist: Option<PylockArchive>,
-    wheels: Vec<PylockArchive>,
+    sdist: Option<Archive>,
+    wheels: Vec<Archive>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct PylockArchive {
+struct Archive {
     name: Option<String>,
     url: String,
     hashes: BTreeMap<String, String>,
@@ -39,7 +39,7 @@ struct PylockArchive {
 
 pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockFile, String> {
     let mut lock = ParsedLockFile::default();
-    for_each_part(text, |part: PylockPart| {
+    for_each_part(text, |part: Part| {
         if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))
         {
             return Err(format!(
@@ -51,7 +51,7 @@ pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockF
     Ok(lock)
 }
 
-impl PylockPackage {
+impl Package {
     fn add_to(&self, lock: &mut ParsedLockFile, machines: &[TargetMachine]) -> Result<(), String> {
         let target_machines = matching_machines(self.marker.as_deref(), machines)?;
         if target_machines.is_empty() || self.directory.is_some() {
@@ -84,7 +84,7 @@ impl PylockPackage {
     }
 }
 
-impl PylockArchive {
+impl Archive {
     fn file_name(&self) -> String {
         file_name(self.name.as_deref().unwrap_or(&self.url))
     }

@@ -10,7 +10,7 @@ use super::package::{LockedPackage, ParsedLockFile, check_count, file_name, stri
 use super::toml_parts::for_each_part;
 
 /// Where a package comes from, such as `registry = URL` or `editable = PATH`.
-type UvSource = BTreeMap<String, String>;
+type Source = BTreeMap<String, String>;
 type Groups = BTreeMap<String, Vec<Dependency>>;
 
 /// The parsed content of a `uv.lock` file, or of one section of the file.
@@ -20,7 +20,7 @@ struct UvLock {
     #[serde(default)]
     manifest: Manifest,
     #[serde(default, alias = "distribution")]
-    package: Vec<UvPackage>,
+    package: Vec<Package>,
 }
 
 /// The dependencies of a script, or of a workspace without a project at its root.
@@ -33,16 +33,16 @@ struct Manifest {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct UvPackage {
+struct Package {
     name: String,
     version: String,
-    source: UvSource,
+    source: Source,
     dependencies: Vec<Dependency>,
     optional_dependencies: Groups,
     #[serde(alias = "dependency-groups")]
     dev_dependencies: Groups,
-    sdist: Option<UvArchive>,
-    wheels: Vec<UvArchive>,
+    sdist: Option<Archive>,
+    wheels: Vec<Archive>,
 }
 
 /// A dependency of a package. The version and source are present only if the name alone is ambiguous.
@@ -50,13 +50,13 @@ struct UvPackage {
 struct Dependency {
     name: String,
     version: Option<String>,
-    source: Option<UvSource>,
+    source: Option<Source>,
     marker: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct UvArchive {
+struct Archive {
     url: String,
     hash: Option<String>,
 }
@@ -99,7 +99,7 @@ pub(super) fn read(text: &str, machines: &[TargetMachine]) -> Result<ParsedLockF
         };
         let mut package = LockedPackage::new("pypi", &entry.name, &entry.version, target_machines)?;
         package.indexes.push(index_url);
-        for UvArchive { url, hash } in entry.wheels.iter().chain(&entry.sdist) {
+        for Archive { url, hash } in entry.wheels.iter().chain(&entry.sdist) {
             package
                 .files
                 .insert(file_name(url), lock.supported_hashes(&package.name, hash.as_slice())?);
@@ -115,11 +115,8 @@ impl UvLock {
         let Manifest { requirements, dependency_groups } = &self.manifest;
         let mut pending: Vec<_> =
             requirements.iter().chain(dependency_groups.values().flatten()).collect();
-        let dependencies = self
-            .package
-            .iter()
-            .flat_map(UvPackage::all_dependencies)
-            .chain(pending.iter().copied());
+        let dependencies =
+            self.package.iter().flat_map(Package::all_dependencies).chain(pending.iter().copied());
         let dependency_names: HashSet<_> =
             dependencies.map(|dependency| &dependency.name).collect();
         let mut reachable = HashSet::new();
@@ -148,7 +145,7 @@ impl UvLock {
     }
 }
 
-impl UvPackage {
+impl Package {
     fn is_project_member(&self) -> bool {
         self.source.contains_key("editable") || self.source.contains_key("virtual")
     }
