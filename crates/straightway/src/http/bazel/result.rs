@@ -40,7 +40,7 @@ pub(super) fn parse_outputs(message: &[u8]) -> Option<ActionOutputs> {
             }
             // Field 3 is `output_directories`. Each directory has its `tree_digest` in field 3.
             (3, ProtobufValue::Bytes(directory)) => {
-                outputs.directories.extend(digest_in(directory, 3)?)
+                outputs.directories.extend(digest_in(directory, 3)?);
             }
             // Fields 6 and 8 are `stdout_digest` and `stderr_digest`.
             (6 | 8, ProtobufValue::Bytes(message)) => outputs.files.push(read_digest(message)?),
