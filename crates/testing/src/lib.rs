@@ -38,7 +38,7 @@ pub use disk::Disk;
 #[cfg(feature = "servers")]
 pub use node::Node;
 #[cfg(target_os = "linux")]
-pub use pages::{drop_pages, flip_on_disk, offset_of};
+pub use pages::{drop_pages, flip_on_disk, offset_from, offset_of};
 #[cfg(feature = "servers")]
 pub use ports::HeldPort;
 pub use ports::quiet_port;

@@ -47,7 +47,14 @@ pub fn flip_on_disk(path: &Path, offset: u64) -> File {
 
 /// The offset of the first occurrence of these bytes in a file.
 pub fn offset_of(path: &Path, bytes: &[u8]) -> u64 {
-    let all = fs::read(path).expect("read");
-    let mut starts = all.iter().enumerate().filter(|(_, byte)| **byte == bytes[0]);
-    starts.find(|(at, _)| all[*at..].starts_with(bytes)).expect("the file has the bytes").0 as u64
+    offset_from(path, 0, bytes)
+}
+
+/// The offset of the first occurrence of these bytes in a file, at the offset `start` or later.
+pub fn offset_from(path: &Path, start: u64, bytes: &[u8]) -> u64 {
+    let content = fs::read(path).expect("read");
+    let rest = &content[usize::try_from(start).expect("an offset in the file")..];
+    let position =
+        rest.windows(bytes.len()).position(|window| window[0] == bytes[0] && window == bytes);
+    start + position.expect("the file has the bytes") as u64
 }

@@ -280,7 +280,7 @@ impl<'a> ExtentReader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use straightway_testing::{flip_on_disk, offset_of, random_bytes, rounds};
+    use straightway_testing::{flip_on_disk, offset_from, offset_of, random_bytes, rounds};
 
     use super::*;
     use crate::RawDiskCache;
@@ -314,9 +314,11 @@ mod tests {
             assert!(cache.lookup(&key).await.expect("read").is_some());
             assert_eq!(read_back(&cache, &key).await.expect("sound"), len as u64);
 
+            let location = cache.read_back(&key).expect("an object").location;
             let end = offset_of(&path, &body[len - 32..]) + 32;
             let offset = match place {
-                "key" => offset_of(&path, key.as_bytes()),
+                // The key index may have written the key too, at a lower offset.
+                "key" => offset_from(&path, location.offset_units() * UNIT_BYTES, key.as_bytes()),
                 "first byte" => offset_of(&path, &body[..32]),
                 "last byte" => end - 1,
                 _ => end,
