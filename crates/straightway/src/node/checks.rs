@@ -1,6 +1,9 @@
 //! Validates combinations of settings, and runs the startup checks for `straightway check`.
 use std::error::Error;
+use std::io;
+use std::path::{Path, absolute};
 
+use straightway_cache::CacheError;
 use straightway_cluster::ClusterError;
 
 use super::error::NodeError;
@@ -84,18 +87,41 @@ pub(super) fn check_exposure(
     }
 }
 
-/// Refuses a member whose data directory is in the missing folder of a disk. It would create that folder on the wrong file system, take a
-/// new identity, and perhaps found a second cluster.
-pub(super) fn check_member_data_dir(storage: &StorageSettings) -> Result<(), NodeError> {
-    let mut missing_folders = storage.disks.iter().filter_map(missing_folder);
-    let Some(folder) = missing_folders.find(|folder| storage.data_dir.starts_with(folder)) else {
+/// Refuses a node whose data directory is in the missing folder of a disk. The node would lack its records of purges, and would create that
+/// folder on the wrong file system. A member would also take a new identity, and perhaps found a second cluster.
+pub(super) fn check_data_dir(storage: &StorageSettings, is_member: bool) -> Result<(), NodeError> {
+    let data_dir = &storage.data_dir;
+    let missing_folders: Vec<&Path> = storage.disks.iter().filter_map(missing_folder).collect();
+    let Some(folder) = missing_folders.iter().find(|folder| is_inside(data_dir, folder)) else {
         return Ok(());
     };
+    if is_member {
+        let message = format!(
+            "the folder {} is missing, and a member's identity belongs in {}; mount its disk. If the disk is new, create the folder. If it \
+             is lost, also join the cluster again with --join TICKET or --cluster-peers",
+            folder.display(),
+            data_dir.display()
+        );
+        return Err(NodeError::Cluster(ClusterError::Config { what: message }));
+    }
+    // Without any disk, another data directory would not help. Opening the cache fails and names the file.
+    if missing_folders.len() == storage.disks.len() {
+        return Ok(());
+    }
     let message = format!(
-        "the folder {} is missing, and a member's identity belongs in {}; mount its disk. If the disk is new, create the folder. If it is \
-         lost, also join the cluster again with --join TICKET or --cluster-peers",
-        folder.display(),
-        storage.data_dir.display()
+        "the folder {} is missing; mount its disk. If the disk is new, create the folder. To run without it, name another --data-dir and \
+         repeat recent purges",
+        folder.display()
     );
-    Err(NodeError::Cluster(ClusterError::Config { what: message }))
+    let source = CacheError::Io {
+        what: "opening the data directory",
+        path: data_dir.clone(),
+        source: io::Error::new(io::ErrorKind::NotFound, message),
+    };
+    Err(NodeError::Cache { act: "opened", source })
+}
+
+/// Whether `path` is `folder` or lies below it. Either may be relative, and neither has to exist.
+fn is_inside(path: &Path, folder: &Path) -> bool {
+    absolute(path).is_ok_and(|path| absolute(folder).is_ok_and(|folder| path.starts_with(folder)))
 }

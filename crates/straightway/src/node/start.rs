@@ -15,7 +15,7 @@ use straightway_proxy::tls_config;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-use super::checks::{check_exposure, check_member_data_dir};
+use super::checks::{check_data_dir, check_exposure};
 use super::error::NodeError;
 use super::first_share::InitialReplication;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
@@ -271,9 +271,10 @@ async fn open_observed_storage(
     feed: &Feed,
     cluster_observer: &Arc<ClusterObserver>,
 ) -> Result<Storage, NodeError> {
-    if settings.cluster.is_some() {
-        // Before the other disks are opened, because they would record the missing one as outdated.
-        check_member_data_dir(&settings.storage)?;
+    let is_member = settings.cluster.is_some();
+    // Before the other disks are opened, because they would record the missing one as outdated.
+    check_data_dir(&settings.storage, is_member)?;
+    if is_member {
         return open_storage(settings, cluster_observer.clone()).await;
     }
     let storage = open_storage(settings, Arc::new(CacheEvents::new(feed.observer()))).await?;

@@ -146,6 +146,40 @@ fn a_member_does_not_start_without_the_disk_of_its_data_folder() {
 }
 
 #[test]
+fn a_single_node_does_not_start_without_the_disk_of_the_data_folder_that_it_names() {
+    let site = Site::new();
+    let second_disk = site.disk('b');
+    let start = |data_dir: &str| {
+        let flags = ["--size", "64MiB", "--cache", &second_disk, "--data-dir", data_dir];
+        let mut command = Node::command(&PathBuf::from("a/cache"), &flags);
+        command.current_dir(site.0.path()).stderr(fs::File::create(site.path("log")).unwrap());
+        Node::spawn(command)
+    };
+    let mut node = start("a/data").unwrap();
+    put_all(&node, "stored", 1);
+    node.child.terminate();
+
+    site.rename("a", "away");
+    let absolute_dir = site.0.path().canonicalize().unwrap().join("a/data");
+    for data_dir in ["a/data", "./a/data", absolute_dir.to_str().unwrap()] {
+        assert!(start(data_dir).is_err(), "it runs without the records in {data_dir}");
+        let log = fs::read_to_string(site.path("log")).unwrap();
+        assert!(log.contains("mount its disk"), "{log}");
+        assert!(!site.path("a").exists());
+    }
+    site.rename("away", "a");
+    node = start("a/data").unwrap();
+    assert_eq!(count(&node, "stored", 1), OBJECTS, "a refused start outdates no disk");
+    node.kill();
+
+    site.rename("a", "away");
+    let disks_in_use = |data_dir: &str| of_each(&start(data_dir).unwrap(), "objects").len();
+    assert_eq!(disks_in_use("b/data"), 1, "with another data folder");
+    fs::create_dir(site.path("a")).unwrap();
+    assert_eq!(disks_in_use("a/data"), 2, "with a new disk");
+}
+
+#[test]
 fn unusable_files_in_the_data_folder_are_reported_and_absent_ones_are_not() {
     let site = Site::new();
     let paths = ["key-secrets", "centres"].map(|name| site.path("a/cache.data").join(name));
