@@ -361,13 +361,13 @@ async fn calls_are_answered_refused_or_given_up() {
 
 /// Sends heartbeats to the second until one arrives, because a lane that dials again drops its queue.
 async fn heard(first: &Node, second: &mut Node) {
-    soon("a heartbeat over there", async {
-        let came = |event| matches!(event, Inbound::Raft { peer: 1, .. });
-        while !second.inbound.try_recv().is_ok_and(came) {
+    until("a heartbeat over there", || {
+        let mut events = std::iter::from_fn(|| second.inbound.try_recv().ok());
+        let has_arrived = events.any(|event| matches!(event, Inbound::Raft { peer: 1, .. }));
+        if !has_arrived {
             first.network.send_raft(2, Lane::Control, message(MessageType::MsgHeartbeat, 1, 2));
-            // Pause: another task sends the lane's queue.
-            tokio::time::sleep(Duration::from_millis(2)).await;
         }
+        has_arrived
     })
     .await;
 }
