@@ -12,6 +12,7 @@ mod tally;
 mod upgrade;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -149,11 +150,17 @@ fn run_steps(steps: impl Iterator<Item = Step>, level: Level) -> bool {
     good
 }
 
-/// The output of a program, if it is installed and succeeds.
-fn answers(program: &str, arguments: &str) -> Option<String> {
-    let output =
-        Command::new(program).args(arguments.split(' ')).stderr(Stdio::null()).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+/// Runs a program and returns its trimmed output. Fails if it cannot be started or does not succeed.
+fn output_of(program: &str, arguments: &str) -> io::Result<String> {
+    let output = Command::new(program).args(arguments.split(' ')).stderr(Stdio::null()).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(format!("`{program} {arguments}`: {}", output.status)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+fn is_root() -> bool {
+    output_of("id", "-u").is_ok_and(|user_id| user_id == "0")
 }
 
 /// Programs that the tests call, each with its Debian package and its purpose.
@@ -183,7 +190,7 @@ fn install(tally: &mut Tally, step: &'static str, programs: &[(&str, &str, &str)
         return tally.note(step, true);
     }
     let packages: Vec<&str> = missing.iter().map(|(_, package, _)| *package).collect();
-    if answers("id", "-u").as_deref() != Some("0") {
+    if !is_root() {
         let list = packages.join(" ");
         tally.skips.insert(format!("SKIP {list}: not installed, and only root may install them"));
         return;
@@ -251,7 +258,7 @@ fn tests(tally: &mut Tally, level: Level) {
     environment.extend((level == Level::Slow).then_some(("STRAIGHTWAY_SLOW", "1")));
     let which = [WHICH, &["--no-fail-fast"]].concat();
     // Both runners are asked to show what passing tests print: the SKIP lines are among it.
-    if answers("cargo-nextest", "--version").is_some() {
+    if output_of("cargo-nextest", "--version").is_ok() {
         // Two more than there are cores, because tests also wait for timers and the disk.
         let threads = (std::thread::available_parallelism().map_or(1, usize::from) + 2).to_string();
         let options = ["--success-output", "final", "--test-threads", &threads];
@@ -374,7 +381,7 @@ const FUZZ_ENVIRONMENT: &[(&str, &str)] =
 
 /// The target of the fuzzers and the sanitizer. With `--target`, their flags do not apply to build scripts.
 fn host() -> String {
-    answers("rustc", "--print host-tuple").unwrap_or_default()
+    output_of("rustc", "--print host-tuple").unwrap_or_default()
 }
 
 /// Builds the targets, and runs each of them on its corpus.
@@ -451,7 +458,7 @@ fn autobahn(tally: &mut Tally, slow: bool) {
 
 /// Runs the unsafe code of the pool under Miri, if it is installed.
 fn miri(tally: &mut Tally) {
-    if answers("cargo", "+nightly miri --version").is_none() {
+    if output_of("cargo", "+nightly miri --version").is_err() {
         let skip = "SKIP miri is not installed (rustup +nightly component add miri rust-src)";
         tally.skips.insert(skip.to_owned());
         return;
@@ -490,7 +497,7 @@ fn asan(tally: &mut Tally) {
 }
 
 fn deny(tally: &mut Tally) {
-    if answers("cargo-deny", "--version").is_some() {
+    if output_of("cargo-deny", "--version").is_ok() {
         tally.cargo("deny", &["deny", "check"], &[]);
     } else {
         let skip = "SKIP cargo-deny is not installed; licences and advisories were not checked";

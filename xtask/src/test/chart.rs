@@ -15,7 +15,7 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
 
 /// Runs the chart's test with the program that the tests have built.
 pub(super) fn chart(tally: &mut Tally) {
-    if super::answers("id", "-u").as_deref() != Some("0") {
+    if !super::is_root() {
         tally.skips.insert("SKIP chart: only root may make namespaces and volumes".to_owned());
         return;
     }

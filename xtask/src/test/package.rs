@@ -31,12 +31,12 @@ const CRATES: &[&str] = &[
 /// Packs the crates, builds the Debian package in release mode, and tests it in a Debian system of its own.
 pub(super) fn package(tally: &mut Tally) {
     tally.cargo("package", CRATES, &[]);
-    if super::answers("id", "-u").as_deref() != Some("0") {
+    if !super::is_root() {
         tally.skips.insert("SKIP package: only root may install one".to_owned());
         return;
     }
     for (program, source) in NEEDED {
-        if super::answers(program, "--version").is_none() {
+        if super::output_of(program, "--version").is_err() {
             tally.skips.insert(format!("SKIP package: {program} is missing ({source})"));
             return;
         }

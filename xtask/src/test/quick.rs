@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use super::{Tally, WHICH, answers};
+use super::{Tally, WHICH, output_of};
 
 /// Crates whose tests outside `src/` take minutes: only those in changed files run.
 const LARGE: &[&str] = &["cluster", "straightway"];
@@ -30,7 +30,7 @@ pub(super) fn tests(tally: &mut Tally) {
     let mut args = [&["nextest", "run"][..], WHICH, &["--lib", "--no-tests", "pass"]].concat();
     args.extend(selection.binaries.iter().flat_map(|name| ["--test", name]));
     args.extend(["-E", &filter]);
-    if answers("cargo-nextest", "--version").is_some() {
+    if output_of("cargo-nextest", "--version").is_ok() {
         tally.cargo("tests", &args, &[]);
     } else {
         println!("this needs cargo-nextest (cargo install cargo-nextest)");

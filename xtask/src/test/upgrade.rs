@@ -23,7 +23,7 @@ pub(super) fn previous_release(tally: &mut Tally) -> Option<String> {
     let folder = std::env::current_dir().unwrap_or_default().join("target").join(PREVIOUS_RELEASE);
     let program = folder.join("target/debug/straightway");
     if !program.exists() {
-        if super::answers("git", &format!("cat-file -t {PREVIOUS_RELEASE}")).is_none() {
+        if super::output_of("git", &format!("cat-file -t {PREVIOUS_RELEASE}")).is_err() {
             let skip =
                 format!("SKIP upgrade: the history lacks {PREVIOUS_RELEASE}; fetch all of it");
             tally.skips.insert(skip);
