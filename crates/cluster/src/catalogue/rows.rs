@@ -262,67 +262,62 @@ impl StateLoader {
     ) -> Result<(), RowError> {
         let archive = verify_row(key, value)
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
-        self.insert_archived(table, key, archive)
-            .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
-    }
-
-    /// Decodes a row and adds it to the state. Returns `None` if the archive is invalid or does not match its key, and `Some(Err(_))` for
-    /// an unsupported format or a duplicate object ID.
-    fn insert_archived(
-        &mut self,
-        table: Table,
-        key: &[u8],
-        archive: &[u8],
-    ) -> Option<Result<(), RowError>> {
+        let invalid_row = || format!("a row of table {} is not a valid record", table.name());
         match table {
             Table::Meta if key == FORMAT_KEY => {
                 self.has_format_row = true;
-                return Some(check_format(archive));
+                return check_format(archive);
             }
+            Table::Meta if key != STATE_KEY => return Err(invalid_row()),
             Table::Meta => {
-                let (meta, counts) = (key == STATE_KEY).then(|| read_meta(archive))??;
+                let (meta, counts) = read_meta(archive).ok_or_else(invalid_row)?;
                 self.state.meta = meta;
                 self.expected_counts = Some(counts);
             }
             Table::Entries => {
-                let key = std::str::from_utf8(key).ok()?.into();
-                let record = view::<ArchivedEntryRecord<'static>>(archive)?;
+                let key = std::str::from_utf8(key).map_err(|_| invalid_row())?.into();
+                let record =
+                    view::<ArchivedEntryRecord<'static>>(archive).ok_or_else(invalid_row)?;
                 let entry = record.to_entry(key, |text| self.state.index.intern(text));
                 if self.state.index.by_object(entry.object).is_some() {
-                    return Some(Err("two keys have the same object".into()));
+                    return Err("two keys have the same object".into());
                 }
                 self.state.index.insert(entry.into());
             }
             Table::Members => {
-                let member: Member = deserialize_archive::<Member, ArchivedMember>(archive)?;
+                let member: Member = deserialize_archive::<Member, ArchivedMember>(archive)
+                    .ok_or_else(invalid_row)?;
                 if key != node_key(member.id) || member.id >= self.state.meta.next_member_id {
-                    return None;
+                    return Err(invalid_row());
                 }
                 self.state.members.insert(member.id, member.into());
             }
             Table::Tickets => {
-                let ticket: Ticket = deserialize_archive::<Ticket, ArchivedTicket>(archive)?;
+                let ticket: Ticket = deserialize_archive::<Ticket, ArchivedTicket>(archive)
+                    .ok_or_else(invalid_row)?;
                 if key != ticket.hash {
-                    return None;
+                    return Err(invalid_row());
                 }
                 self.state.tickets.insert(ticket.hash, ticket);
             }
             Table::Windows => {
-                let node = RaftId::from_be_bytes(key.try_into().ok()?);
-                let window = deserialize_archive::<AnswerWindow, ArchivedAnswerWindow>(archive)?;
+                let node = RaftId::from_be_bytes(key.try_into().map_err(|_| invalid_row())?);
+                let window = deserialize_archive::<AnswerWindow, ArchivedAnswerWindow>(archive)
+                    .ok_or_else(invalid_row)?;
                 self.state.requests.restore_window(node, window);
             }
             Table::Answers => {
-                let (node, serial) = key.split_first_chunk::<8>()?;
-                let serial = u64::from_be_bytes(serial.try_into().ok()?);
-                let outcome = deserialize_archive::<Outcome, ArchivedOutcome>(archive)?;
+                let (node, serial) = key.split_first_chunk::<8>().ok_or_else(invalid_row)?;
+                let serial = u64::from_be_bytes(serial.try_into().map_err(|_| invalid_row())?);
+                let outcome = deserialize_archive::<Outcome, ArchivedOutcome>(archive)
+                    .ok_or_else(invalid_row)?;
                 let node = RaftId::from_be_bytes(*node);
                 if !self.state.requests.restore_outcome(node, serial, outcome) {
-                    return None;
+                    return Err(invalid_row());
                 }
             }
         }
-        Some(Ok(()))
+        Ok(())
     }
 
     /// Returns the loaded state. Fails if the metadata is missing or the row counts differ from the recorded counts.
