@@ -1,4 +1,5 @@
 //! Large buffers mapped by the system, on huge pages where it has them.
+use std::io;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
@@ -71,7 +72,7 @@ impl MappedBuffer {
         if len == 0 {
             return Self::on_heap(len);
         }
-        Self::try_map(len, pages).map_or_else(|| Self::on_heap(len), Ok)
+        Self::try_map(len, pages).or_else(|_| Self::on_heap(len))
     }
 
     fn on_heap(len: usize) -> Result<Self, BufferError> {
@@ -81,14 +82,14 @@ impl MappedBuffer {
         Ok(Self { memory: MappedMemory::Heap(memory), backing: Backing::Heap, len })
     }
 
-    fn try_map(len: usize, pages: HugePages) -> Option<Self> {
-        let found = |map, backing| Some(Self { memory: MappedMemory::Mapped(map), backing, len });
+    fn try_map(len: usize, pages: HugePages) -> io::Result<Self> {
+        let found = |map, backing| Ok(Self { memory: MappedMemory::Mapped(map), backing, len });
         if pages == HugePages::Explicit
             && let Some(memory) = sys::map_huge_pages(len)
         {
             return found(memory, Backing::ExplicitHugePages);
         }
-        let memory = memmap2::MmapMut::map_anon(len).ok()?;
+        let memory = memmap2::MmapMut::map_anon(len)?;
         if pages != HugePages::No && sys::advise_huge_pages(&memory) {
             return found(memory, Backing::TransparentHugePages);
         }

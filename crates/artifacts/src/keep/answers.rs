@@ -98,7 +98,7 @@ impl Keeps {
             }
             MemberCall::Fingerprint(replica_object) => MemberAnswer::Fingerprint(
                 match self.storage().open_to_verify(&replica_object).await {
-                    Some((_, bytes)) => PartHasher::default().hash_part(bytes).await,
+                    Some((_, bytes)) => PartHasher::default().hash_part(bytes).await.ok(),
                     None => None,
                 },
             ),

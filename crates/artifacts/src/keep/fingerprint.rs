@@ -1,4 +1,6 @@
 //! [`PartHasher`]: computes the fingerprint of each part of a body, and the digest of all of them, in one read.
+use std::io;
+
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use straightway_mirrors::Hasher;
@@ -13,11 +15,11 @@ pub(super) struct PartHasher {
 }
 
 impl PartHasher {
-    /// Hashes the next part of the body, and returns that part's fingerprint. Returns `None` if the node is shutting down.
+    /// Hashes the next part of the body, and returns that part's fingerprint. Fails if the node is shutting down.
     pub(super) async fn hash_part(
         &mut self,
         mut bytes: impl Stream<Item = Bytes> + Unpin,
-    ) -> Option<Fingerprint> {
+    ) -> io::Result<Fingerprint> {
         let hashers = Box::new((blake3::Hasher::new(), self.body_hasher.take()));
         let hasher = BackgroundHasher::new(hashers, |hashers, bytes| {
             let (part_hasher, body_hasher) = &mut **hashers;
@@ -28,10 +30,10 @@ impl PartHasher {
         });
         let mut hasher = hasher.with_large_batches();
         while let Some(chunk) = bytes.next().await {
-            hasher.update(chunk).await.ok()?;
+            hasher.update(chunk).await?;
         }
-        let (part_hasher, body_hasher) = *hasher.finish().await.ok()?;
+        let (part_hasher, body_hasher) = *hasher.finish().await?;
         self.body_hasher = body_hasher;
-        Some(Fingerprint { len: part_hasher.count(), blake3: part_hasher.finalize().into() })
+        Ok(Fingerprint { len: part_hasher.count(), blake3: part_hasher.finalize().into() })
     }
 }

@@ -1,6 +1,7 @@
 //! Finds the cached responses to delete when an artifact is removed by name ([`NamedDiscard`]). Works without routes, because a restarting
 //! member applies the Raft log before its routes are set up.
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use parking_lot::Mutex;
 use straightway_ledger::NamedDiscard;
@@ -40,12 +41,13 @@ pub(super) struct CoveredResponse {
     pub(super) is_pointer: bool,
 }
 
-/// Finds the stored responses of the artifact that `discard` removes. Returns `None` if the cache cannot list its keys now.
+/// Finds the stored responses of the artifact that `discard` removes. Fails if its kind is unknown, or the cache cannot list its keys now.
 pub(super) async fn covered_responses(
     responses: &ResponseStore,
     discard: &NamedDiscard,
-) -> Option<Vec<CoveredResponse>> {
-    let kind = straightway_mirrors::find_preset(&discard.kind)?;
+) -> io::Result<Vec<CoveredResponse>> {
+    let kind = straightway_mirrors::find_preset(&discard.kind)
+        .ok_or_else(|| io::Error::other("the kind of artifact is unknown"))?;
     let name = ArtifactName {
         kind,
         repository: discard.repository.clone(),
@@ -72,7 +74,7 @@ pub(super) async fn covered_responses(
                 matches.insert(key.head.to_owned(), (root.to_owned(), subject.version));
             }
         });
-        is_complete.then_some(matches)
+        if is_complete { Ok(matches) } else { Err(io::Error::other("the keys cannot be listed")) }
     });
     let mut matched_responses = Vec::new();
     let is_removed = |reference: Option<&String>| {
@@ -80,7 +82,7 @@ pub(super) async fn covered_responses(
             .zip(discard.references.as_ref())
             .is_some_and(|(reference, removed_references)| removed_references.contains(reference))
     };
-    for (key, (root, version)) in listing.await.ok()?? {
+    for (key, (root, version)) in listing.await?? {
         let mut content = StemSummary::default();
         if kind.has_blobs() {
             content =
@@ -101,7 +103,7 @@ pub(super) async fn covered_responses(
             });
         }
     }
-    Some(matched_responses)
+    Ok(matched_responses)
 }
 
 /// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `RequestedArtifact` (repository, version and

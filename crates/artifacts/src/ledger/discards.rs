@@ -49,7 +49,7 @@ impl Discarder<'_> {
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
         let responses = &self.storage.responses;
-        let Some(mut matched_responses) = covered_responses(responses, discard).await else {
+        let Ok(mut matched_responses) = covered_responses(responses, discard).await else {
             responses.handle_skipped_purges(MissedPurgeCause::Overdue).await;
             return Vec::new();
         };

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep};
 use straightway_proxy::keep::KeySecret;
@@ -195,7 +196,7 @@ impl StoredRecords {
 
     fn head(&self) -> Option<LedgerHead> {
         self.copies(HEAD_RECORD)
-            .filter_map(|content| LedgerHead::decode(content))
+            .filter_map(|content| LedgerHead::decode(content).ok())
             .max_by_key(|head| head.sequence)
     }
 
@@ -429,9 +430,12 @@ impl LedgerHead {
         [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
     }
 
-    fn decode(content: &[u8]) -> Option<Self> {
-        let (json, tail) = content.split_at(content.iter().position(|byte| *byte == b'\n')?);
-        Some(Self { tail: tail[1..].to_vec(), ..serde_json::from_slice(json).ok()? })
+    fn decode(content: &[u8]) -> serde_json::Result<Self> {
+        let Some(json_len) = content.iter().position(|byte| *byte == b'\n') else {
+            return Err(serde_json::Error::custom("the head has no line end"));
+        };
+        let head: Self = serde_json::from_slice(&content[..json_len])?;
+        Ok(Self { tail: content[json_len + 1..].to_vec(), ..head })
     }
 }
 

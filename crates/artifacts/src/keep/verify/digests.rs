@@ -123,11 +123,11 @@ impl PartReader<'_> {
                 (self.progress)(read_bytes);
                 chunk
             });
-            let fingerprint = hasher
-                .hash_part(bytes.boxed())
-                .await
-                .filter(|actual| actual.len == replica.part_len(part));
-            parts.push((member, fingerprint.ok_or(member)?));
+            let fingerprint = hasher.hash_part(bytes.boxed()).await.map_err(|_| member)?;
+            if fingerprint.len != replica.part_len(part) {
+                return Err(member);
+            }
+            parts.push((member, fingerprint));
         }
         Ok(HashedBody { parts, matches_digest: hasher.body_hasher.ok_or(first_member)?.matches() })
     }
