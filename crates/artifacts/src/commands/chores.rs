@@ -117,7 +117,7 @@ impl Artifacts {
     /// while a member was unreachable, this frees its unused blobs once all members are reachable again.
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
-        let unnamed_blobs = &self.ledger.copy.unnamed_blobs;
+        let unnamed_blobs = &self.ledger.unnamed_blobs;
         let mut interval = REMOVAL_CHECK_INTERVAL;
         loop {
             sleep_until(

@@ -134,7 +134,7 @@ impl Artifacts {
             } else {
                 self.purge_unused(&removal.discards).await?;
             }
-            ledger.copy.unnamed_blobs.add(deferred_blobs);
+            ledger.unnamed_blobs.add(deferred_blobs);
             Ok(ArtifactRemoval {
                 removed,
                 purged: purged_count,

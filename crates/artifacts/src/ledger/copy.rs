@@ -1,7 +1,7 @@
 //! [`LedgerCopy`]: this node's in-memory ledger, and its persistence in the cache.
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use straightway_cache::CacheError;
@@ -42,7 +42,7 @@ pub(crate) struct LedgerCopy {
     /// A counter for invalidating cached artifact records. Incremented on each change that may affect records, and when the member falls
     /// behind or catches up.
     pub(crate) revision: ChangeCounter,
-    pub(crate) unnamed_blobs: UnnamedBlobs,
+    pub(super) unnamed_blobs: Arc<UnnamedBlobs>,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
     /// This node's member ID, set once the node has joined its cluster.
     pub(super) member_id: OnceLock<u64>,
@@ -113,7 +113,7 @@ impl LedgerCopy {
             claims: RwLock::new(claims),
             change_sender: watch::Sender::default(),
             revision: ChangeCounter::default(),
-            unnamed_blobs: UnnamedBlobs::default(),
+            unnamed_blobs: Arc::default(),
             proxy: OnceLock::new(),
             member_id: OnceLock::new(),
             ledger: RwLock::new(ledger),

@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::age::MemberFolder;
+use super::by_name::UnnamedBlobs;
 use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
 use super::copy::{LedgerCopy, json_line, log_write_failure};
 use super::follower::LogFollower;
@@ -58,6 +59,7 @@ pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
     pub(crate) responses: ResponseStore,
     pub(crate) revision: ChangeCounter,
+    pub(crate) unnamed_blobs: Arc<UnnamedBlobs>,
     disks: Disks,
     /// Applies Raft log entries to the ledger. `None` on a standalone node.
     follower: Option<LogFollower>,
@@ -120,6 +122,7 @@ impl SiteLedger {
             Ok(Arc::new(Self {
                 responses: copy.storage.responses.clone(),
                 revision: copy.revision.clone(),
+                unnamed_blobs: copy.unnamed_blobs.clone(),
                 disks: copy.storage.disks.clone(),
                 copy,
                 follower,

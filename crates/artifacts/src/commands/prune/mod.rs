@@ -158,7 +158,7 @@ impl Artifacts {
             }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
             ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
-            ledger.copy.unnamed_blobs.add(deferred_blobs);
+            ledger.unnamed_blobs.add(deferred_blobs);
         }
         Ok(PruneReport { versions, freed_bytes, removed: should_remove, missing_members })
     }

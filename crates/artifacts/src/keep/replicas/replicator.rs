@@ -19,6 +19,7 @@ use crate::keep::members::MemberCaches;
 use crate::keep::messages::ReplicaShortage;
 use crate::ledger::SiteLedger;
 use crate::placement::{MemberClaims, Placement, Voter, VoterReachability, WantedStems};
+use crate::storage::KeepStorage;
 use crate::units::human_bytes;
 
 /// Timeout for asking a member for its capacity. A member that starts with a non-empty cache also waits at most this long for the cluster's
@@ -43,6 +44,7 @@ pub(super) const STEM_LOCKS: usize = 256;
 #[derive(Debug)]
 pub(in crate::keep) struct Replicator {
     pub(super) members: Arc<MemberCaches>,
+    storage: KeepStorage,
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
@@ -77,6 +79,7 @@ impl Replicator {
         let replicator = Self {
             cluster: members.ledger.cluster()?.clone(),
             members: members.clone(),
+            storage: members.storage.clone(),
             ledger: members.ledger.clone(),
             state: Mutex::default(),
             placement_lock: RwLock::default(),
@@ -261,11 +264,11 @@ impl Replicator {
     }
 
     pub(super) fn disks(&self) -> &Disks {
-        &self.members.storage.disks
+        &self.storage.disks
     }
 
     pub(super) fn store(&self) -> &ResponseStore {
-        &self.members.storage.responses
+        &self.storage.responses
     }
 
     fn capacity(&self) -> KeepCapacity {

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::LeaderClient;
+use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 
 /// Maximum number of object IDs in one RPC.
@@ -23,6 +24,7 @@ const ID_BYTES: usize = 16;
 
 /// Allocates object IDs, and tracks the objects that running puts have not yet added to the catalogue.
 pub(crate) struct UnannouncedObjects {
+    peers: Arc<Peers>,
     leader: Arc<LeaderClient>,
     /// The serial number of the next object ID. Its upper bits hold the boot counter, so IDs stay unique across restarts.
     next_serial: AtomicU64,
@@ -58,7 +60,12 @@ impl Drop for NewObject {
 impl UnannouncedObjects {
     /// Creates an allocator with no running puts. The node's boot counter `boot` keeps IDs unique across restarts.
     pub(crate) fn new(leader: Arc<LeaderClient>, boot: u64) -> Self {
-        Self { leader, next_serial: AtomicU64::new(boot << 40), running_puts: Mutex::default() }
+        Self {
+            peers: leader.peers.clone(),
+            leader,
+            next_serial: AtomicU64::new(boot << 40),
+            running_puts: Mutex::default(),
+        }
     }
 
     /// Allocates an ID for a new object. `flags` become part of the ID, and are 0 or [`ObjectId::HAS_ATTRIBUTES_BIT`].
@@ -75,7 +82,7 @@ impl UnannouncedObjects {
         &self,
         objects: impl IntoIterator<Item = ObjectId>,
     ) -> Vec<ObjectId> {
-        let catalogue = &self.leader.peers.catalogue;
+        let catalogue = &self.peers.catalogue;
         let mut by_node: BTreeMap<RaftId, Vec<ObjectId>> = BTreeMap::new();
         for object in objects {
             by_node.entry(object.node).or_default().push(object);
@@ -121,8 +128,7 @@ impl UnannouncedObjects {
         objects: &[ObjectId],
     ) -> Result<HashSet<ObjectId>, ClusterError> {
         let payload = encode(objects.iter().copied());
-        let response =
-            self.leader.peers.call(node, methods::UNANNOUNCED, payload, PUT_QUERY_TIMEOUT);
+        let response = self.peers.call(node, methods::UNANNOUNCED, payload, PUT_QUERY_TIMEOUT);
         Ok(decode(&response.await?)?.collect())
     }
 
