@@ -11,9 +11,11 @@ use crate::durable::DurableState;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
 use crate::evict::EvictionContext;
+use crate::io::pool::BlockingPool;
 use crate::list::ListContext;
 use crate::purge::PurgeContext;
 use crate::read::ReadContext;
+use crate::segment::reserve::SegmentAllocator;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 use crate::write::WriteContext;
@@ -22,6 +24,8 @@ use crate::write::keeps::KeepRecords;
 /// The parts of an open cache.
 #[derive(Debug)]
 pub(crate) struct Engine {
+    pub(crate) blocking_pool: Arc<BlockingPool>,
+    pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) committer: Arc<Committer>,
@@ -39,7 +43,7 @@ impl Engine {
     pub(crate) fn new(writes: WriteContext, durable: DurableState) -> Result<Self, CacheError> {
         let writes = Arc::new(writes);
         let durable = Arc::new(durable);
-        let WriteContext { disk, catalog, reads, committer, .. } = &*writes;
+        let WriteContext { segments, disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(ListContext {
             key_index: durable.keys.clone(),
             catalog: catalog.clone(),
@@ -48,6 +52,7 @@ impl Engine {
             durable: durable.clone(),
         });
         let eviction = Arc::new(EvictionContext {
+            segments: segments.clone(),
             disk: disk.clone(),
             catalog: catalog.clone(),
             reads: reads.clone(),
@@ -60,6 +65,8 @@ impl Engine {
             committer: committer.clone(),
         });
         Ok(Self {
+            blocking_pool: disk.blocking_pool.clone(),
+            segments: segments.clone(),
             disk: disk.clone(),
             catalog: catalog.clone(),
             committer: committer.clone(),

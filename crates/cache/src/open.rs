@@ -369,7 +369,7 @@ fn assemble(
         max_entries,
         segments: SegmentAllocator::new(recovered.space_map, pins, layout.regions),
         rules: PurgeRules::new(generation, rules, layout.max_rule_bytes()),
-        descriptions: DescriptionCache::new(builder.metadata_cache),
+        descriptions: Arc::new(DescriptionCache::new(builder.metadata_cache)),
         dropped_entries: DroppedEntries::default(),
         claims: PartsGuardRegistry::new(orphans.clone()),
         orphans,
@@ -400,7 +400,7 @@ fn assemble(
         committer: committer.clone(),
         packer,
         budget: UploadBudget::new(&layout),
-        kept_budget: UploadBudget::with_capacity(catalog.keeps.limits.max_bytes / 3 * 4),
+        kept_budget: UploadBudget::with_capacity(catalog.max_kept_bytes() / 3 * 4),
         parts_placed: 0.into(),
         default_ttl: builder.ttl,
         max_object: builder.max_object.unwrap_or(layout.size / 4).min(max_storable_bytes),
@@ -408,8 +408,7 @@ fn assemble(
         pin_wait: builder.pin_wait,
     };
     let keys = Arc::new(KeyIndex::new(recovered.key_write_count));
-    let durable =
-        DurableState { disk, catalog, committer, keys, checkpoint_lock: Mutex::default() };
+    let durable = DurableState::new(disk, catalog, committer, keys);
     let engine = Engine::new(writes, durable)?;
     if recovered.resume_point.has_gap {
         checkpoint_past_gap(&engine)?;

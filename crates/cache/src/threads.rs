@@ -122,7 +122,7 @@ impl CacheThreads {
         engine.durable.keys.stop();
         join(handles.key_index_rebuilder);
         join(handles.key_index_writer);
-        engine.catalog.segments.demand.stop();
+        engine.segments.demand.stop();
         join(handles.reclaimer);
         join(handles.scrubber);
         join(handles.sweeper);
@@ -139,7 +139,7 @@ impl CacheThreads {
 
 fn signal_stop(engine: &Engine) {
     engine.writes.packer.stop();
-    engine.catalog.segments.demand.stop();
+    engine.segments.demand.stop();
     engine.catalog.rules.stop();
     engine.catalog.orphans.stop();
     engine.durable.keys.stop();

@@ -91,7 +91,7 @@ impl RawDiskCache {
     /// Maximum number of bytes that can be protected from eviction: three quarters of the space for bodies.
     #[doc(hidden)]
     pub fn keep_limit(&self) -> u64 {
-        self.engine().catalog.keeps.limits.max_bytes
+        self.engine().catalog.max_kept_bytes()
     }
 
     /// Flushes all completed writes, so that they survive a power failure. They survive a process crash even without this call.

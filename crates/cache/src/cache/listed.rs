@@ -20,7 +20,6 @@ impl RawDiskCache {
         let scope = RuleScope::Tag(tag.into());
         let iter_task = self
             .engine()
-            .disk
             .blocking_pool
             .run(move || ObjectIter::with_scope(&listing, &scope, cursor));
         iter_task.await.unwrap_or_else(|| self.iter_from(cursor))

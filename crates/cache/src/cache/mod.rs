@@ -414,7 +414,6 @@ impl RawDiskCache {
         let iter_task = self
             .0
             .engine
-            .disk
             .blocking_pool
             .run(move || ObjectIter::with_prefix(&listing, &prefix, cursor));
         iter_task.await.unwrap_or_else(|| self.iter_from(cursor))
@@ -432,7 +431,7 @@ impl RawDiskCache {
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         let list_keys = move || names::sorted_keys(&listing, &prefix, after.as_deref(), limit);
-        self.0.engine.disk.blocking_pool.run(list_keys).await.flatten()
+        self.0.engine.blocking_pool.run(list_keys).await.flatten()
     }
 
     /// Counters of the cache.
@@ -440,7 +439,7 @@ impl RawDiskCache {
         let engine = &self.0.engine;
         CacheStats {
             objects: engine.catalog.index.client_object_count(),
-            bytes: engine.catalog.segments.space.lock().map.live_bytes(),
+            bytes: engine.segments.space.lock().map.live_bytes(),
             capacity: self.0.info.capacity,
             ..engine.catalog.counters.snapshot()
         }
@@ -521,7 +520,7 @@ impl RawDiskCache {
     /// Lists the allocated segments. A segment is a run of consecutive regions (fixed-size units of the cache file) that is evicted as a
     /// whole. Regions outside any segment are free.
     pub fn segments(&self) -> Vec<SegmentInfo> {
-        let space = self.0.engine.catalog.segments.space.lock();
+        let space = self.0.engine.segments.space.lock();
         let info = |segment: &crate::segment::space::Segment| SegmentInfo {
             first_region: segment.first_region,
             regions: segment.region_count,

@@ -215,7 +215,7 @@ impl RawDiskCache {
             socket: socket.try_clone_to_owned().ok(),
             use_sendfile: read_path == ReadPath::Sendfile && self.info().sendfile,
         };
-        let job = self.engine().disk.blocking_pool.run(move || transfer.run());
+        let job = self.engine().blocking_pool.run(move || transfer.run());
         async move { job.await.ok_or_else(|| io::Error::other(CacheError::Closed))? }
     }
 
@@ -245,7 +245,7 @@ impl RawDiskCache {
         range: FileRange,
     ) -> impl Future<Output = Result<Bytes, CacheError>> + Send + use<> {
         let reads = self.engine().reads.clone();
-        let job = self.engine().disk.blocking_pool.run(move || {
+        let job = self.engine().blocking_pool.run(move || {
             let file_range = reads.joined_maps.resolve(range).ok_or(CacheError::Closed)?;
             reads
                 .owner_of(object.as_ref(), file_range)

@@ -209,7 +209,7 @@ impl<'a> ExtentReader<'a> {
         (location, (first_region, seq)): (Location, (u32, u64)),
     ) -> Result<Self, StepFailure> {
         let pin = PinGuard::new(reads, first_region);
-        let buffer = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
+        let buffer = reads.disk.spare_buffer(LONG_BUFFER_BYTES);
         let buffer = buffer.map_err(|error| StepFailure::Other(error.into()))?;
         let version = Version { unit: location.offset_units(), seq };
         Ok(Self { reads, version, buffer, buffer_offset: u64::MAX, _pin: pin })

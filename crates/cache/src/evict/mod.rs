@@ -22,12 +22,14 @@ use std::sync::Arc;
 
 use crate::durable::queue::Committer;
 use crate::read::ReadContext;
+use crate::segment::reserve::SegmentAllocator;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
 /// The cache components that the eviction threads use. These threads store no new objects, so they never wait for free space.
 #[derive(Debug)]
 pub(crate) struct EvictionContext {
+    pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadContext>,

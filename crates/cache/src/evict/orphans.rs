@@ -118,7 +118,7 @@ impl EvictionContext {
                     .descriptions
                     .find(version)
                     .or_else(|| self.reads.load_header_blocking(version).ok());
-                self.catalog.segments.pins.unpin(first_region);
+                self.segments.pins.unpin(first_region);
                 description.as_deref().and_then(body_and_part_count)
             }
             Orphan::Search(_) => None,

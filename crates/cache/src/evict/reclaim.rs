@@ -60,7 +60,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     let mut reclaimer = Reclaimer {
         eviction,
         catalog: &eviction.catalog,
-        segments: &eviction.catalog.segments,
+        segments: &eviction.segments,
         draining_segments: Vec::new(),
         evacuator,
         survey: SegmentSelector::new(&eviction.catalog),
@@ -68,9 +68,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
         warned_index_full: false,
         no_progress_since: None,
     };
-    while let Some(work) =
-        eviction.catalog.segments.demand.wait(!reclaimer.draining_segments.is_empty())
-    {
+    while let Some(work) = eviction.segments.demand.wait(!reclaimer.draining_segments.is_empty()) {
         reclaimer.free_drained();
         match work {
             ReclaimWork::Reserve(len) => reclaimer.serve_waiting_writer(len),
@@ -323,7 +321,7 @@ impl<'a> Reclaimer<'a> {
         changes.extend(victims.iter().flat_map(|(victim, _)| victim.part_removals()));
         let first_free_change = changes.len();
         for Segment { seq, first_region: first, .. } in turns.iter().map(|turn| &turn.segment) {
-            if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
+            if let Some(segment) = eviction.segments.space.lock().map.segment_mut(*first) {
                 segment.is_freeing = true;
             }
             changes.push(IndexChange::FreeSegment { seq: *seq, first: *first });

@@ -58,7 +58,7 @@ impl EvictionContext {
         let remaining =
             layout.capacity().saturating_sub(written_bytes.max(self.catalog.kept_bytes()));
         let allowed_waste = if is_stuck { 0 } else { remaining / 8 };
-        let space = self.catalog.segments.space.lock();
+        let space = self.segments.space.lock();
         let candidates =
             pinned_segments.into_iter().filter_map(|(first_region, (bytes, is_busy))| {
                 let segment = space.map.segment(first_region)?;

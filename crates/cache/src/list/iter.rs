@@ -211,7 +211,7 @@ impl ObjectIter {
                 batch.iter().filter_map(|(_, location)| pin_if_uncached(&reads, *location))
             {
                 if let Ok(description) = reads.load_header_blocking(version) {
-                    reads.catalog.descriptions.insert(description);
+                    reads.descriptions.insert(description);
                 }
             }
         };
@@ -245,7 +245,7 @@ fn pin_if_uncached(
     reads: &Arc<ReadContext>,
     location: Location,
 ) -> Option<(Version, PinGuard<'_>)> {
-    pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
+    pin(reads, location).filter(|(version, _)| reads.descriptions.peek(*version).is_none())
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use crate::logged::LoggedResult as _;
 use crate::purge::PurgeContext;
 use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
+use crate::state::catalog::Catalog;
 use crate::state::rules::{ActivePurgeRule, PurgeRules};
 
 /// The number of purged objects whose removals are committed in one batch.
@@ -104,6 +105,7 @@ fn remove_by_walk(context: &Arc<PurgeContext>) {
 /// Removes purged objects in batches.
 struct RemovalBatch<'a> {
     context: &'a Arc<PurgeContext>,
+    catalog: &'a Catalog,
     queued_objects: Vec<PurgedObject>,
     /// Whether a read or commit failed, so that a purged object may remain in the index.
     has_failed: bool,
@@ -111,7 +113,7 @@ struct RemovalBatch<'a> {
 
 impl<'a> RemovalBatch<'a> {
     fn new(context: &'a Arc<PurgeContext>) -> Self {
-        Self { context, queued_objects: Vec::new(), has_failed: false }
+        Self { context, catalog: &context.catalog, queued_objects: Vec::new(), has_failed: false }
     }
 
     /// Queues an object for removal if it matches a purge rule. Returns `false` on shutdown.
@@ -120,11 +122,11 @@ impl<'a> RemovalBatch<'a> {
         if self.queued_objects.len() >= SWEEP_BATCH {
             self.commit();
         }
-        !self.context.catalog.rules.is_stopped()
+        !self.catalog.rules.is_stopped()
     }
 
     fn queue_if_purged(&mut self, hash: u64, location: Location) {
-        let catalog = &self.context.catalog;
+        let catalog = self.catalog;
         let Some(object) = Object::pin_latest(&self.context.reads, hash, location)
             .ok_or_log("an object cannot be read")
             .flatten()

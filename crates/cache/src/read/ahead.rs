@@ -52,7 +52,7 @@ impl Object {
                 continue;
             }
             let object = self.clone();
-            let job = self.reads().disk.blocking_pool.run(move || object.prepare_blocking(&run));
+            let job = self.reads().blocking_pool.run(move || object.prepare_blocking(&run));
             if let Some(previous) = running_job.replace(job) {
                 previous.await.ok_or(CacheError::Closed)??;
             }

@@ -129,7 +129,7 @@ impl ReadContext {
         let Some((first_region, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
         let version = Version { unit: location.offset_units(), seq };
         let guard = PinGuard::new(self, first_region);
-        let cached_description = self.catalog.descriptions.find(version);
+        let cached_description = self.descriptions.find(version);
         let description = if cached_description.is_some() {
             cached_description
         } else {

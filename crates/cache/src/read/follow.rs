@@ -138,7 +138,7 @@ impl Following {
     async fn open(&self, part: WrittenPart) -> Result<Object, CacheError> {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let version = Version { unit: location.offset_units(), seq };
-        let cached_description = self.reads.catalog.descriptions.find(version);
+        let cached_description = self.reads.descriptions.find(version);
         let description = if cached_description.is_some() {
             cached_description
         } else {

@@ -149,7 +149,7 @@ impl Object {
             {
                 let object = self.clone();
                 let load = move || drop(object.load_window_blocking(&window, Some(load_guard)));
-                self.reads().disk.blocking_pool.try_run(load);
+                self.reads().blocking_pool.try_run(load);
             }
         }
         offset.min(remaining.end)
@@ -218,7 +218,6 @@ impl Object {
         let object = self.clone();
         let job = self
             .reads()
-            .disk
             .blocking_pool
             .run(move || object.load_window_blocking(&window, load_guard));
         job.await.ok_or(CacheError::Closed)?

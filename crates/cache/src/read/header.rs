@@ -84,7 +84,7 @@ impl ReadContext {
             Some(buffer) => self.parse_header(&buffer, version),
             None => Box::pin(self.retry_load_header(version)).await?,
         };
-        Ok(description.map(|description| self.catalog.descriptions.get_or_insert(description)))
+        Ok(description.map(|description| self.descriptions.get_or_insert(description)))
     }
 
     /// Retries a failed header read on a blocking thread, which can also test whether the whole disk is failing.
@@ -93,7 +93,7 @@ impl ReadContext {
         version: Version,
     ) -> Result<Option<Arc<ExtentDescription>>, CacheError> {
         let reads = self.clone();
-        let job = self.disk.blocking_pool.run(move || reads.load_header_blocking(version));
+        let job = self.blocking_pool.run(move || reads.load_header_blocking(version));
         match job.await.ok_or(CacheError::Closed)? {
             Err(error) if self.should_drop_object(&error, None) => Ok(None),
             loaded => loaded.map(Some),

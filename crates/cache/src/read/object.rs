@@ -137,7 +137,7 @@ impl Object {
         let (first_region, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
         let guard = PinGuard::new(reads, first_region);
         let version = Version { unit: location.offset_units(), seq };
-        let description = match reads.catalog.descriptions.find(version) {
+        let description = match reads.descriptions.find(version) {
             Some(description) => description,
             None => reads.load_header_blocking(version).inspect_err(|error| {
                 if reads.should_drop_object(error, None) {

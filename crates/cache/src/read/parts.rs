@@ -55,7 +55,7 @@ impl Object {
 
     /// Returns the parsed header of body part number `part`, if that header is cached in memory.
     fn cached_part_header(&self, part: u64) -> Option<Arc<ExtentDescription>> {
-        self.reads().catalog.descriptions.find(self.part_location(part).ok()?.1)
+        self.reads().descriptions.find(self.part_location(part).ok()?.1)
     }
 
     fn pin_part(
@@ -74,7 +74,7 @@ impl Object {
             return self.pin_part(description, self.part_location(part)?.0);
         }
         let object = self.clone();
-        let job = self.reads().disk.blocking_pool.run(move || object.open_part_blocking(part));
+        let job = self.reads().blocking_pool.run(move || object.open_part_blocking(part));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -92,14 +92,14 @@ impl Object {
         }
         let part_object = self.open_part_uncached(part)?;
         let cached_description =
-            self.reads().catalog.descriptions.get_or_insert(part_object.description().clone());
+            self.reads().descriptions.get_or_insert(part_object.description().clone());
         self.pin_part(cached_description, location)
     }
 
     /// Opens a body part without caching its header, so that a background scan does not displace frequently used headers. Blocks.
     fn open_part_uncached(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.part_location(part)?;
-        let description = match self.reads().catalog.descriptions.find(version) {
+        let description = match self.reads().descriptions.find(version) {
             Some(description) => description,
             None => self
                 .reads()
@@ -205,7 +205,7 @@ impl Object {
             _ => {
                 let object = self.clone();
                 let mut buffer = self.buffer_for(&range)?;
-                let job = self.reads().disk.blocking_pool.run(move || {
+                let job = self.reads().blocking_pool.run(move || {
                     object.fill_from_parts(layout, &range, &mut buffer)?;
                     Ok::<_, CacheError>(buffer)
                 });

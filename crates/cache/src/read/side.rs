@@ -15,6 +15,7 @@ use crate::device::{CacheFile, Device};
 use crate::io::pool::BlockingPool;
 use crate::segment::reserve::SegmentAllocator;
 use crate::state::catalog::Catalog;
+use crate::state::description::DescriptionCache;
 use crate::state::disk::Disk;
 use crate::state::pack_tail::PackTail;
 use crate::zero_copy::{FileRange, ZeroCopyManager};
@@ -25,6 +26,7 @@ pub(crate) struct ReadContext {
     pub(crate) blocking_pool: Arc<BlockingPool>,
     pub(crate) pack_tail: Arc<PackTail>,
     pub(crate) segments: Arc<SegmentAllocator>,
+    pub(crate) descriptions: Arc<DescriptionCache>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
@@ -61,6 +63,7 @@ impl ReadContext {
             blocking_pool: disk.blocking_pool.clone(),
             pack_tail: disk.pack_tail.clone(),
             segments: catalog.segments.clone(),
+            descriptions: catalog.descriptions.clone(),
             disk,
             catalog,
             zero_copy,

@@ -32,7 +32,7 @@ pub(crate) struct Catalog {
     pub(crate) max_entries: u64,
     pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) rules: Arc<PurgeRules>,
-    pub(crate) descriptions: DescriptionCache,
+    pub(crate) descriptions: Arc<DescriptionCache>,
     pub(crate) dropped_entries: DroppedEntries,
     pub(crate) orphans: Arc<OrphanQueue>,
     pub(crate) claims: Arc<PartsGuardRegistry>,
@@ -122,6 +122,11 @@ impl Catalog {
         if let Some(location) = previous {
             self.queue_orphaned_parts(location);
         }
+    }
+
+    /// Adds the size of the new entry at `location` to its segment's live bytes.
+    pub(crate) fn add_live_bytes(&self, hash: u64, location: Location) {
+        self.segments.space.lock().map.add_live(hash, location);
     }
 
     /// Subtracts the size of the removed entry at `location`, if any, from its segment's live bytes.

@@ -85,6 +85,11 @@ impl Disk {
         self.memory.short.acquire(len)
     }
 
+    /// Acquires an empty buffer with room for `len` bytes, without using up the pooled buffers for long bodies.
+    pub(crate) fn spare_buffer(&self, len: usize) -> Result<PooledBuffer, BufferError> {
+        self.memory.spare.acquire(len)
+    }
+
     /// A buffer of one journal block.
     pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
         self.aligned_buffer(BLOCK)

@@ -142,7 +142,7 @@ impl DurableState {
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);
         })?;
-        self.catalog.segments.space.lock().map.add_live(hash, location);
+        self.catalog.add_live_bytes(hash, location);
         self.catalog.subtract_live_bytes(previous);
         Ok(previous)
     }

@@ -73,8 +73,7 @@ fn commit_batch(
     mut overdue_purges: Vec<PurgeTarget>,
 ) {
     // Collect the newly opened segments after receiving the batch, so that every segment that the batch refers to is journaled first.
-    let opened_segments =
-        std::mem::take(&mut durable.catalog.segments.space.lock().pending_openings);
+    let opened_segments = std::mem::take(&mut durable.segments.space.lock().pending_openings);
     let mut plan = BatchPlan {
         records: opened_segments.iter().map(segment_open_record).collect(),
         ..BatchPlan::default()
@@ -99,7 +98,7 @@ fn commit_batch(
     let head = match writer.write(durable, &plan) {
         Ok(head) => head,
         Err(error) => {
-            durable.catalog.segments.space.lock().pending_openings.splice(0..0, opened_segments);
+            durable.segments.space.lock().pending_openings.splice(0..0, opened_segments);
             return fail_batch(durable, plan, &error);
         }
     };
