@@ -81,6 +81,14 @@ impl BodyService {
         }
     }
 
+    /// Runs `read`, and fails with [`CacheError::Stalled`] if the disk does not answer in time.
+    pub(super) fn with_disk_timeout<T, F: Future<Output = Result<T, CacheError>>>(
+        &self,
+        read: impl FnOnce() -> F,
+    ) -> impl Future<Output = Result<T, CacheError>> {
+        self.store.disk_watch().limit(DISK_TIMEOUT, read)
+    }
+
     /// Returns the maximum cacheable body size for `request`. `len` is the body's length, if known. The default limit is lower for a body
     /// of unknown length, which may never end.
     pub(crate) fn max_object_bytes(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {

@@ -23,7 +23,7 @@ use crate::logged::LoggedResult as _;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::shared::collapse::budget::UNIT_BYTES;
+use crate::shared::collapse::budget::{MemoryBudget, UNIT_BYTES};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::transfer::shared_body::SharedBody;
@@ -183,6 +183,7 @@ impl BodyWriter {
             remaining: max_bytes,
             guard: &guard,
             fallback: &fallback,
+            memory: &bodies.memory,
             object_key: shared_body.cache_key(),
             seen_response_time,
             initial_permit: shared_body.len.is_none().then_some(&mut memory_permit),
@@ -388,6 +389,7 @@ struct CacheSink<'a> {
     remaining: u64,
     guard: &'a LeaderGuard,
     fallback: &'a OriginFallback,
+    memory: &'a MemoryBudget,
     object_key: &'a str,
     seen_response_time: Option<Timestamp>,
     /// The running checksum. Set only for a body with a digest.
@@ -443,9 +445,7 @@ impl Sink<ReceivedChunk> for CacheSink<'_> {
         if let Some(permit) =
             self.initial_permit.take_if(|_| received.buffer.len() as u64 >= UNIT_BYTES)
         {
-            *permit = Box::pin(self.fallback.bodies.memory.reserve(None))
-                .await
-                .ok_or(StoreFailure::NoMemory)?;
+            *permit = Box::pin(self.memory.reserve(None)).await.ok_or(StoreFailure::NoMemory)?;
         }
         if let Some(checksum) = &mut self.checksum {
             checksum.update(&received.buffer[received.offset..]);
@@ -466,7 +466,7 @@ impl Sink<ReceivedChunk> for CacheSink<'_> {
     async fn finish(self) -> Result<(), StoreFailure> {
         let mut writer = self.writer.ok_or(StoreFailure::TooLong)?;
         writer.write_shared(self.partial_buffer).await?;
-        let _backlog_guard = self.fallback.bodies.memory.add_to_backlog(writer.written());
+        let _backlog_guard = self.memory.add_to_backlog(writer.written());
         if self.guard.is_purged() {
             // The response was purged. Finish without committing, so that its current readers can still complete.
             writer.finish_unstored().await?;

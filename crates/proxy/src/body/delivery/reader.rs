@@ -26,7 +26,6 @@ use crate::shared::sharing::CachedBody;
 use crate::shared::transfer::fill_table::DigestCheck;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::stored_response::StoredResponse;
-use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
 /// How long slower clients may delay a client that shares an uncached download with them. After this time, the fast client stops waiting
@@ -266,7 +265,7 @@ impl DeliveryReader {
         let mut offset = self.progress.start;
         while offset < self.progress.remaining.start {
             let read = || BodyReadMode::Copied.read(object, offset..self.progress.remaining.start);
-            let bytes = self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await?;
+            let bytes = self.fallback.bodies.with_disk_timeout(read).await?;
             checksum.update(&bytes);
             offset += bytes.len() as u64;
         }
@@ -363,8 +362,7 @@ impl DeliveryReader {
                 let read = if *stays {
                     Box::pin(read()).await
                 } else {
-                    Box::pin(self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read))
-                        .await
+                    Box::pin(self.fallback.bodies.with_disk_timeout(read)).await
                 };
                 if matches!(read, Err(CacheError::Stalled))
                     && !needs_verified

@@ -170,8 +170,7 @@ impl Driver {
         if !is_idle(&self.fill.state.lock()) {
             return false;
         }
-        let mut fills = self.bodies.fills.fills.lock();
-        is_idle(&self.fill.state.lock()) && fills.remove(&self.fill.body.id()).is_some()
+        self.bodies.fills.remove_if(&self.fill, is_idle)
     }
 }
 
@@ -179,6 +178,6 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.bodies.fills.update_request_count(self.reported_requests, 0);
         // Unregister the fill here too, because the task is dropped before it finishes if its thread stops.
-        self.bodies.fills.fills.lock().retain(|_, fill| !Arc::ptr_eq(fill, &self.fill));
+        self.bodies.fills.remove(&self.fill);
     }
 }

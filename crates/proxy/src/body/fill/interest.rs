@@ -119,13 +119,12 @@ impl FillRegistration {
         transient: impl FnOnce() -> Option<TransientBodyGuard>,
         prepare: impl FnOnce(&mut FillState) -> T,
     ) -> (Self, T) {
-        let mut fills = bodies.fills.fills.lock();
-        let fill = fills.entry(body.slices.body_id).or_insert_with(|| {
+        let start = || {
             let fill = Arc::new(new_fill(bodies, request, body, transient()));
             tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
             fill
-        });
-        let (reader_id, prepared) = fill.update(|state| {
+        };
+        let join = |state: &mut FillState| {
             let reader_id = state.next_reader_id;
             state.next_reader_id += 1;
             state.schedule.interests.insert(reader_id, ReaderInterest::new(slices, is_whole));
@@ -136,8 +135,10 @@ impl FillRegistration {
                 state.requesters.insert(reader_id, (request.clone(), Handle::current()));
             }
             (reader_id, prepare(state))
-        });
-        (Self { fill: fill.clone(), reader_id, outlives_reader: is_whole }, prepared)
+        };
+        let (fill, (reader_id, prepared)) =
+            bodies.fills.join_or_start(body.slices.body_id, start, join);
+        (Self { fill, reader_id, outlives_reader: is_whole }, prepared)
     }
 
     /// Records that the reader no longer needs the slices before `index`.

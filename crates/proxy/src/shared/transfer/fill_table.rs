@@ -132,7 +132,7 @@ impl SliceFill {
 #[derive(Debug, Default)]
 pub(crate) struct FillTable {
     /// The running downloads, by body ID ([`SliceLayout::body_id`]). Lock this before any [`SliceFill::state`].
-    pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
+    fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
     /// The downloads that will start as soon as their response headers are stored, by body ID. Readers wait on the channel, which closes
     /// when the download starts.
     pending_fills: Mutex<HashMap<u64, watch::Receiver<()>>>,
@@ -173,6 +173,34 @@ impl FillTable {
             drop(start_signal.changed().await);
         }
         self.fills.lock().get(&body_id).cloned()
+    }
+
+    /// Calls `join` with the state of the download of the body `body_id`, which `start` creates if none is running. The table stays
+    /// locked meanwhile, so that the download cannot be removed as idle before it has its new reader.
+    pub(crate) fn join_or_start<T>(
+        &self,
+        body_id: u64,
+        start: impl FnOnce() -> Arc<SliceFill>,
+        join: impl FnOnce(&mut FillState) -> T,
+    ) -> (Arc<SliceFill>, T) {
+        let mut fills = self.fills.lock();
+        let fill = fills.entry(body_id).or_insert_with(start);
+        (fill.clone(), fill.update(join))
+    }
+
+    /// Removes `fill` if its state meets `condition`, and returns whether it did. No reader can join between the check and the removal.
+    pub(crate) fn remove_if(
+        &self,
+        fill: &SliceFill,
+        condition: impl FnOnce(&FillState) -> bool,
+    ) -> bool {
+        let mut fills = self.fills.lock();
+        condition(&fill.state.lock()) && fills.remove(&fill.body.id()).is_some()
+    }
+
+    /// Removes `fill`, but not a later download of the same body.
+    pub(crate) fn remove(&self, fill: &Arc<SliceFill>) {
+        self.fills.lock().retain(|_, running_fill| !Arc::ptr_eq(running_fill, fill));
     }
 
     /// Whether `request` is barred from joining the running download of the body that `layout` identifies. This happens only if the body is
