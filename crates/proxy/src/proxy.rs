@@ -64,6 +64,7 @@ pub struct Proxy {
     xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
+    store: ResponseStore,
     origins: Arc<OriginService>,
     commit_pins: CommitPins,
 }
@@ -87,6 +88,7 @@ impl Proxy {
             routes_lock: parking_lot::Mutex::default(),
             xet,
             mirrors,
+            store: cache.store.clone(),
             origins: cache.origins.clone(),
             cache,
             commit_pins,
@@ -100,7 +102,7 @@ impl Proxy {
         let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
         let routes = self.routes.load().build_successor(routes, keys);
-        warn_of_limits(&routes, &self.cache.store);
+        warn_of_limits(&routes, &self.store);
         self.routes.store(Arc::new(routes));
     }
 
@@ -118,7 +120,7 @@ impl Proxy {
 
     fn new_route(&self, settings: RouteSettings) -> Route {
         let route = Route::new(settings);
-        route.restore_centre(&self.cache.store.centres.addresses());
+        route.restore_centre(&self.store.centres.addresses());
         route
     }
 
@@ -202,7 +204,7 @@ impl Proxy {
             && !self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
-                || self.cache.store.is_kept_anywhere(request.key()))
+                || self.store.is_kept_anywhere(request.key()))
         {
             return ProxyError::NoMajority;
         }
@@ -414,7 +416,7 @@ impl Proxy {
         Box::pin(async move {
             let reply = match call {
                 ProxyCall::Stripes => {
-                    let store = &self.cache.store;
+                    let store = &self.store;
                     let room_bytes = store.max_storable_bytes();
                     Ok(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
                 }
@@ -465,9 +467,9 @@ impl Proxy {
     /// `Vary` variants.
     pub fn before_purge<'a>(&'a self, purge: &'a Purge) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.bodies().in_flight.mark_purged(purge);
+            self.cache.in_flight.mark_purged(purge);
             match purge {
-                Purge::Key(key) => self.cache.store.prepare_removal(key).await,
+                Purge::Key(key) => self.store.prepare_removal(key).await,
                 _ => false,
             }
         })
@@ -477,9 +479,9 @@ impl Proxy {
     /// `has_variants`. If it is true, this also removes the key's `Vary` variants. Returns the number of variants removed.
     pub fn after_purge<'a>(&'a self, purge: &'a Purge, has_variants: bool) -> BoxFuture<'a, u64> {
         Box::pin(async move {
-            self.bodies().in_flight.mark_purged(purge);
+            self.cache.in_flight.mark_purged(purge);
             match purge {
-                Purge::Key(key) if has_variants => self.cache.store.remove_variants(key).await,
+                Purge::Key(key) if has_variants => self.store.remove_variants(key).await,
                 _ => 0,
             }
         })
@@ -487,7 +489,7 @@ impl Proxy {
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
     pub fn after_soft_purge(&self, purge: &Purge) {
-        self.bodies().in_flight.mark_purged(purge);
+        self.cache.in_flight.mark_purged(purge);
     }
 
     /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
@@ -496,12 +498,12 @@ impl Proxy {
         if let Some(members) = &self.origins.members {
             members.note_purge(index);
         }
-        self.bodies().in_flight.mark_purged(purge);
+        self.cache.in_flight.mark_purged(purge);
     }
 
     /// Whether a fetch for `key` is in flight, so that its response may be stored soon.
     pub fn is_fetching(&self, key: &str) -> bool {
-        self.bodies().in_flight.contains(key)
+        self.cache.in_flight.contains(key)
     }
 
     fn bodies(&self) -> &BodyService {

@@ -48,7 +48,7 @@ impl HttpCache {
         let mut outgoing =
             request.to_origin(request.method.clone(), request.forwarded_headers(), body);
         *outgoing.extensions_mut() = extensions;
-        let purge_count = self.bodies.in_flight.purge_count();
+        let purge_count = self.in_flight.purge_count();
         let mut response = self.origins.send(&request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(RequestHadBody);
         let purge_count = purge_count + self.invalidate_after(&routes, &request, &response).await;

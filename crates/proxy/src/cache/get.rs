@@ -151,7 +151,7 @@ impl HttpCache {
         let can_join = |flight: &InFlightFetch| {
             flight.arriving_body().is_some() || is_same_variant(candidate, flight, &request)
         };
-        if let CollapseRole::Leader(guard) = self.bodies.in_flight.join_or_lead(
+        if let CollapseRole::Leader(guard) = self.in_flight.join_or_lead(
             request.key(),
             &request,
             Some(candidate.purge_count),
@@ -275,7 +275,7 @@ impl MissHandler {
                         && (!is_personal
                             || flight.leader_request.head().has_same_credentials(&request.head()))
                 };
-                match cache.bodies.in_flight.join_or_lead(
+                match cache.in_flight.join_or_lead(
                     request.key(),
                     &request,
                     Some(candidate.purge_count),

@@ -67,7 +67,7 @@ impl HttpCache {
             }
             _ => None,
         };
-        let purge_count = self.bodies.in_flight.purge_count();
+        let purge_count = self.in_flight.purge_count();
         let mut lookup = find_stored(store, request).await;
         lookup.entry.take_if(|entry| self.bodies.fills.is_unjoinable_for(request, entry.slices));
         let mut response = lookup.entry.take().map(CachedResponse::from);
@@ -77,7 +77,6 @@ impl HttpCache {
         };
         if !response.as_ref().is_some_and(is_fresh) {
             let has_successor = match self
-                .bodies
                 .in_flight
                 .find_arriving_body(request.key(), |head| request.matches_variant(head))
             {

@@ -17,7 +17,7 @@ use crate::upstream::no_body;
 impl HttpCache {
     /// Whether `request` skips request collapsing because a recent response for its key was uncacheable (hit-for-pass).
     pub(crate) fn is_hit_for_pass(&self, request: &ProxyRequest) -> bool {
-        let has_hint = |hint| self.bodies.hints.has(request.key(), hint);
+        let has_hint = |hint| self.hints.has(request.key(), hint);
         let [after_success, after_error] = UrlHint::for_bypass(request.head().has_credentials());
         has_hint(after_success) || has_hint(after_error) && !self.origins.has_other_owner(request)
     }

@@ -54,7 +54,7 @@ impl FetchPlan {
         stale: Option<&CachedResponse>,
         needs_body: bool,
     ) -> Self {
-        let has_hint = |hint| cache.bodies.hints.has(request.key(), hint);
+        let has_hint = |hint| cache.hints.has(request.key(), hint);
         let is_storable = !request.directives().no_store && !cache.is_hit_for_pass(request);
         let may_slice = || {
             is_storable

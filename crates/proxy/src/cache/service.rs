@@ -12,6 +12,8 @@ use crate::origin::membership::PurgeScope;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
 use crate::shared::background::BackgroundTasks;
+use crate::shared::collapse::hints::UrlHints;
+use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::delegates::DelegatePlan;
 use crate::shared::transfer::range_ledgers::RangeTrackers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
@@ -24,6 +26,8 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) store: ResponseStore,
     pub(crate) origins: Arc<OriginService>,
+    pub(crate) in_flight: Arc<InFlightTable>,
+    pub(crate) hints: Arc<UrlHints>,
     pub(crate) background: BackgroundTasks,
     pub(super) relay_heat: RelayPopularity,
     pub(super) stripe_checks: StripeChecks,
@@ -54,6 +58,8 @@ impl HttpCache {
             block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),
+            in_flight: bodies.in_flight.clone(),
+            hints: bodies.hints.clone(),
             background: bodies.background.clone(),
             bodies: Arc::new(bodies),
             withdrawal_warnings: Mutex::default(),
@@ -70,16 +76,16 @@ impl HttpCache {
     /// incremented the node's purge counter. If the counter grew by more, the caller knows that another purge ran concurrently.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let purge = Purge::Key(key.to_owned());
-        self.bodies.in_flight.mark_purged(&purge);
+        self.in_flight.mark_purged(&purge);
         self.store.invalidate(key).await;
-        self.bodies.in_flight.mark_purged(&purge);
+        self.in_flight.mark_purged(&purge);
         2
     }
 
     /// Removes a mirror's derived entries for a URL (all keys with the prefix `{key}#`) on all members.
     pub(crate) async fn invalidate_derived(&self, key: &str) {
         let prefix = format!("{key}#");
-        self.bodies.in_flight.mark_purged(&Purge::Prefix(prefix.clone()));
+        self.in_flight.mark_purged(&Purge::Prefix(prefix.clone()));
         self.store.remove_variants(key).await;
         if let Some(members) = &self.origins.members {
             members.purge(PurgeScope::Prefix, &prefix).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};
 
 use crate::bounded_table::BoundedTable;
 use crate::shared::background::BackgroundTasks;
@@ -23,7 +23,7 @@ pub(super) struct PrefetchState {
     /// cannot block revalidations.
     pub(super) tasks: BackgroundTasks,
     pub(super) fetch_permits: Semaphore,
-    pub(super) search_permits: Semaphore,
+    search_permits: Semaphore,
     attempts: Mutex<BoundedTable<PrefetchAttempt, MAX_RESULTS>>,
     /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
     awaited_urls: Mutex<Vec<Weak<str>>>,
@@ -44,6 +44,11 @@ impl Default for PrefetchState {
 }
 
 impl PrefetchState {
+    /// Waits until one more stored file list may be searched.
+    pub(super) async fn acquire_search_permit(&self) -> Result<SemaphorePermit<'_>, AcquireError> {
+        self.search_permits.acquire().await
+    }
+
     /// Runs `attempt`, unless an attempt with the same `key` is running or its result is still valid. `attempt` yields whether it
     /// succeeded, and how long that result stays valid. Returns whether the new or shared attempt succeeded.
     pub(super) async fn run_once(

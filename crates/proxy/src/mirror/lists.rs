@@ -36,7 +36,7 @@ impl MirrorReader<'_> {
             };
             search.set_description(description.as_ref());
         }
-        let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
+        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
         if let Ok(response) = self.read_list(search, request, &commit, OnMissingPage::Fail).await {
             return Some(response);
         }
@@ -106,7 +106,7 @@ impl MirrorReader<'_> {
                     continue;
                 };
                 let age_secs: u64 = parse_header(response.head.headers(), &AGE).unwrap_or_default();
-                let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
+                let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
                 let document = read_to_vec(response, MAX_BRANCH_INFO_BYTES)
                     .await
                     .ok_or_log("a stored revision cannot be read")
@@ -121,7 +121,7 @@ impl MirrorReader<'_> {
     /// Finds the hub's stored description of `commit`, whether it was fetched by branch or by commit ID. Unlike the file list, it includes
     /// tags and the model card.
     async fn description(self, request: &HubRequest, commit: &str) -> Option<Response<String>> {
-        let _permit = self.mirrors.prefetches.search_permits.acquire().await.ok()?;
+        let _permit = self.mirrors.prefetches.acquire_search_permit().await.ok()?;
         for revision in [&request.revision, commit, HubRequest::MAIN] {
             for path in request.repository.pointer_paths(revision) {
                 let Some(path) = self.locate(&path) else { continue };

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use http::header::{IF_RANGE, RANGE};
 use http::{Extensions, Method, StatusCode};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::blocks::BlockReader;
@@ -71,6 +71,11 @@ impl HttpCache {
 impl CheckedFile {
     pub(super) fn stage(&self) -> RangeTrackerStage {
         self.ledger.borrow().stage
+    }
+
+    /// Reserves memory for one more buffered block. Returns `None` if the node's limit is reached.
+    pub(super) fn try_reserve_block(&self) -> Option<OwnedSemaphorePermit> {
+        self.cache.block_permits.clone().try_acquire_owned().ok()
     }
 
     /// Derives an unconditional `GET` for `range` from the client's request. `None` requests the whole file.

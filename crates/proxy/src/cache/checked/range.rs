@@ -121,7 +121,7 @@ impl ChecksummedRange {
             && self.wants(blocks.current_block)
             && !self.file.is_replicated(first_block)
         {
-            let Ok(permit) = self.file.cache.block_permits.clone().try_acquire_owned() else {
+            let Some(permit) = self.file.try_reserve_block() else {
                 break;
             };
             self.permits.push(permit);

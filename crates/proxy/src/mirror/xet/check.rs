@@ -24,17 +24,18 @@ use super::saved::{SaveState, SaveStep, WriterState};
 use super::tokens::TokenId;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
-use crate::body::service::BodyService;
 use crate::boxed;
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
+use crate::mirror::service::MirrorService;
 use crate::origin::error::MemberError;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
-use crate::store::ledger_files::WRITE_TIMEOUT;
+use crate::shared::background::BackgroundTasks;
+use crate::store::ledger_files::{WRITE_TIMEOUT, XetStateFiles};
 use crate::upstream::OriginError;
 
 /// How many terms (Xet's byte ranges of a file) the verifier reads ahead of the clients. With more, the data would leave the page cache
@@ -59,7 +60,9 @@ pub(super) struct XetFileVerifier {
     /// Identifies the version of the file, in the same way on all members.
     file_id: String,
     layout: XetTermLayout,
-    bodies: Arc<BodyService>,
+    /// The files in which the checksums are saved. `None` if the node does not save them.
+    ledger_files: Option<Arc<XetStateFiles>>,
+    background: BackgroundTasks,
     origins: Arc<OriginService>,
     state: watch::Sender<VerifierState>,
 }
@@ -93,10 +96,10 @@ impl XetFileVerifier {
     pub(super) fn new(
         file_id: String,
         layout: XetTermLayout,
-        bodies: Arc<BodyService>,
+        mirrors: &MirrorService,
         lost_ms: u64,
     ) -> Self {
-        let ledger_files = bodies.store.xet_ledgers.as_ref();
+        let ledger_files = mirrors.store.xet_ledgers.as_ref();
         let content =
             ledger_files.and_then(|ledger_files| ledger_files.take(&saved_name(&file_id, layout)));
         let saved: SavedChecksumList =
@@ -110,8 +113,14 @@ impl XetFileVerifier {
             loss,
             task_round: None,
         };
-        let origins = bodies.origins.clone();
-        Self { file_id, layout, bodies, origins, state: watch::Sender::new(state) }
+        Self {
+            file_id,
+            layout,
+            ledger_files: ledger_files.cloned(),
+            background: mirrors.background.clone(),
+            origins: mirrors.origins.clone(),
+            state: watch::Sender::new(state),
+        }
     }
 
     /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
@@ -216,7 +225,7 @@ impl XetFileVerifier {
         });
         if let Some(round) = new_round {
             let task = XetVerificationTask { check: self.clone(), round };
-            self.bodies.background.spawn(task.run(open_file, is_digest_mismatch));
+            self.background.spawn(task.run(open_file, is_digest_mismatch));
         }
         self.sync_with_members().await;
     }
@@ -338,7 +347,7 @@ impl XetFileVerifier {
     /// Starts writing the checksums to disk, unless a write is running. The write is a separate task, so that a client disconnect cannot
     /// reorder two writes.
     fn write(self: &Arc<Self>) {
-        let Some(ledger_files) = self.bodies.store.xet_ledgers.clone() else { return };
+        let Some(ledger_files) = self.ledger_files.clone() else { return };
         let members = self.other_members();
         let mut content = None;
         self.state.send_if_modified(|state| {

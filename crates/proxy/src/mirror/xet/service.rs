@@ -317,7 +317,7 @@ impl XetService {
         let check = Arc::new(XetFileVerifier::new(
             key.0.clone(),
             layout,
-            self.mirrors.bodies.clone(),
+            &self.mirrors,
             self.seen_files.lock().record_new_checksum_list(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
