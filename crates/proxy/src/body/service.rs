@@ -10,6 +10,7 @@ use straightway_mirrors::Hasher;
 use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
+use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::UnstoredResponseTable;
 use crate::reason::too_large::TooLargeWarnings;
@@ -55,7 +56,7 @@ impl BodyService {
     /// routes, and to files that are kept (protected from eviction) or imported. It never applies to connection-based authentication, or to
     /// another member's `only-if-cached` request.
     pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
-        let Some(members) = &self.origins.members else { return false };
+        let Some(members) = self.members() else { return false };
         (request.route.settings.offline
             || self.store.is_kept_anywhere(request.key())
             || members.is_in_ledger(request.key()))
@@ -79,6 +80,11 @@ impl BodyService {
             hashed_bytes: AtomicU64::new(0),
             tolerated_mismatches: BoundedTable::default(),
         }
+    }
+
+    /// The cluster that this node is a member of.
+    pub(crate) fn members(&self) -> Option<&Peers> {
+        self.origins.members.as_ref()
     }
 
     /// Runs `read`, and fails with [`CacheError::Stalled`] if the disk does not answer in time.

@@ -221,7 +221,7 @@ impl MissHandler {
                 }
             };
             if let Some(response) = response {
-                if self.cache.origins.members.is_some() {
+                if self.cache.members().is_some() {
                     return self.cache.fall_back_to_holders(&self.request, response).await;
                 }
                 return response;

@@ -9,6 +9,7 @@ use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayPopularity;
 use crate::origin::membership::PurgeScope;
+use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
 use crate::shared::background::BackgroundTasks;
@@ -68,6 +69,11 @@ impl HttpCache {
         }
     }
 
+    /// The cluster that this node is a member of.
+    pub(super) fn members(&self) -> Option<&Peers> {
+        self.origins.members.as_ref()
+    }
+
     pub(crate) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
         self.record_source.get()?.upgrade()
     }
@@ -87,7 +93,7 @@ impl HttpCache {
         let prefix = format!("{key}#");
         self.in_flight.mark_purged(&Purge::Prefix(prefix.clone()));
         self.store.remove_variants(key).await;
-        if let Some(members) = &self.origins.members {
+        if let Some(members) = self.members() {
             members.purge(PurgeScope::Prefix, &prefix).await;
         }
     }
@@ -96,7 +102,7 @@ impl HttpCache {
     /// use in an outage.
     pub(crate) async fn mark_mutable_stale(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
-        let is_purged = match &self.origins.members {
+        let is_purged = match self.members() {
             Some(members) => members.purge_softly(&rule).await,
             None => false,
         };

@@ -117,7 +117,7 @@ pub(crate) async fn check(
     let capacity_bytes = bodies.store.max_storable_bytes();
     let kept_bytes = bodies.store.kept_bytes();
     caches.push(CacheSpace { member: None, bytes: capacity_bytes, kept_bytes });
-    let sizes = match &bodies.origins.members {
+    let sizes = match bodies.members() {
         Some(members)
             if request.headers.contains_key(WITH_SIZES_HEADER) && !request.client.is_member =>
         {

@@ -46,7 +46,7 @@ impl<'a> RecordReader<'a> {
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
         // Use the records only if this member is up to date. A member that has just rejoined may not know yet that an import has moved a
         // branch.
-        if let Some(members) = &reader.mirrors.origins.members
+        if let Some(members) = reader.mirrors.members()
             && source.has_records()
             && !Box::pin(members.is_current()).await
             && !members.serves_without_majority()

@@ -58,7 +58,7 @@ async fn imported_len(
     let bodies = &mirrors.bodies;
     // Skip a body that is being fetched. It was not imported, and the lookup below must not wait for the download.
     if bodies.in_flight.contains(request.key())
-        || bodies.origins.members.is_none() && !bodies.store.may_contain(request.key())
+        || bodies.members().is_none() && !bodies.store.may_contain(request.key())
     {
         return Ok(None);
     }

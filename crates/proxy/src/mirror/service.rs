@@ -68,6 +68,11 @@ impl MirrorService {
         }
     }
 
+    /// The cluster that this node is a member of.
+    pub(super) fn members(&self) -> Option<&Peers> {
+        self.origins.members.as_ref()
+    }
+
     /// Returns a version number that changes whenever this node's cached responses change, or `None` if a disk is unresponsive.
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
@@ -80,14 +85,14 @@ impl MirrorService {
     /// while a purge spreads through the cluster, because the result could then include purged data.
     pub(super) fn settled_revision(&self) -> Option<StoredRevision> {
         let revision = self.stored_revision();
-        let members = self.origins.members.as_ref();
+        let members = self.members();
         revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
     }
 
     /// Returns the reuse policy for a result that is about to be computed from cached responses. Call it before reading them, so that
     /// concurrent changes are detected. `may_lag` allows the result to be briefly outdated.
     pub(super) fn reuse_policy(&self, may_lag: bool) -> ReusePolicy {
-        ReusePolicy::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
+        ReusePolicy::new(self.settled_revision(), self.members().is_some(), may_lag)
     }
 
     /// The number of running background tasks, including those of the cache.

@@ -99,7 +99,7 @@ impl FillRegistration {
     ) -> Self {
         let is_transient = || {
             // A body that is spread over the members needs no local admission check, because its owner has admitted it for all of them.
-            let is_admitted = body.slices.is_striped && bodies.origins.members.is_some();
+            let is_admitted = body.slices.is_striped && bodies.members().is_some();
             // Never treat a kept body as transient. The size limit drops while a disk is missing, and that must not erase the body.
             !is_admitted
                 && !bodies.store.is_kept(&body.head_key)

@@ -188,7 +188,7 @@ impl CheckedFile {
     }
 
     fn members(&self) -> Option<&Peers> {
-        self.cache.origins.members.as_ref()
+        self.cache.members()
     }
 
     fn lacks_majority(&self) -> bool {

@@ -40,7 +40,7 @@ impl OriginFetch {
     fn should_skip_local_copy(&self) -> bool {
         let bodies = &self.bodies;
         let key = self.request.key();
-        bodies.origins.members.as_ref().is_some_and(|members| members.is_in_ledger(key))
+        bodies.members().is_some_and(|members| members.is_in_ledger(key))
             && !bodies.store.is_kept_anywhere(key)
             && !self.request.stripe_role.is_slice()
     }

@@ -105,7 +105,7 @@ impl OriginFetch {
     fn may_stripe(&self, len: u64) -> bool {
         let request = &self.request;
         let bodies = &self.bodies;
-        bodies.origins.members.is_some()
+        bodies.members().is_some()
             && len > MAX_UNSTRIPED_SLICES * bodies.store.slice_len()
             && self.guard.is_some()
             && !request.stripe_role.is_slice()
@@ -144,7 +144,7 @@ impl OriginFetch {
     ) -> Result<Option<FetchStep>, CacheError> {
         let bodies = self.bodies.clone();
         let request = self.request.clone();
-        let Some(peers) = bodies.origins.members.as_ref() else { return Ok(None) };
+        let Some(peers) = bodies.members() else { return Ok(None) };
         let Some((member_count, member_capacity)) = peers.stripe_capacity(stripes.slice_len).await
         else {
             return Ok(None);

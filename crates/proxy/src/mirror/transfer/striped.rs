@@ -74,7 +74,7 @@ impl HolderClient {
         let bodies = &self.mirrors.bodies;
         let is_spread =
             || self.placement_holders(request, 0..len).is_some_and(|holders| holders.is_empty());
-        bodies.origins.members.is_some()
+        bodies.members().is_some()
             && len > 4 * bodies.store.slice_len()
             && (len > bodies.store.max_storable_bytes() / STRIPE_THRESHOLD_DIVISOR || is_spread())
     }

@@ -329,7 +329,7 @@ impl MirrorHandler<'_> {
         let records = RecordReader::load(self.reader(), &located.place).await?;
         let name = &records.name.repository;
         let bodies = &self.mirrors.bodies;
-        let members = bodies.origins.members.as_ref();
+        let members = bodies.members();
         let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
         {
             records.may_read(&format!("{name}/manifests/{image}")).await
@@ -351,7 +351,7 @@ impl MirrorHandler<'_> {
     /// Returns a 404 for an image signature, if the image's record does not list the signature's tag. Only a cluster needs this fallback.
     /// It replicates the records of kept images but not the registry's cached 404s, so the original 404 may be unavailable.
     async fn not_found_if_unsigned(&self) -> Option<ProxyResponse> {
-        self.mirrors.origins.members.as_ref()?;
+        self.mirrors.members()?;
         let records = RecordReader::load(self.reader(), &self.mirror_request.located.place).await?;
         let tag = records.name.version.as_ref()?;
         let all_records = records.all();
