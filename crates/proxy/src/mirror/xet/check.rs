@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use straightway_mirrors::XetTermLayout;
+use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -75,6 +76,15 @@ pub(super) enum MissingChecksums {
     Unreachable,
 }
 
+/// Why a file's list of checksums has no ID for new download URLs.
+#[derive(Debug, Error)]
+pub(super) enum ChecksumListError {
+    #[error("the system provides no random ID")]
+    Random(#[from] getrandom::Error),
+    #[error("the file has just failed verification, or its checksums cannot be saved")]
+    Discarded,
+}
+
 #[derive(Debug)]
 struct VerifierState {
     ledger: XetChecksumList,
@@ -102,8 +112,11 @@ impl XetFileVerifier {
         let ledger_files = mirrors.store.xet_ledgers.as_ref();
         let content =
             ledger_files.and_then(|ledger_files| ledger_files.take(&saved_name(&file_id, layout)));
-        let saved: SavedChecksumList =
-            content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let saved: SavedChecksumList = content
+            .and_then(|bytes| {
+                serde_json::from_slice(&bytes).ok_or_log("saved Xet checksums are malformed")
+            })
+            .unwrap_or_default();
         let writer = if ledger_files.is_some() { WriterState::Idle } else { WriterState::Off };
         let ledger = XetChecksumList::restore(&saved);
         let loss = ChecksumLossTracker::new(lost_ms, &ledger);
@@ -125,14 +138,12 @@ impl XetFileVerifier {
 
     /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
     /// the first byte, pass its token as `starting_token`. That token may then request later parts of the file.
-    ///
-    /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
     pub(super) async fn issue_checksum_list_id(
         self: &Arc<Self>,
         starting_token: Option<TokenId>,
-    ) -> Option<u64> {
+    ) -> Result<u64, ChecksumListError> {
         self.sync_with_members().await;
-        let new_id = getrandom::u64().ok()?;
+        let new_id = getrandom::u64()?;
         let has_changed = self.state.send_if_modified(|VerifierState { ledger, .. }| {
             let is_new_token = starting_token.is_some_and(|token| ledger.tokens.insert(token));
             let is_new_id = ledger.ids.is_empty() && ledger.ids.insert(new_id);
@@ -141,9 +152,12 @@ impl XetFileVerifier {
         if has_changed {
             self.sync_with_members().await;
         }
-        let ledger_id = self.state.borrow().ledger.ids.first().copied()?;
+        let first_id = self.state.borrow().ledger.ids.first().copied();
+        let ledger_id = first_id.ok_or(ChecksumListError::Discarded)?;
         self.save(ledger_id, 0).await;
-        self.has_checksum_list_id(ledger_id).then_some(ledger_id)
+        self.has_checksum_list_id(ledger_id)
+            .then_some(ledger_id)
+            .ok_or(ChecksumListError::Discarded)
     }
 
     /// Whether `ledger_id` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns

@@ -14,7 +14,7 @@ use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{XET_FOLDER, XetRequest, XetRevision, XetTermLayout};
 
-use super::check::{MissingChecksums, XetFileVerifier};
+use super::check::{ChecksumListError, MissingChecksums, XetFileVerifier};
 use super::holder::{XetError, XetMirrorClient};
 use super::loss::SeenFiles;
 use super::term::stream_term;
@@ -24,6 +24,7 @@ use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
 use crate::ranges::content_range;
@@ -221,11 +222,12 @@ impl XetService {
                     MissingChecksums::Lost => UNVERIFIED,
                     MissingChecksums::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
-                check.issue_checksum_list_id(None).await.filter(|_| check.round() == round)
+                let ledger_id = check.issue_checksum_list_id(None).await;
+                if check.round() == round { ledger_id } else { Err(ChecksumListError::Discarded) }
             }
             None => check.issue_checksum_list_id(id).await,
         };
-        let check = ledger_id.ok_or(INTERRUPTED)?;
+        let check = ledger_id.ok_or_log("Xet URLs cannot be issued").ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
         let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
         let base_url = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
@@ -361,7 +363,8 @@ impl XetService {
     }
 
     fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetError> {
-        self.keys(route).next().and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
+        let key = self.keys(route).next().ok_or(TOO_LONG)?;
+        key.seal(ticket).ok_or_log("a Xet token cannot be issued").ok_or(TOO_LONG)
     }
 
     /// Returns the encryption keys for a route's Xet tokens. The first key, derived from the cluster's oldest shared secret, encrypts new

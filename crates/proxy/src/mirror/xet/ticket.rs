@@ -6,6 +6,7 @@ use data_encoding::BASE64URL_NOPAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use thiserror::Error;
 
 use super::tokens::TokenId;
 use crate::clock::now_ms;
@@ -49,6 +50,19 @@ pub(super) struct TicketCredentials {
 /// The key that encrypts and decrypts the Xet tickets of one route.
 pub(super) struct TicketKey(LessSafeKey);
 
+/// Why a Xet ticket cannot be encrypted.
+#[derive(Debug, Error)]
+pub(super) enum SealError {
+    #[error("the ticket cannot be serialized")]
+    Json(#[from] serde_json::Error),
+    #[error("the system provides no random nonce")]
+    Random(#[from] getrandom::Error),
+    #[error("the cipher refuses the ticket")]
+    Encryption,
+    #[error("the ticket is too long, with {0} bytes")]
+    TooLong(usize),
+}
+
 impl XetTicket {
     pub(super) fn new(target: String, scope: TicketScope, login: TicketCredentials) -> Self {
         let issued_ms = now_ms();
@@ -72,15 +86,21 @@ impl TicketKey {
         UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
     }
 
-    /// Encrypts a ticket into URL-safe text. Returns `None` if encryption fails or the text would exceed `MAX_TICKET_BYTES`.
-    pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
+    /// Encrypts a ticket into URL-safe text.
+    pub(super) fn seal(&self, ticket: &XetTicket) -> Result<String, SealError> {
         let mut nonce = [0; NONCE_LEN];
-        let mut bytes = serde_json::to_vec(ticket).ok()?;
-        getrandom::fill(&mut nonce).ok()?;
+        let mut bytes = serde_json::to_vec(ticket)?;
+        getrandom::fill(&mut nonce)?;
         let unique_nonce = Nonce::assume_unique_for_key(nonce);
-        self.0.seal_in_place_append_tag(unique_nonce, Aad::empty(), &mut bytes).ok()?;
+        self.0
+            .seal_in_place_append_tag(unique_nonce, Aad::empty(), &mut bytes)
+            .map_err(|_| SealError::Encryption)?;
         bytes.extend(nonce);
-        Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_TICKET_BYTES)
+        let text = BASE64URL_NOPAD.encode(&bytes);
+        if text.len() > MAX_TICKET_BYTES {
+            return Err(SealError::TooLong(text.len()));
+        }
+        Ok(text)
     }
 
     /// Decrypts a ticket. Returns `None` if `text` is malformed or was not encrypted with this key.
