@@ -9,8 +9,10 @@ use http::header::{
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
+use quick_xml::DeError;
 use reqsign_aws_v4::Credential;
 use reqsign_core::HttpSend;
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -23,6 +25,7 @@ use super::server::{OutgoingRequest, ServerFailure};
 use super::tokens::NODE_USER_AGENT;
 use super::upload::no_body;
 use super::{OriginBody, OriginClient, OriginError, StatusClass, fields, set_first_byte_range};
+use crate::logged::LoggedResult as _;
 use crate::route::{
     BucketKey, FolderQuery, OriginAddress, Route, RouteSettings, ServerTrust, encode_object_name,
 };
@@ -193,6 +196,7 @@ impl OriginClient {
         }
         let bytes = read_body(body, &server, MAX_PAGE_BYTES, settings.response_timeout).await?;
         parse_page(&bytes, &query.prefix, folder.path())
+            .ok_or_log("a page of a bucket's list is malformed")
             .ok_or_else(|| listing_error("something else".into()))
     }
 
@@ -316,17 +320,21 @@ async fn read_body(
     Ok(body.map_err(OriginError::Broken)?.to_bytes())
 }
 
-/// Parses a page of an S3 listing, replacing `prefix` with `folder` in each key. Returns `None` if the XML is invalid, or if a truncated
+/// Parses a page of an S3 listing, replacing `prefix` with `folder` in each key. Fails if the XML is invalid, or if a truncated
 /// listing has no continuation token.
-fn parse_page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
-    let listing: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
+fn parse_page(xml: &[u8], prefix: &str, folder: &str) -> Result<BucketPage, DeError> {
+    let listing: ListBucketResult = quick_xml::de::from_reader(xml)?;
     let next_token = listing.next_continuation_token.filter(|next_token| !next_token.is_empty());
-    let next_token = if listing.is_truncated { Some(next_token?) } else { None };
+    let next_token = if listing.is_truncated {
+        Some(next_token.ok_or_else(|| DeError::missing_field("NextContinuationToken"))?)
+    } else {
+        None
+    };
     let objects = listing.contents.iter().filter_map(|object| {
         let name = encode_object_name(object.key.strip_prefix(prefix)?);
         Some(BucketObject { path: format!("{folder}{name}"), bytes: object.size })
     });
-    Some(BucketPage { objects: objects.collect(), next: next_token })
+    Ok(BucketPage { objects: objects.collect(), next: next_token })
 }
 
 #[cfg(test)]
@@ -346,7 +354,7 @@ mod tests {
             (objects, next.as_deref()),
             (vec![("/m/a%20%26%20%C3%B6%2B%20", 7)], Some("n+1"))
         );
-        assert!(read(&xml.replace("n+1", "")).is_none(), "a part would pass for the whole list");
-        assert!(read("<html><p>Welcome</p></html>").is_none());
+        assert!(read(&xml.replace("n+1", "")).is_err(), "a part would pass for the whole list");
+        assert!(read("<html><p>Welcome</p></html>").is_err());
     }
 }

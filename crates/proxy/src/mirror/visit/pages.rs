@@ -19,7 +19,8 @@ use straightway_mirrors::record::{
     PackagePage, PageMergeMode, RecordReason, RecordedFile, StoredRecord,
 };
 use straightway_mirrors::{Resource, Rewrite, StorageForm};
-use tokio::task::spawn_blocking;
+use thiserror::Error;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::MirrorHandler;
 use super::known::to_stale_response;
@@ -39,6 +40,17 @@ use crate::route::{LocatedResource, MirrorRouting};
 const MAX_PAGE_BYTES: usize = 64 << 20;
 
 type Page = Box<dyn PackagePage>;
+
+/// Why a package's page cannot be parsed or rendered.
+#[derive(Debug, Error)]
+enum PageError {
+    #[error("it is in no supported format")]
+    Malformed,
+    #[error("it does not list the requested version")]
+    MissingVersion,
+    #[error("its task was interrupted")]
+    Interrupted(#[from] JoinError),
+}
 
 /// The result of adding recorded files to a package's page.
 struct AddedRecords {
@@ -93,7 +105,8 @@ impl MirrorHandler<'_> {
             let bytes = read_to_vec(page_response, MAX_PAGE_BYTES)
                 .await
                 .ok_or_log("a page cannot be read")?;
-            let mut page = self.parse_page(page, bytes).await?;
+            let mut page =
+                self.parse_page(page, bytes).await.ok_or_log("a page cannot be parsed")?;
             let outcome = self
                 .add_records(&mut page, &records, kept_records, PageMergeMode::AddMissing)
                 .await;
@@ -101,7 +114,7 @@ impl MirrorHandler<'_> {
                 complete_pages.insert(&key, outcome.lists_all_files);
                 return None;
             }
-            self.render_page(page).await.map(Some)
+            self.render_page(page).await.ok_or_log("a page cannot be rendered").map(Some)
         });
         let mut response = self.respond_with(
             self.mirrors
@@ -152,7 +165,7 @@ impl MirrorHandler<'_> {
         // under paths that only its page reveals.
         visible_records.retain(|record| has_page || record.reason == RecordReason::Imported);
         for bytes in [last_page, imported_page].into_iter().flatten() {
-            page = self.parse_page(page, bytes).await?;
+            page = self.parse_page(page, bytes).await.ok_or_log("a page cannot be parsed")?;
         }
         if is_offline {
             is_changed |= self.remove_uncached_links(&mut page, records).await;
@@ -161,7 +174,10 @@ impl MirrorHandler<'_> {
             .add_records(&mut page, records, visible_records, PageMergeMode::Override)
             .await
             .is_changed;
-        self.render_page(Some(page).filter(|_| is_changed)?).await
+        if !is_changed {
+            return None;
+        }
+        self.render_page(page).await.ok_or_log("a page cannot be rendered")
     }
 
     async fn has_page_at_former_path(&self) -> bool {
@@ -322,12 +338,14 @@ impl MirrorHandler<'_> {
         node_url + self.client_request.route_path()
     }
 
-    async fn parse_page(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
+    async fn parse_page(&self, mut page: Page, bytes: Vec<u8>) -> Result<Page, PageError> {
         let base = self.link_base();
-        spawn_blocking(move || page.read(&bytes, &base).then_some(page)).await.ok()?
+        spawn_blocking(move || page.read(&bytes, &base).then_some(page))
+            .await?
+            .ok_or(PageError::Malformed)
     }
 
-    async fn render_page(&self, page: Page) -> Option<Response<Bytes>> {
+    async fn render_page(&self, page: Page) -> Result<Response<Bytes>, PageError> {
         let accept = self.mirror_request.resource().accept;
         let render_task = spawn_blocking(move || {
             let mut response = page.write(accept)?;
@@ -335,7 +353,7 @@ impl MirrorHandler<'_> {
             set_header(response.headers_mut(), ETAG, format!("\"{etag}\""));
             Some(response.map(|text| text.into_bytes().into_boxed_slice().into()))
         });
-        render_task.await.ok()?
+        render_task.await?.ok_or(PageError::MissingVersion)
     }
 
     fn respond_with(&self, mut response: Response<Bytes>) -> ProxyResponse {
