@@ -1,11 +1,9 @@
 //! Encodes the metadata (attributes) stored with cached objects: response headers, slice layouts and links to `Vary` variants.
-use std::cell::RefCell;
-use std::hash::{Hash, Hasher};
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use straightway_cache::Object;
 use straightway_caching::Stored;
 
 use crate::store::variants::{TYPE_VARIANTS, VariantList};
@@ -20,8 +18,6 @@ const TYPE_SLICES: u8 = 0xc4;
 /// The type byte that starts the attributes of a response whose slices are spread across cluster members. The body's ID, the slice length
 /// and the response head follow.
 const TYPE_STRIPES: u8 = 0xc5;
-/// The number of slots in each network thread's cache of decoded response headers. A power of two.
-const HEAD_CACHE_SLOTS: usize = 1024;
 
 /// The layout of a large body's slices, of which some may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,13 +47,17 @@ pub(crate) enum DecodedAttributes {
     Alias(Arc<str>),
 }
 
-/// A slot of the decoding cache: raw attributes and their decoded form. Lookups compare the raw bytes, because object versions are not
-/// unique across caches.
-type DecodeCacheSlot = Option<(Bytes, DecodedAttributes)>;
+/// The error for stored attributes that cannot be decoded. Holds the name of the malformed part.
+#[derive(Debug)]
+pub(crate) struct MalformedAttributes(&'static str);
 
-thread_local! {
-    static RECENT: RefCell<Box<[DecodeCacheSlot]>> = RefCell::new((0..HEAD_CACHE_SLOTS).map(|_| None).collect());
+impl fmt::Display for MalformedAttributes {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "the stored {} is malformed", self.0)
+    }
 }
+
+impl std::error::Error for MalformedAttributes {}
 
 /// Whether these attributes belong to a cached origin response, or to a helper object such as a list of `Vary` variants.
 pub fn is_response(attributes: &[u8]) -> bool {
@@ -67,41 +67,33 @@ pub fn is_response(attributes: &[u8]) -> bool {
     )
 }
 
-/// Decodes an object's attributes, using a per-thread cache. Returns `None` if the object does not belong to an origin response.
-pub(crate) fn decode_cached(object: &Object) -> Option<DecodedAttributes> {
-    let version = object.version();
-    let attributes = object.attributes();
-    let mut hasher = std::hash::DefaultHasher::new();
-    version.hash(&mut hasher);
-    let slot = usize::try_from(hasher.finish() % HEAD_CACHE_SLOTS as u64).unwrap_or_default();
-    RECENT.with_borrow_mut(|cache| {
-        if let Some((cached_bytes, decoded)) = &cache[slot]
-            && (std::ptr::eq::<[u8]>(&raw const **cached_bytes, &raw const **attributes)
-                || cached_bytes == attributes)
-        {
-            return Some(decoded.clone());
+/// Decodes an object's raw attributes. Returns `None` if they do not belong to an origin response.
+pub(crate) fn decode(mut bytes: Bytes) -> Result<Option<DecodedAttributes>, MalformedAttributes> {
+    let decoded = match bytes.try_get_u8() {
+        Ok(TYPE_RESPONSE) => DecodedAttributes::Response(decode_head(bytes)?, None),
+        Ok(kind @ (TYPE_SLICES | TYPE_STRIPES)) => {
+            let body_id = bytes.try_get_u64_le().map_err(|_| MalformedAttributes("body ID"))?;
+            let Ok(len @ 1..) = bytes.try_get_u64_le() else {
+                return Err(MalformedAttributes("slice length"));
+            };
+            let layout = SliceLayout { body_id, len, is_striped: kind == TYPE_STRIPES };
+            DecodedAttributes::Response(decode_head(bytes)?, Some(layout))
         }
-        let decoded = decode(attributes.clone())?;
-        cache[slot] = Some((attributes.clone(), decoded.clone()));
-        Some(decoded)
-    })
+        Ok(TYPE_VARIANTS) => {
+            let list = VariantList::from_bytes(bytes).ok_or(MalformedAttributes("variant list"))?;
+            DecodedAttributes::Variants(Arc::new(list))
+        }
+        Ok(TYPE_ALIAS) => {
+            let key_suffix = str::from_utf8(&bytes).map_err(|_| MalformedAttributes("alias"))?;
+            DecodedAttributes::Alias(key_suffix.into())
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(decoded))
 }
 
-/// Decodes an object's raw attributes. Returns `None` if they are malformed or do not belong to an origin response.
-pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
-    Some(match bytes.try_get_u8().ok()? {
-        TYPE_RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
-        kind @ (TYPE_SLICES | TYPE_STRIPES) => {
-            let body_id = bytes.try_get_u64_le().ok()?;
-            let len = bytes.try_get_u64_le().ok()?;
-            let layout = Some(SliceLayout { body_id, len, is_striped: kind == TYPE_STRIPES })
-                .filter(|layout| layout.len > 0);
-            DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(layout?))
-        }
-        TYPE_VARIANTS => DecodedAttributes::Variants(Arc::new(VariantList::from_bytes(bytes)?)),
-        TYPE_ALIAS => DecodedAttributes::Alias(std::str::from_utf8(&bytes).ok()?.into()),
-        _ => return None,
-    })
+fn decode_head(bytes: Bytes) -> Result<Arc<Stored>, MalformedAttributes> {
+    Stored::from_bytes(bytes).map(Arc::new).ok_or(MalformedAttributes("response head"))
 }
 
 pub(crate) fn encode_response(head: &Stored, layout: Option<SliceLayout>) -> Bytes {

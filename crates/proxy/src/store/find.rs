@@ -7,7 +7,8 @@ use http::{HeaderMap, HeaderValue};
 use straightway_cache::{CacheError, Known};
 use straightway_caching::{Stored, accepted_codings, with_preferred_language};
 
-use super::attributes::{DecodedAttributes, decode_cached};
+use super::attributes::DecodedAttributes;
+use super::decode_cache::decode_cached;
 use super::responses::{ResponseStore, now};
 use super::stored_response::{StoredResponse, is_mislabelled_partial};
 use super::variants::VariantList;

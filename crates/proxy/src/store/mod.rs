@@ -4,6 +4,7 @@ mod adopt;
 pub(crate) mod attributes;
 pub(crate) mod centre_file;
 pub(crate) mod complete;
+mod decode_cache;
 pub(crate) mod error;
 pub(crate) mod find;
 pub(crate) mod held;

@@ -10,7 +10,8 @@ use sha2::{Digest as _, Sha256};
 use straightway_cache::CacheError;
 use straightway_mirrors::{Digest, Hasher, HubRequest};
 
-use super::attributes::{DecodedAttributes, SliceLayout, decode_cached};
+use super::attributes::{DecodedAttributes, SliceLayout};
+use super::decode_cache::decode_cached;
 use super::error::StoreError;
 use super::held::SliceSet;
 use super::inspect::MAX_SLICES;

@@ -8,7 +8,8 @@ use straightway_caching::{Stored, Timestamp};
 
 use crate::extent::is_partial;
 use crate::request::stripe::StripeLayout;
-use crate::store::attributes::{DecodedAttributes, SliceLayout, decode_cached};
+use crate::store::attributes::{DecodedAttributes, SliceLayout};
+use crate::store::decode_cache::decode_cached;
 use crate::store::tags::tags;
 
 /// Maximum slice size in bytes. Small caches use smaller slices.

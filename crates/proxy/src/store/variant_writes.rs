@@ -6,7 +6,8 @@ use straightway_cache::CacheError;
 use straightway_caching::Stored;
 
 use crate::request::ProxyRequest;
-use crate::store::attributes::{DecodedAttributes, TYPE_ALIAS, decode_cached};
+use crate::store::attributes::{DecodedAttributes, TYPE_ALIAS};
+use crate::store::decode_cache::decode_cached;
 use crate::store::responses::{ResponseStore, hidden_options, random};
 use crate::store::variants::{VariantList, join_vary_lines, use_response_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;

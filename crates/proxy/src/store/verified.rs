@@ -197,8 +197,9 @@ pub(super) fn rebuild_head(
 
 fn checksum_from_headers(slice: &Object, names: &[HeaderName]) -> Option<u32> {
     // Bypass the per-thread cache of `decode_cached`, because the many slices of one body would evict its other entries.
-    let DecodedAttributes::Response(head, _) = attributes::decode(slice.attributes().clone())?
-    else {
+    let decoded = attributes::decode(slice.attributes().clone())
+        .ok_or_log("the checksum of a slice cannot be read")?;
+    let Some(DecodedAttributes::Response(head, _)) = decoded else {
         return None;
     };
     names.iter().find_map(|name| parse_header(head.headers(), name))

@@ -7,6 +7,7 @@ use straightway_mirrors::Preset;
 use super::largest::LargestPrefixes;
 use super::survey::{CacheUsage, MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow};
 use crate::key::{BLOB_SEPARATOR, KeyForm, ResponseKey, SCHEMES};
+use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST_HEADER, LENGTH_HEADER, parse_header};
 use crate::route::{KeyRoute, KeyRouteResolver, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
@@ -202,8 +203,9 @@ impl<'a> UsageCounter<'a> {
     }
 
     fn add_blob_reference(&mut self, root: &str, attributes: &[u8], group: usize, row: &str) {
-        let Some(DecodedAttributes::Response(head, _)) = decode(Bytes::copy_from_slice(attributes))
-        else {
+        let decoded =
+            decode(Bytes::copy_from_slice(attributes)).ok_or_log("a name entry cannot be read");
+        let Some(DecodedAttributes::Response(head, _)) = decoded.flatten() else {
             return;
         };
         let digest = head.headers().get(DIGEST_HEADER).and_then(|digest| digest.to_str().ok());

@@ -22,13 +22,15 @@ fn requests() -> [HeaderMap; 3] {
 /// Panics unless the bytes are refused, or decode to a value that is usable and survives being written again. Returns
 /// whether they were decoded.
 pub(crate) fn attributes(bytes: &[u8]) -> bool {
-    let Some(described) = attributes::decode(Bytes::copy_from_slice(bytes)) else { return false };
+    let Ok(Some(described)) = attributes::decode(Bytes::copy_from_slice(bytes)) else {
+        return false;
+    };
     assert!(attributes::is_response(bytes));
     match described {
         DecodedAttributes::Response(head, slices) => {
             let written = attributes::encode_response(&head, slices);
             assert!(written.len() <= bytes.len(), "a head has grown");
-            let Some(DecodedAttributes::Response(again, slices_again)) =
+            let Ok(Some(DecodedAttributes::Response(again, slices_again))) =
                 attributes::decode(written)
             else {
                 panic!("a written head is refused");
