@@ -18,6 +18,7 @@ use crate::cache::plan::FetchPlan;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 
 /// A guard that is held while a large body is relayed from another member. A body with enough relayed requests gets a local copy. For a
@@ -50,9 +51,11 @@ impl HttpCache {
     pub(super) fn copy_in_background(self: &Arc<Self>, request: Arc<ProxyRequest>) {
         let cache = self.clone();
         self.bodies.background.spawn(async move {
-            let response = cache.get(&request, Extensions::new).await;
-            let Some(mut body) = response.ok().and_then(|response| response.body.into_delivery())
-            else {
+            let response = cache
+                .get(&request, Extensions::new)
+                .await
+                .ok_or_log("a hot response cannot be copied");
+            let Some(mut body) = response.and_then(|response| response.body.into_delivery()) else {
                 return;
             };
             while let Some(Ok(_)) = body.next().await {}

@@ -104,13 +104,14 @@ pub(crate) async fn check(
         let response = match request.preset() {
             Some(preset) => {
                 let result = mirrors.get(request, preset, StepSource::DryRun(visit.clone())).await;
-                let head = result.ok()?.head;
+                let head = result.ok_or_log("a warmed response is not found")?.head;
                 (head.status() == StatusCode::OK)
                     .then(|| CheckedResponse::from_headers(head.headers()))?
             }
             None => visit.find(request).await?,
         };
-        bodies.store.flush().await.is_ok().then_some(response)
+        bodies.store.flush().await.ok_or_log("a warmed response cannot be flushed")?;
+        Some(response)
     };
     let stored = timeout_at(started_at + CHECK_TIMEOUT, check_future).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.peer_caches.lock());

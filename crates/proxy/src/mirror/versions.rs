@@ -237,7 +237,10 @@ impl MirrorService {
                 Err(ProxyError::Origin(error)) => {
                     Some(!matches!(*error, OriginError::Forbidden(_)))
                 }
-                Err(_) => None,
+                Err(error) => {
+                    tracing::debug!(%error, "an index cannot be fetched");
+                    None
+                }
             }
         };
         let is_valid = timeout(INDEX_TIMEOUT, recheck).await.ok().flatten().unwrap_or(true);

@@ -109,7 +109,8 @@ impl ResponseStore {
     #[must_use]
     pub async fn with_xet_state_files(self, folder: PathBuf) -> Self {
         let files = tokio::task::spawn_blocking(move || XetStateFiles::open(folder)).await;
-        Self { xet_ledgers: files.ok().map(Arc::new), ..self }
+        let files = files.ok_or_log("the saved downloads by Xet cannot be opened");
+        Self { xet_ledgers: files.map(Arc::new), ..self }
     }
 
     /// Loads from `path` the list of origins that are themselves Straightway nodes, and saves later additions there.

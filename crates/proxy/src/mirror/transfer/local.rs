@@ -55,7 +55,8 @@ pub(super) async fn run(
                 head_of(request, headers, *len)?,
                 (layout, *len),
             );
-            let bytes = body.scan((), |(), next| future::ready(next.ok()));
+            let bytes =
+                body.scan((), |(), next| future::ready(next.ok_or_log("an upload broke off")));
             let result = match index {
                 Some(index) => upload.store_slice(*index, bytes).await,
                 None => upload.finish().await,
@@ -92,7 +93,9 @@ pub(super) async fn run(
     };
     let pending_delivery =
         mirrors.cache.read_stripes(&request, (&body.head, body.stripe_layout()), 0..body.len);
-    let until_error = |bytes: Delivery| bytes.scan((), |(), next| future::ready(next.ok().map(Ok)));
+    let until_error = |bytes: Delivery| {
+        bytes.scan((), |(), next| future::ready(next.ok_or_log("a file cannot be read").map(Ok)))
+    };
     Ok(pending_delivery.await.map(|bytes| (body.len, until_error(bytes).boxed())))
 }
 
