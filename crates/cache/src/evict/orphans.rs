@@ -92,10 +92,10 @@ impl OrphanSearch {
                 "removing parts of objects that were not completely stored before a crash"
             );
         }
-        let all_removed = orphaned_parts.chunks(MAX_PARTS_PER_CHANGE).all(|some| {
+        let all_removed = orphaned_parts.chunks(MAX_PARTS_PER_CHANGE).all(|batch| {
             eviction
                 .committer
-                .commit_blocking(IndexChange::RemoveParts(some.to_vec()), None)
+                .commit_blocking(IndexChange::RemoveParts(batch.to_vec()), None)
                 .is_ok()
         });
         eviction.catalog.orphans.end_search(all_removed);
