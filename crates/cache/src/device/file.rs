@@ -71,7 +71,7 @@ pub(crate) trait Device: Send + Sync + 'static {
 /// How long opening waits for a file that another process has locked.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How to open the file.
+/// The options for opening the cache file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileAccess {
     /// Whether to use only portable, buffered I/O, without `O_DIRECT` or read-ahead tuning.

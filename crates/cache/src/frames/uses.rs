@@ -23,8 +23,8 @@ pub(super) struct UseCount(AtomicU32);
 #[derive(Debug, Default)]
 pub(super) struct UseHistory {
     halvings: AtomicU32,
-    /// The repeated reads since the use counts were last halved, scaled by [`ONE_READ`]. First reads are excluded, so that a scan does not
-    /// age the counts.
+    /// Counts reads towards the next halving of the use counts. One full read adds [`ONE_READ`]. The first read of a body piece adds
+    /// nothing, so that a scan does not age the counts.
     repeat_reads: AtomicU64,
     /// A hash table of evicted body pieces, as `(upper half of the hash, use count)`. On a collision, the newer entry wins.
     ghosts: Vec<(u32, u32)>,

@@ -130,7 +130,7 @@ impl<'a> Tcp<'a> {
         TcpOptions(self.segment.get(Self::HEADER_BYTES..self.header_len()).unwrap_or_default())
     }
 
-    /// The data.
+    /// The segment's payload.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.segment.get(self.header_len()..).unwrap_or_default()

@@ -65,7 +65,7 @@ impl<'a> Udp<'a> {
         be16(self.header, 6)
     }
 
-    /// The data.
+    /// The datagram's payload.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload
