@@ -8,7 +8,7 @@ use clap::ArgMatches;
 use straightway_cache::CacheError;
 use straightway_mirrors::{ArtifactName, NameError};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::escape_controls;
 use crate::client::ClientError;
@@ -29,8 +29,8 @@ pub(super) fn print(global: &GlobalOptions, tip: Option<String>) {
 }
 
 /// Returns a tip if a mistaken argument probably caused `failure`.
-pub(super) fn for_failure(matches: &ArgMatches, failure: &Failure) -> Option<String> {
-    if let Failure::Error(error) = failure {
+pub(super) fn for_failure(matches: &ArgMatches, failure: &CommandFailure) -> Option<String> {
+    if let CommandFailure::Error(error) = failure {
         if let Some(tip) = for_cache_folder(&**error) {
             return Some(tip);
         }

@@ -12,7 +12,7 @@ use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::probe::PullClient;
 
 use super::argument_tips;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::names::fetch_json;
@@ -44,7 +44,7 @@ pub(super) async fn parse_name_unless_key(
     admin: &Client,
     input: &str,
     is_prefix: bool,
-) -> Result<Option<NameFilter>, Failure> {
+) -> Result<Option<NameFilter>, CommandFailure> {
     let kind = input
         .split_once(':')
         .and_then(|(kind, _)| ArtifactName::parse_prefix(&format!("{kind}:")).ok());
@@ -94,7 +94,7 @@ pub(super) fn report_no_match(
     global: &GlobalOptions,
     input: &str,
     name: Option<&ArtifactName>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let Some(name) = name.filter(|name| !name.repository.is_empty()) else {
         if !global.quiet && !global.json && !input.is_empty() {
             let hint = if name.is_none() && has_kind(input) {
@@ -110,7 +110,7 @@ pub(super) fn report_no_match(
         }
         return Ok(());
     };
-    Err(Failure::Error(no_match_error(name)))
+    Err(CommandFailure::Error(no_match_error(name)))
 }
 
 fn no_match_error(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
@@ -122,7 +122,7 @@ pub(super) async fn list(
     global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let list: ArtifactList =
         fetch_json(admin, &format!("{}&limit={MAX_LIMIT}", request_target(name))).await?;
     let is_empty = list.artifacts.is_empty();
@@ -131,11 +131,11 @@ pub(super) async fn list(
 }
 
 /// The artifacts of all kinds.
-pub(super) async fn fetch_all(admin: &Client) -> Result<ArtifactList, Failure> {
+pub(super) async fn fetch_all(admin: &Client) -> Result<ArtifactList, CommandFailure> {
     fetch_json(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await
 }
 
-pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), Failure> {
+pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), CommandFailure> {
     let ArtifactList { artifacts: rows, total, missing_members } = list;
     MissingMembers::new(missing_members).warn("listed");
     if total > rows.len() {
@@ -175,7 +175,7 @@ pub(super) async fn describe(
     global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let path = format!("{}&files=true", request_target(name));
     // Ask for the list of pulling clients explicitly, because only then does the node demand a token. If authorization fails, retry without
     // that list.
@@ -218,7 +218,7 @@ pub(super) async fn describe(
             (count, _) => format!("has lost {}", count_with_noun(count, "kept file")),
         };
     let remedy = row.state.remedy(name, &row.versioned_name);
-    Err(Failure::Error(format!("{} {problem}; {remedy}", row.versioned_name).into()))
+    Err(CommandFailure::Error(format!("{} {problem}; {remedy}", row.versioned_name).into()))
 }
 
 /// Removes the artifacts that match `name` and prints the result, for `rm`. Returns `false` if nothing matches or a member did not answer,
@@ -227,7 +227,7 @@ pub(super) async fn remove_and_report(
     global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
-) -> Result<bool, Failure> {
+) -> Result<bool, CommandFailure> {
     let Some(removal) = remove(admin, name, false).await? else {
         print_error(&*no_match_error(name), global.json);
         return Ok(false);
@@ -253,7 +253,7 @@ pub(super) async fn remove(
     admin: &Client,
     name: &ArtifactName,
     is_soft: bool,
-) -> Result<Option<ArtifactRemoval>, Failure> {
+) -> Result<Option<ArtifactRemoval>, CommandFailure> {
     let path = format!("{}&beginning={}&soft={is_soft}", request_target(name), name.is_beginning);
     let removal: ArtifactRemoval =
         match admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await {
@@ -285,7 +285,7 @@ pub(super) async fn remove(
 pub(super) async fn preview_removal(
     admin: &Client,
     name: &ArtifactName,
-) -> Result<KeptNames, Failure> {
+) -> Result<KeptNames, CommandFailure> {
     let path = format!("{}&beginning={}&dry_run=true", request_target(name), name.is_beginning);
     let response =
         admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await?;

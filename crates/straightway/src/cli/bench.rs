@@ -9,7 +9,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{escape_controls, print_json, print_line, print_table};
@@ -61,7 +61,7 @@ fn object_size(text: &str) -> Result<usize, String> {
 }
 
 impl BenchArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::data_client(global, self.token_file.as_ref())?;
         let options = Options {
             connections: self.connections.into(),
@@ -96,7 +96,7 @@ impl BenchArgs {
             print_report(&options, &outcome)?;
         }
         cleanup_result?;
-        if outcome.failed() > 0 { Err(Failure::Printed) } else { Ok(()) }
+        if outcome.failed() > 0 { Err(CommandFailure::Printed) } else { Ok(()) }
     }
 }
 
@@ -104,7 +104,7 @@ async fn measure(
     bench: &Bench,
     progress_line: &ProgressLine,
     mix: Mix,
-) -> Result<Outcome, Failure> {
+) -> Result<Outcome, CommandFailure> {
     if mix.get > 0 {
         progress_line.set_phase("filling");
         bench.fill().await?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::{escape_controls, print_json, print_line};
 use crate::config::file::{ConfigFile, ConfigFinding};
@@ -22,7 +22,7 @@ pub(super) struct CheckArgs {
 }
 
 impl CheckArgs {
-    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let mut file = ConfigFile::read(Some(&self.file))?;
         check_start(&mut file);
         if let (Ok(node_settings), Ok(extra_settings)) =
@@ -50,7 +50,7 @@ impl CheckArgs {
                 print_line(&format!("{path} can be used: {routes}"))?;
             }
         }
-        if errors.is_empty() { Ok(()) } else { Err(Failure::Printed) }
+        if errors.is_empty() { Ok(()) } else { Err(CommandFailure::Printed) }
     }
 }
 

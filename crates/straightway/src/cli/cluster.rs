@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{print_json, print_line, print_table};
@@ -65,7 +65,7 @@ enum Action {
 }
 
 impl ClusterArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let send_request = async |method: Method, path: &'static str, body: Option<Value>| {
             let mut headers = HeaderMap::new();
@@ -76,7 +76,9 @@ impl ClusterArgs {
                     .boxed_unsync()
             });
             let reply = client.expect_success(method, path, path, headers, body).await?;
-            Ok::<Value, Failure>(serde_json::from_str(&reply.text(MAX_RESPONSE_BYTES).await)?)
+            Ok::<Value, CommandFailure>(serde_json::from_str(
+                &reply.text(MAX_RESPONSE_BYTES).await,
+            )?)
         };
         let shows_notice =
             matches!(self.action, Action::Remove { .. }) && !global.quiet && !global.json;
@@ -112,13 +114,13 @@ impl ClusterArgs {
     }
 }
 
-fn parse_lifetime(text: &str) -> Result<Duration, Failure> {
+fn parse_lifetime(text: &str) -> Result<Duration, CommandFailure> {
     duration(text).map_err(|message| {
         crate::config::options::ConfigError::Value { key: "lifetime", message }.into()
     })
 }
 
-fn print_ticket(global: &GlobalOptions, response: &Value) -> Result<(), Failure> {
+fn print_ticket(global: &GlobalOptions, response: &Value) -> Result<(), CommandFailure> {
     if global.json {
         print_json(&json!({ "ticket": response["ticket"], "expires_ms": response["expires_ms"] }))?;
     } else {
@@ -127,7 +129,7 @@ fn print_ticket(global: &GlobalOptions, response: &Value) -> Result<(), Failure>
     Ok(())
 }
 
-fn print_status(global: &GlobalOptions, status: &Value) -> Result<(), Failure> {
+fn print_status(global: &GlobalOptions, status: &Value) -> Result<(), CommandFailure> {
     if global.json {
         print_json(status)?;
         return Ok(());

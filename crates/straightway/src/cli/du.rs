@@ -8,7 +8,7 @@ use serde_json::Value;
 use straightway_proxy::usage::{UsageAmount, UsageKind, UsageLabel, UsageReport};
 
 use super::artifacts::{parse_name_unless_key, report_no_match};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::names::fetch_json;
 use super::output::{escape_controls, print_json, print_table};
@@ -42,7 +42,7 @@ struct UsageResponse {
 }
 
 impl DuArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         names::refuse_redacted(&self.prefix)?;
         let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let host = authority_of(&global.url).unwrap_or_default();

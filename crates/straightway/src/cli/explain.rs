@@ -9,7 +9,7 @@ use serde::Deserialize;
 use straightway_proxy::explain::StoredResponseInfo;
 
 use super::artifacts::has_kind;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::{escape_controls, print_json, print_line};
 use super::typed_path::path_parser;
@@ -50,7 +50,7 @@ struct Explanation {
 }
 
 impl ExplainArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         names::refuse_redacted(&self.name)?;
         let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));
@@ -59,7 +59,9 @@ impl ExplainArgs {
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. })
                 if !has_kind(&self.name) =>
             {
-                return Err(Failure::Error("the node cannot explain requests; upgrade it".into()));
+                return Err(CommandFailure::Error(
+                    "the node cannot explain requests; upgrade it".into(),
+                ));
             }
             response => response?,
         };

@@ -15,7 +15,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
 use super::bundled::{BundleListing, format_artifact_line};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::import::read_bundle_contents;
 use super::list_file::ListFiles;
@@ -67,12 +67,12 @@ pub(super) struct ExportArgs {
 struct EarlierBundleError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl ExportArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let path = &self.output;
         let is_stdout = self.output.as_os_str() == "-";
         if is_stdout && io::stdout().is_terminal() {
             let message = "a bundle is not written to a terminal; give -o a file, or use a pipe";
-            return Err(Failure::Error(message.into()));
+            return Err(CommandFailure::Error(message.into()));
         }
         let bar = TransferBar::new(&path.display().to_string(), global.quiet || global.json);
         let mut listing = BundleListing::new();
@@ -136,7 +136,7 @@ impl ExportArgs {
     }
 
     /// Lists the files in the earlier bundles given with `--since`.
-    async fn earlier_files(&self) -> Result<BTreeSet<EarlierFile>, Failure> {
+    async fn earlier_files(&self) -> Result<BTreeSet<EarlierFile>, CommandFailure> {
         let mut files = BTreeSet::new();
         let output = self.output.canonicalize().ok();
         for path in self.since.clone() {
@@ -145,7 +145,7 @@ impl ExportArgs {
                     "-o would replace {}, whose files the update leaves out; give -o another file",
                     path.display()
                 );
-                return Err(Failure::Error(reason.into()));
+                return Err(CommandFailure::Error(reason.into()));
             }
             let read = move || {
                 read_bundle_contents(&path).map_err(|reason| EarlierBundleError(path, reason))
@@ -162,7 +162,7 @@ impl ExportArgs {
         global: &GlobalOptions,
         bar: &TransferBar,
         listing: &mut BundleListing,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, CommandFailure> {
         let (listed_names, lock) = self.files.read(|name| Ok(name.to_owned()))?;
         for warning in &lock.warnings {
             bar.suspend(|| eprintln!("warning: {}", escape_controls(warning)));
@@ -170,7 +170,7 @@ impl ExportArgs {
         let locked_packages = lock.packages;
         if locked_packages.is_empty() && !self.files.platform.is_empty() {
             let message = "--platform chooses among the packages of a lock, and there are none; an image travels with all its stored platforms";
-            return Err(Failure::Error(message.into()));
+            return Err(CommandFailure::Error(message.into()));
         }
         if self.kept
             && self.files.is_given()
@@ -179,7 +179,7 @@ impl ExportArgs {
             && self.names.is_empty()
         {
             let message = "--file names nothing to export; leave it out to take all that is kept";
-            return Err(Failure::Error(message.into()));
+            return Err(CommandFailure::Error(message.into()));
         }
         let since = self.earlier_files().await?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
@@ -200,7 +200,7 @@ impl ExportArgs {
         if result.as_ref().is_err_and(|error| error.to_string().contains("unknown field `kept`")) {
             let message =
                 "the node is too old for --kept; upgrade it, or name the artifacts without --kept";
-            return Err(Failure::Error(message.into()));
+            return Err(CommandFailure::Error(message.into()));
         }
         let mut response = result?;
         bar.total(header_number(&response, CONTENT_LENGTH.as_str()));
@@ -224,7 +224,7 @@ async fn write_atomically(
     path: &Path,
     bar: &TransferBar,
     listing: &mut BundleListing,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mut part_path = path.clone().into_os_string();
     part_path.push(".part");
@@ -234,7 +234,7 @@ async fn write_atomically(
         file.sync_all().await.map_err(write_error(path))?;
         Ok(tokio::fs::rename(&part_path, path).await.map_err(write_error(path))?)
     };
-    let result: Result<(), Failure> = write_and_rename.await;
+    let result: Result<(), CommandFailure> = write_and_rename.await;
     if result.is_err() {
         drop(tokio::fs::remove_file(&part_path).await);
     }
@@ -247,12 +247,12 @@ async fn copy(
     path: &Path,
     bar: &TransferBar,
     listing: &mut BundleListing,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let mut writer = BufWriter::with_capacity(WRITE_BYTES, writer);
     while let Some(bytes) = response.chunk().await {
         let bytes = bytes.map_err(|error| {
             let message = format!("the export broke off ({error}); the node's log has the reason");
-            Failure::Error(message.into())
+            CommandFailure::Error(message.into())
         })?;
         writer.write_all(&bytes).await.map_err(write_error(path))?;
         listing.feed(&bytes);

@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::json;
 use straightway_cache::FsckReport;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::{TransferBar, escape_controls, print_error, print_json, print_line};
 use crate::client::Progress;
@@ -20,7 +20,7 @@ pub(super) struct FsckArgs {
 }
 
 impl FsckArgs {
-    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         // A disk that cannot be read must not keep the others from being checked.
         let mut outcome = Ok(());
         for file in &self.files {
@@ -30,20 +30,20 @@ impl FsckArgs {
         outcome
     }
 
-    fn check(file: &Path, global: &GlobalOptions) -> Result<(), Failure> {
+    fn check(file: &Path, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let bar = TransferBar::new("checking", global.quiet);
         let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
         let report = report.map_err(|error| {
             print_error(&error, global.json);
-            Failure::Printed
+            CommandFailure::Printed
         })?;
         if global.json {
             print_json(&as_json(file, &report))?;
         } else {
             Self::print_report(file, &report, global.quiet)?;
         }
-        if report.is_clean() { Ok(()) } else { Err(Failure::Printed) }
+        if report.is_clean() { Ok(()) } else { Err(CommandFailure::Printed) }
     }
 
     fn print_report(file: &Path, report: &FsckReport, quiet: bool) -> std::io::Result<()> {

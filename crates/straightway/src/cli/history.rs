@@ -7,7 +7,7 @@ use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_artifacts::history::{ChangeList, HistoryItem, HoldLength, ListedChange};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
@@ -40,7 +40,7 @@ pub(super) struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let name = self.name.unwrap_or_default();
         let encoded_name = utf8_percent_encode(&name, NON_ALPHANUMERIC);
@@ -64,7 +64,7 @@ impl HistoryArgs {
 
 /// Fetches the change history, including which client made each change. Only the client details require a token, so an unauthorized request
 /// is retried without them.
-async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
+async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, CommandFailure> {
     let path_with_clients = format!("{path}&clients=true");
     match admin
         .expect_success(Method::GET, ENDPOINT, &path_with_clients, HeaderMap::new(), None)

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use tokio::net::TcpStream;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::typed_path::clean_path;
 use crate::client::{Client, admin_url_of};
@@ -18,7 +18,7 @@ const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 pub(super) fn data_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CommandFailure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
     build_client(global, &global.url, token)
 }
@@ -27,7 +27,7 @@ pub(super) fn data_client(
 pub(super) fn data_read_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CommandFailure> {
     let token = load_read_token(token_file)?;
     Ok(build_client(global, &global.url, token)?.keep_token_back())
 }
@@ -36,7 +36,7 @@ pub(super) fn data_read_client(
 pub(super) async fn admin_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CommandFailure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
     build_client(global, &url, token)
@@ -46,7 +46,7 @@ pub(super) async fn admin_client(
 pub(super) async fn admin_read_client(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CommandFailure> {
     let token = load_read_token(token_file)?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
     Ok(build_client(global, &url, token)?.keep_token_back())
@@ -57,7 +57,7 @@ fn build_client(
     global: &GlobalOptions,
     url: &str,
     mut token: Option<Secret>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CommandFailure> {
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
         Some(Ok(node)) if node.listens_at(url) => node,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use crate::client::ClientError;
 
 /// Arguments of `completions`.
@@ -17,7 +17,7 @@ pub(super) struct CompletionsArgs {
 }
 
 impl CompletionsArgs {
-    pub(super) fn run(&self, mut command: Command) -> Result<(), Failure> {
+    pub(super) fn run(&self, mut command: Command) -> Result<(), CommandFailure> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "straightway", &mut script);
         Ok(std::io::stdout().write_all(&script)?)
@@ -32,7 +32,7 @@ pub(super) struct ManArgs {
 }
 
 impl ManArgs {
-    pub(super) fn run(&self, command: Command) -> Result<(), Failure> {
+    pub(super) fn run(&self, command: Command) -> Result<(), CommandFailure> {
         let Some(dir) = &self.dir else {
             let mut page = Vec::new();
             clap_mangen::Man::new(command).render(&mut page)?;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::StreamExt;
 use http::StatusCode;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::files::{LocalFile, SkippedPath};
 use super::output::{TransferBar, escape_controls, print_error};
 use crate::client::{ClientError, Progress};
@@ -34,19 +34,19 @@ impl Progress for FileProgress {
 
 /// Runs `action` on each file, at most `jobs` at a time. Reports a file that fails and goes on, unless the others would fail too (no
 /// connection, wrong token). Returns whether all succeeded.
-pub(super) async fn for_each_file<F: Future<Output = Result<(), Failure>>>(
+pub(super) async fn for_each_file<F: Future<Output = Result<(), CommandFailure>>>(
     files: Vec<LocalFile>,
     jobs: usize,
     bar: &TransferBar,
     json: bool,
     action: impl Fn(LocalFile) -> F,
-) -> Result<bool, Failure> {
+) -> Result<bool, CommandFailure> {
     let mut outcomes = futures_util::stream::iter(files).map(action).buffer_unordered(jobs);
     let mut all_succeeded = true;
     while let Some(outcome) = outcomes.next().await {
         match outcome {
             Ok(()) => {}
-            Err(Failure::Error(error)) if is_per_file_error(&*error) => {
+            Err(CommandFailure::Error(error)) if is_per_file_error(&*error) => {
                 all_succeeded = false;
                 bar.suspend(|| print_error(&*error, json));
             }

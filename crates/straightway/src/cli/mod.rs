@@ -58,7 +58,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::future::LocalBoxFuture;
 
-use self::failure::Failure;
+use self::failure::CommandFailure;
 use self::global::GlobalOptions;
 use crate::client::{ClientError, STANDARD_OUTPUT};
 use crate::config::options::ConfigError;
@@ -152,7 +152,7 @@ pub fn main() -> ExitCode {
     let Cli { mut global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
     if let Err(reason) = node_choice::resolve_addresses(&mut global, &matches) {
-        return exit_code(Err(Failure::Error(reason.into())), &global);
+        return exit_code(Err(CommandFailure::Error(reason.into())), &global);
     }
     let warnings = variables::warnings(&self::command());
     if !global.quiet && !global.json && !matches!(command, CliCommand::Serve(_)) {
@@ -199,12 +199,12 @@ pub fn main() -> ExitCode {
 }
 
 /// The exit code for a command's outcome. Also prints the error, if there is one.
-fn exit_code(outcome: Result<(), Failure>, global: &GlobalOptions) -> ExitCode {
+fn exit_code(outcome: Result<(), CommandFailure>, global: &GlobalOptions) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Printed) => ExitCode::FAILURE,
-        Err(Failure::Error(error)) if is_broken_pipe(&*error) => ExitCode::SUCCESS,
-        Err(Failure::Error(error)) => {
+        Err(CommandFailure::Printed) => ExitCode::FAILURE,
+        Err(CommandFailure::Error(error)) if is_broken_pipe(&*error) => ExitCode::SUCCESS,
+        Err(CommandFailure::Error(error)) => {
             let is_usage_error = error.is::<ConfigError>()
                 || matches!(error.downcast_ref(), Some(ClientError::Url { .. }));
             output::print_error(&*error, global.json);
@@ -244,7 +244,9 @@ fn command() -> clap::Command {
 }
 
 /// Runs a command that talks to a node. Returns without waiting for a pending read of standard input.
-fn run_client_command(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+fn run_client_command(
+    command: impl Future<Output = Result<(), CommandFailure>>,
+) -> Result<(), CommandFailure> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // Box the future to limit code size. Unboxed, each command would be compiled three times for `block_on`.

@@ -4,7 +4,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use straightway_artifacts::commands::KeptNames;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::question::MAX_RESPONSE_BYTES;
 use crate::client::{Client, ClientError, authority_of};
@@ -18,7 +18,7 @@ struct ResolveResponse {
 }
 
 /// Rejects a URL copied from `ls` output in which parts were redacted or escaped, because it cannot match a stored key.
-pub(super) fn refuse_redacted(input: &str) -> Result<(), Failure> {
+pub(super) fn refuse_redacted(input: &str) -> Result<(), CommandFailure> {
     if is_url(input)
         && ["=REDACTED", "//REDACTED@", "/t/REDACTED", "\\u{"]
             .iter()
@@ -26,7 +26,7 @@ pub(super) fn refuse_redacted(input: &str) -> Result<(), Failure> {
     {
         let message =
             "a part of this URL is hidden as REDACTED, or escaped; take the key from ls --json";
-        return Err(Failure::Error(message.into()));
+        return Err(CommandFailure::Error(message.into()));
     }
     Ok(())
 }
@@ -50,7 +50,7 @@ impl<'a> ObjectRemover<'a> {
 
     /// Asks the node which kept (eviction-protected) artifacts [`Self::remove`] would affect. Uses `OPTIONS`, so it is also safe on older
     /// nodes, which report no artifacts.
-    pub(super) async fn preview(&mut self, name: &str) -> Result<KeptNames, Failure> {
+    pub(super) async fn preview(&mut self, name: &str) -> Result<KeptNames, CommandFailure> {
         let path = Client::key_path(name);
         if !self.supports_command {
             self.probe(name, &path).await?;
@@ -76,7 +76,7 @@ impl<'a> ObjectRemover<'a> {
         &mut self,
         name: &str,
         mut headers: HeaderMap,
-    ) -> Result<Option<KeptNames>, Failure> {
+    ) -> Result<Option<KeptNames>, CommandFailure> {
         let path = Client::key_path(name);
         if !self.supports_command {
             self.probe(name, &path).await?;
@@ -97,7 +97,7 @@ impl<'a> ObjectRemover<'a> {
 
     /// Sends `OPTIONS` to check that deleting `path` is safe. Fails if the node is an older release that might forward the `DELETE` to the
     /// origin.
-    async fn probe(&mut self, name: &str, path: &str) -> Result<(), Failure> {
+    async fn probe(&mut self, name: &str, path: &str) -> Result<(), CommandFailure> {
         let mut headers = HeaderMap::new();
         headers.insert(COMMAND_HEADER, HeaderValue::from_static(self.command));
         let response = self.client.send(Method::OPTIONS, path, headers, None).await?;
@@ -111,7 +111,7 @@ impl<'a> ObjectRemover<'a> {
             self.supports_command = response.headers.contains_key(COMMAND_HEADER);
             return Ok(());
         };
-        Err(Failure::Error(format!("{name:?} is not removed: {reason}").into()))
+        Err(CommandFailure::Error(format!("{name:?} is not removed: {reason}").into()))
     }
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn resolve_keys(
     global: &GlobalOptions,
     admin: &Client,
     input: &str,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, CommandFailure> {
     let mut keys = resolve(global, admin, "key", input).await?.keys;
     keys.retain(|key| key != input);
     keys.push(input.to_owned());
@@ -138,7 +138,7 @@ pub(super) async fn resolve_prefixes(
     global: &GlobalOptions,
     admin: &Client,
     input: &str,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, CommandFailure> {
     let mut prefixes = vec![input.to_owned()];
     if !input.is_empty() {
         prefixes.extend(resolve(global, admin, "prefix", input).await?.keys);
@@ -152,7 +152,7 @@ pub(super) async fn resolve_prefixes(
 pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     client: &Client,
     path: &str,
-) -> Result<T, Failure> {
+) -> Result<T, CommandFailure> {
     // Leave the query out of error messages, because a page cursor may contain the secret signature of a signed URL.
     let endpoint = path.split('?').next().unwrap_or(path);
     let response =
@@ -166,7 +166,7 @@ async fn resolve(
     admin: &Client,
     parameter: &str,
     input: &str,
-) -> Result<ResolveResponse, Failure> {
+) -> Result<ResolveResponse, CommandFailure> {
     refuse_redacted(input)?;
     let host = authority_of(&global.url).unwrap_or_default();
     let [host, input] =

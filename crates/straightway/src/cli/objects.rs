@@ -13,7 +13,7 @@ use straightway_artifacts::commands::KeptNames;
 
 use super::argument_tips;
 use super::artifacts::{self, has_kind, parse_name_unless_key, report_no_match};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
@@ -42,7 +42,7 @@ pub(super) struct GetArgs {
 }
 
 impl GetArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         names::refuse_redacted(&self.key)?;
         let client =
             listeners::data_read_client(global, self.token_file.as_ref())?.for_name(&self.key);
@@ -97,7 +97,7 @@ struct Page {
 }
 
 impl LsArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         if let Some(filter) = parse_name_unless_key(&client, &self.prefix, true).await? {
             return artifacts::list(global, &client, &filter.name).await;
@@ -159,7 +159,7 @@ fn print_below_artifacts(objects: Vec<Value>) -> std::io::Result<()> {
 }
 
 /// All objects whose keys begin with `prefix`, in the order of their keys.
-pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Failure> {
+pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, CommandFailure> {
     list_tracking_missing(client, prefix, &mut MissingMembers::default()).await
 }
 
@@ -168,7 +168,7 @@ async fn list_tracking_missing(
     client: &Client,
     prefix: &str,
     missing_members: &mut MissingMembers,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, CommandFailure> {
     let mut objects = Vec::new();
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
     let mut path = format!("/api/objects?prefix={prefix}&limit=1000");
@@ -232,7 +232,7 @@ pub(super) struct RmArgs {
 }
 
 impl RmArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::data_client(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
         let mut remover = ObjectRemover::new(&client, COMMAND_NAME);
@@ -243,7 +243,7 @@ impl RmArgs {
                 for key in self.keys.iter().filter(|key| !has_kind(key)) {
                     kept_names.merge(remover.preview(key).await?);
                 }
-                Ok::<_, Failure>(kept_names)
+                Ok::<_, CommandFailure>(kept_names)
             };
             let kept_names = preview().await?;
             Box::pin(question::confirm_deletion(kept_names, preview)).await?;
@@ -273,6 +273,6 @@ impl RmArgs {
                 print_line(&format!("{}: removed", escape_controls(key)))?;
             }
         }
-        if has_failed { Err(Failure::Printed) } else { Ok(()) }
+        if has_failed { Err(CommandFailure::Printed) } else { Ok(()) }
     }
 }

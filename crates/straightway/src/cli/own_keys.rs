@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use crate::client::{Client, ClientError};
 use crate::http::command::{
     COMMAND_HEADER, COMMAND_UPLOADED, PUT_DESTINATION_HEADER, ROUTED_KEY_MESSAGE, TO_ORIGIN,
@@ -23,7 +23,7 @@ impl<'a> OwnKeyChecker<'a> {
     }
 
     /// Fails if `key` matches a route to an origin. Skips the check if the node is known to reject such keys itself.
-    pub(super) async fn check(&self, key: &str) -> Result<(), Failure> {
+    pub(super) async fn check(&self, key: &str) -> Result<(), CommandFailure> {
         if self.node_checks_keys.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -60,6 +60,6 @@ impl<'a> OwnKeyChecker<'a> {
 }
 
 /// Builds the error for a key that matches a route to an origin.
-pub(super) fn routed_key_error(key: &str) -> Failure {
-    Failure::Error(format!("{key:?} is not stored: {ROUTED_KEY_MESSAGE}").into())
+pub(super) fn routed_key_error(key: &str) -> CommandFailure {
+    CommandFailure::Error(format!("{key:?} is not stored: {ROUTED_KEY_MESSAGE}").into())
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::{print_json, print_line, print_table};
 use crate::config::units::human_bytes;
@@ -44,7 +44,7 @@ fn parse_size(text: &str) -> Result<usize, String> {
 }
 
 impl ProbeArgs {
-    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         if let Some(address) = self.listen {
             return Self::run_listener(address, global);
         }
@@ -80,7 +80,7 @@ impl ProbeArgs {
         Ok(())
     }
 
-    fn run_listener(address: SocketAddr, global: &GlobalOptions) -> Result<(), Failure> {
+    fn run_listener(address: SocketAddr, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let on_ready = |address| {
             // Probes are answered even if this line cannot be printed.
             let _print_result = if global.json {

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use straightway_artifacts::commands::{PruneReason, PruneReport, PruneRequest, PruneRow};
 
 use super::artifacts::{format_date, time_ago};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
@@ -46,7 +46,7 @@ pub(super) struct PruneArgs {
 }
 
 impl PruneArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let report = self.request(global).await?;
         MissingMembers::new(report.missing_members.clone()).warn("looked at");
         let has_reason = |reason| report.versions.iter().any(|version| version.reason == reason);
@@ -66,7 +66,7 @@ impl PruneArgs {
             );
         }
         if report.removed && has_reason(PruneReason::MemberAway) {
-            return Err(Failure::Error(
+            return Err(CommandFailure::Error(
                 "some versions stay because a member is away; repeat the command when it is back"
                     .into(),
             ));
@@ -74,7 +74,7 @@ impl PruneArgs {
         Ok(())
     }
 
-    async fn request(&self, global: &GlobalOptions) -> Result<PruneReport, Failure> {
+    async fn request(&self, global: &GlobalOptions) -> Result<PruneReport, CommandFailure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&PruneRequest {
             names: self.names.clone(),

@@ -11,7 +11,7 @@ use straightway_artifacts::commands::KeptNames;
 use straightway_mirrors::ArtifactName;
 
 use super::artifacts::{self, parse_name_unless_key, report_no_match};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::missing::MissingMembers;
 use super::output::{print_json, print_line};
@@ -58,7 +58,7 @@ struct What {
 }
 
 impl PurgeArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let What { name, key, prefix, tag, all: _ } = self.what;
         let key = key.or(name);
@@ -145,7 +145,7 @@ async fn preview(
     client: &Client,
     name: Option<&ArtifactName>,
     requests: &[Value],
-) -> Result<KeptNames, Failure> {
+) -> Result<KeptNames, CommandFailure> {
     if let Some(name) = name {
         return artifacts::preview_removal(client, name).await;
     }
@@ -164,9 +164,9 @@ async fn confirm_purge(
     client: &Client,
     name: Option<&ArtifactName>,
     requests: &[Value],
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let kept_names = preview(client, name, requests).await;
-    if let Err(Failure::Error(error)) = &kept_names
+    if let Err(CommandFailure::Error(error)) = &kept_names
         && let Some(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) =
             error.downcast_ref::<ClientError>()
     {
@@ -178,7 +178,7 @@ async fn confirm_purge(
 }
 
 /// Sends one purge to the admin listener, and returns the response.
-async fn send(client: &Client, request: &Value) -> Result<Value, Failure> {
+async fn send(client: &Client, request: &Value) -> Result<Value, CommandFailure> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     let body = Full::new(Bytes::from(request.to_string())).map_err(|never| match never {});

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::files::{LocalFiles, folder_prefix};
 use super::global::GlobalOptions;
 use super::listeners;
@@ -78,7 +78,7 @@ impl MetadataOptions {
 }
 
 impl PutArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::data_client(global, self.token_file.as_ref())?.for_uploads();
         if self.to.is_some() || self.recursive {
             return self.store_all(&client, global).await;
@@ -117,7 +117,7 @@ impl PutArgs {
         file: &Path,
         key: String,
         global: &GlobalOptions,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         if file.is_dir() {
             let message = format!("{} is a folder; give -r to store its files", file.display());
             return Err(value_error("FILE", &message));
@@ -134,7 +134,11 @@ impl PutArgs {
         print_stored(&key, &result?, global)
     }
 
-    async fn store_all(&self, client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
+    async fn store_all(
+        &self,
+        client: &Client,
+        global: &GlobalOptions,
+    ) -> Result<(), CommandFailure> {
         let prefix = folder_prefix(self.to.as_deref().unwrap_or_default());
         let mut files = LocalFiles::default();
         for file in &self.files {
@@ -161,19 +165,19 @@ impl PutArgs {
         })
         .await;
         bar.finish();
-        if outcome? && is_complete { Ok(()) } else { Err(Failure::Printed) }
+        if outcome? && is_complete { Ok(()) } else { Err(CommandFailure::Printed) }
     }
 }
 
 /// Returns the file's name, which is the default key if there is no `KEY` argument.
-fn key_of(file: &Path) -> Result<String, Failure> {
+fn key_of(file: &Path) -> Result<String, CommandFailure> {
     if file.as_os_str() == "-" {
         return Err(value_error("KEY", "standard input has no name; give a KEY"));
     }
     Ok(file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default())
 }
 
-fn value_error(key: &'static str, message: &str) -> Failure {
+fn value_error(key: &'static str, message: &str) -> CommandFailure {
     ConfigError::Value { key, message: message.to_owned() }.into()
 }
 
@@ -182,7 +186,7 @@ pub(super) fn print_stored(
     key: &str,
     upload: &Fetched,
     global: &GlobalOptions,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     if global.json {
         print_json(&json!({ "key": key, "bytes": upload.bytes, "sha256": upload.sha256 }))?;
     } else if !global.quiet {

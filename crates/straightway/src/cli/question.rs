@@ -6,7 +6,7 @@ use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 use straightway_artifacts::commands::KeptNames;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::output::escape_controls;
 use crate::shown::{count_with_noun, redacted_key};
@@ -26,7 +26,7 @@ pub(super) fn can_prompt(global: &GlobalOptions) -> bool {
 }
 
 /// Prompts with `question`, and fails unless the user answers yes.
-pub(super) fn confirm(question: &str) -> Result<(), Failure> {
+pub(super) fn confirm(question: &str) -> Result<(), CommandFailure> {
     eprint!("{question} [y/N] ");
     let mut reply = Vec::new();
     io::stdin().lock().take(MAX_USER_INPUT_BYTES).read_until(b'\n', &mut reply)?;
@@ -37,15 +37,15 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
         return Ok(());
     }
     eprintln!("nothing was removed");
-    Err(Failure::Printed)
+    Err(CommandFailure::Printed)
 }
 
 /// Asks the user to confirm deleting the eviction-protected artifacts in `kept_names`, and fails if the user declines. The list can grow
 /// while the prompt waits, so this refetches it with `preview` after each confirmation and asks again if it has new entries.
 pub(super) async fn confirm_deletion(
     mut kept_names: KeptNames,
-    mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
-) -> Result<(), Failure> {
+    mut preview: impl AsyncFnMut() -> Result<KeptNames, CommandFailure>,
+) -> Result<(), CommandFailure> {
     let mut confirmed_names = KeptNames::default();
     while kept_names.total > confirmed_names.total
         || !kept_names.names.is_subset(&confirmed_names.names)

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use clap::Args;
 use http::{HeaderMap, Method, StatusCode};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{escape_controls, print_json, print_line};
@@ -23,7 +23,7 @@ pub(super) struct ReloadArgs {
 }
 
 impl ReloadArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request =
             client.expect_success(Method::POST, ENDPOINT, ENDPOINT, HeaderMap::new(), None);
@@ -34,7 +34,7 @@ impl ReloadArgs {
                 // The message has one configuration error per line, so escape each line separately to preserve the line breaks.
                 let lines: Vec<String> = detail.lines().map(escape_controls).collect();
                 eprintln!("error: {}", lines.join("\n"));
-                return Err(Failure::Printed);
+                return Err(CommandFailure::Printed);
             }
             response => response?,
         };

@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use straightway_cache::MemoryStats;
 use tracing_subscriber::EnvFilter;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::log_escapes::{EscapedFields, EscapedJson};
 use super::mirrors;
@@ -59,7 +59,7 @@ impl ServeArgs {
         global: &GlobalOptions,
         matches: &ArgMatches,
         warnings: &[String],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         // Take the inherited sockets first, while the process still has only one thread.
         let inherited_sockets = InheritedSockets::take()?;
         let is_on_command_line =

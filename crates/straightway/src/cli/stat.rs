@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::artifacts::{self, has_kind, parse_name_unless_key};
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::names::fetch_json;
 use super::output::{escape_controls, print_json, print_line, print_table};
@@ -33,7 +33,7 @@ pub(super) struct StatArgs {
 }
 
 impl StatArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let token_file = self.token_file.as_ref();
         let Some(key) = self.key else {
             let client = listeners::admin_read_client(global, token_file).await?;
@@ -80,17 +80,17 @@ impl StatArgs {
 
 /// Returns an error with the node's problems if its health is `failing`. A `degraded` node passes, because it still serves clients
 /// and a restart would not help.
-fn check_health(statistics: &Value) -> Result<(), Failure> {
+fn check_health(statistics: &Value) -> Result<(), CommandFailure> {
     let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();
     let failing_reasons = reasons.filter(|reason| reason["status"] == "failing");
     let texts: Vec<_> = failing_reasons.filter_map(|reason| reason["text"].as_str()).collect();
     if texts.is_empty() {
         return Ok(());
     }
-    Err(Failure::Error(format!("the node is failing: {}", texts.join(". ")).into()))
+    Err(CommandFailure::Error(format!("the node is failing: {}", texts.join(". ")).into()))
 }
 
-fn print_fields(value: &Value, json: bool) -> Result<(), Failure> {
+fn print_fields(value: &Value, json: bool) -> Result<(), CommandFailure> {
     if json {
         return Ok(print_json(value)?);
     }

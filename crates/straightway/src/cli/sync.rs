@@ -8,7 +8,7 @@ use clap::Args;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde_json::json;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::files::{LocalFile, LocalFiles, folder_prefix};
 use super::global::GlobalOptions;
 use super::listeners;
@@ -58,7 +58,7 @@ struct SyncTotals {
 }
 
 impl SyncArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::data_client(global, self.token_file.as_ref())?.for_uploads();
         let prefix = folder_prefix(&self.prefix);
         if !self.folder.is_dir() {
@@ -98,7 +98,7 @@ impl SyncArgs {
             eprintln!("warning: nothing is removed, because not all files could be stored");
         }
         self.print_summary(&tally, global)?;
-        if is_complete { Ok(()) } else { Err(Failure::Printed) }
+        if is_complete { Ok(()) } else { Err(CommandFailure::Printed) }
     }
 
     /// Uploads a file, or only reports it in a dry run. Skips the file if the node has the same content and no metadata option is set.
@@ -109,7 +109,7 @@ impl SyncArgs {
         bar: &Arc<TransferBar>,
         tally: &SyncTotals,
         global: &GlobalOptions,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         if !self.described.is_given() && is_stored(client, file).await? {
             tally.unchanged_files.fetch_add(1, Ordering::Relaxed);
             bar.advance(file.len);
@@ -134,7 +134,7 @@ impl SyncArgs {
         local_keys: &HashSet<String>,
         tally: &SyncTotals,
         global: &GlobalOptions,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let admin = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let mut remover = ObjectRemover::new(client, COMMAND_UPLOADED);
         for object in list(&admin, prefix).await? {
@@ -162,7 +162,7 @@ impl SyncArgs {
         action: &str,
         bytes: Option<u64>,
         global: &GlobalOptions,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         if global.json {
             print_json(
                 &json!({ "key": key, "bytes": bytes, "done": action, "dry_run": self.dry_run }),
@@ -175,7 +175,11 @@ impl SyncArgs {
         Ok(())
     }
 
-    fn print_summary(&self, tally: &SyncTotals, global: &GlobalOptions) -> Result<(), Failure> {
+    fn print_summary(
+        &self,
+        tally: &SyncTotals,
+        global: &GlobalOptions,
+    ) -> Result<(), CommandFailure> {
         if global.json || global.quiet {
             return Ok(());
         }
@@ -196,7 +200,7 @@ impl SyncArgs {
 }
 
 /// Whether the node already stores the content of `file` under its key. The file is hashed only if the lengths match.
-async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, Failure> {
+async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, CommandFailure> {
     let path = Client::key_path(&file.key);
     let response =
         client.expect_success(Method::HEAD, &file.key, &path, HeaderMap::new(), None).await;

@@ -7,7 +7,7 @@ use clap::{Args, value_parser};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
@@ -52,7 +52,7 @@ struct Row {
 }
 
 impl TopArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = listeners::admin_read_client(global, self.token_file.as_ref()).await?;
         let prefix = self
             .prefix

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full};
 use straightway_artifacts::commands::{CheckState, VerifiedArtifact, VerifyReport};
 use straightway_mirrors::{ArtifactName, NameError};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::missing::MissingMembers;
@@ -35,7 +35,7 @@ pub(super) struct VerifyArgs {
 }
 
 impl VerifyArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let bar = TransferBar::new("verifying", global.quiet || global.json);
         let report = self.request(global, &bar).await;
         bar.finish();
@@ -53,14 +53,14 @@ impl VerifyArgs {
             }
         }
         // Let a failed verification take precedence over a print error. A closed pipe exits with success, which would hide the damage.
-        if report.sound { Ok(print_result?) } else { Err(Failure::Printed) }
+        if report.sound { Ok(print_result?) } else { Err(CommandFailure::Printed) }
     }
 
     async fn request(
         self,
         global: &GlobalOptions,
         bar: &TransferBar,
-    ) -> Result<VerifyReport, Failure> {
+    ) -> Result<VerifyReport, CommandFailure> {
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&VerifyRequest { names: self.names })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
@@ -73,7 +73,7 @@ impl VerifyArgs {
             for piece in chunk?.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(piece);
                 if line.len() > MAX_LINE_BYTES {
-                    return Err(Failure::Error(
+                    return Err(CommandFailure::Error(
                         "the report is too long; verify fewer artifacts at a time".into(),
                     ));
                 }
@@ -86,11 +86,13 @@ impl VerifyArgs {
                         bar.done(done_bytes);
                     }
                     VerifyLine::Report(report) => return Ok(report),
-                    VerifyLine::Error(message) => return Err(Failure::Error(message.into())),
+                    VerifyLine::Error(message) => {
+                        return Err(CommandFailure::Error(message.into()));
+                    }
                 }
             }
         }
-        Err(Failure::Error(
+        Err(CommandFailure::Error(
             "the node has stopped before the end of the check; repeat the command".into(),
         ))
     }

@@ -8,7 +8,7 @@ use straightway_codec::Encoding;
 use straightway_codec::event::{Kind, OnLag, Subscribe};
 
 use super::artifacts::has_kind;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::escape_controls;
@@ -62,7 +62,7 @@ pub(super) struct WatchArgs {
 }
 
 impl WatchArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let prefix = self.named_prefix.unwrap_or(self.prefix);
         if !self.requests && (!self.statuses.is_empty() || !self.results.is_empty()) {
             let message = "--status and --result select requests; add --requests".to_owned();

@@ -2,7 +2,7 @@
 use serde_json::Value;
 
 use super::artifacts::parse_name_unless_key;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::names;
 use crate::artifacts::filter::NameFilter;
@@ -22,7 +22,7 @@ impl EventFilter {
         admin: &Client,
         input: String,
         is_for_requests: bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CommandFailure> {
         if let Some(filter) = parse_name_unless_key(admin, &input, true).await? {
             return Ok(Self::Name(filter));
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use straightway_cache::{CacheError, DiskWait};
 use straightway_proxy::DISK_TIMEOUT;
 
-use super::exchange::{Exchange, Phase};
+use super::exchange::{Exchange, ExchangePhase};
 use super::object_body::{BodyError, BodyForm, ObjectBody};
 use crate::objects::{
     ArrivingObject, BodySource, ObjectError, ResumeFuture, ResumeSource, SourceStep,
@@ -222,6 +222,6 @@ impl ArrivingBody {
 
 impl Drop for ArrivingBody {
     fn drop(&mut self) {
-        self.exchange.set_phase(Phase::Flushing);
+        self.exchange.set_phase(ExchangePhase::Flushing);
     }
 }

@@ -56,7 +56,7 @@ const NEW_CONNECTION_GRACE: Duration = Duration::from_secs(1);
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Phase {
+pub(crate) enum ExchangePhase {
     /// Waiting for the first request, or for the rest of a request's headers.
     Head,
     /// Between requests.
@@ -75,7 +75,7 @@ pub(crate) enum Phase {
     NoStreams,
 }
 
-impl Phase {
+impl ExchangePhase {
     fn from_u8(byte: u8) -> Self {
         match byte {
             0 => Self::Head,
@@ -167,7 +167,7 @@ impl Exchange {
             is_stream: false,
             s3: None,
             client: ConnectionClient::new(peer),
-            phase: AtomicU8::new(Phase::Head as u8),
+            phase: AtomicU8::new(ExchangePhase::Head as u8),
             phase_since_ms: AtomicU64::new(now_ms),
             stalled_since_ms: AtomicU64::new(0),
             started_ns: AtomicU64::new(0),
@@ -250,11 +250,11 @@ impl Exchange {
         self.client.is_https().unwrap_or(self.is_encrypted)
     }
 
-    pub(crate) fn phase(&self) -> Phase {
-        Phase::from_u8(self.phase.load(Ordering::Relaxed))
+    pub(crate) fn phase(&self) -> ExchangePhase {
+        ExchangePhase::from_u8(self.phase.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn set_phase(&self, phase: Phase) {
+    pub(crate) fn set_phase(&self, phase: ExchangePhase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
         self.phase_since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
@@ -262,16 +262,16 @@ impl Exchange {
     /// Records that bytes came in from the client.
     pub(crate) fn on_received(&self) {
         match self.phase() {
-            Phase::Idle => self.set_phase(Phase::Head),
-            Phase::Receiving => self.set_phase(Phase::Receiving),
-            Phase::Tunnelling => self.set_phase(Phase::Tunnelling),
+            ExchangePhase::Idle => self.set_phase(ExchangePhase::Head),
+            ExchangePhase::Receiving => self.set_phase(ExchangePhase::Receiving),
+            ExchangePhase::Tunnelling => self.set_phase(ExchangePhase::Tunnelling),
             _ => {}
         }
     }
 
     /// Records that a request head is complete.
     pub(crate) fn start_request(&self) {
-        self.set_phase(Phase::Handling);
+        self.set_phase(ExchangePhase::Handling);
         self.should_linger.store(false, Ordering::Relaxed);
         self.started_ns.store(self.node.now_ns().max(1), Ordering::Relaxed);
     }
@@ -293,7 +293,7 @@ impl Exchange {
 
     /// Whether the connection is idle and should be parked now, which frees its buffers until the next request.
     pub(crate) fn should_park(&self) -> bool {
-        self.parking.may_park() && self.phase() == Phase::Idle
+        self.parking.may_park() && self.phase() == ExchangePhase::Idle
     }
 
     /// Records that a parked connection (idle, with its buffers freed) is active again. After a pause shorter than [`MAX_BUSY_GAP`], it
@@ -314,7 +314,7 @@ impl Exchange {
         hyper::ext::on_informational(&mut dummy_request, move |response| {
             let Some(exchange) = exchange.upgrade() else { return };
             let is_same_request = exchange.started_ns.load(Ordering::Relaxed) == started_ns;
-            if is_same_request && exchange.phase() == Phase::Handling {
+            if is_same_request && exchange.phase() == ExchangePhase::Handling {
                 exchange.interim_queue.push(response.status(), response.headers());
                 exchange.wake();
             }
@@ -369,7 +369,8 @@ impl Exchange {
 
     /// Whether more of the current body is certain to follow the bytes that were sent.
     pub(crate) fn has_more_to_send(&self) -> bool {
-        self.phase() == Phase::Handling && self.sent_bytes.load(Ordering::Relaxed) < self.body_len()
+        self.phase() == ExchangePhase::Handling
+            && self.sent_bytes.load(Ordering::Relaxed) < self.body_len()
     }
 
     /// Whether the caller should time its writes and pass the duration to [`Self::on_sent`].
@@ -414,14 +415,14 @@ impl Exchange {
     /// Records that the write buffers are empty. If the response is complete, logs the request and marks the connection idle.
     pub(crate) fn on_flushed(&self) {
         match self.phase() {
-            Phase::Flushing => {}
-            Phase::Tunnelling => return self.set_phase(Phase::Tunnelling),
-            Phase::NoStreams => {
+            ExchangePhase::Flushing => {}
+            ExchangePhase::Tunnelling => return self.set_phase(ExchangePhase::Tunnelling),
+            ExchangePhase::NoStreams => {
                 // A large flush may carry the end of a response, so it restarts the idle timeout. Small ones, like ping replies, do not.
                 let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
                 self.count_sent_and_unpin();
                 if sent_bytes > MAX_CONTROL_FLUSH_BYTES {
-                    self.set_phase(Phase::NoStreams);
+                    self.set_phase(ExchangePhase::NoStreams);
                 }
                 return;
             }
@@ -433,7 +434,7 @@ impl Exchange {
         self.counters().count_latency(
             self.node.now_ns().saturating_sub(self.started_ns.load(Ordering::Relaxed)),
         );
-        self.set_phase(Phase::Idle);
+        self.set_phase(ExchangePhase::Idle);
     }
 
     /// Adds the bytes that an HTTP/2 connection has sent so far to the statistics.
@@ -505,7 +506,10 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        if matches!(self.phase(), Phase::Handling | Phase::Receiving | Phase::Flushing) {
+        if matches!(
+            self.phase(),
+            ExchangePhase::Handling | ExchangePhase::Receiving | ExchangePhase::Flushing
+        ) {
             bump(&self.counters().aborted_responses, 1);
         }
         self.finish_record(false);

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use straightway_cache::{CacheError, Object, Slices};
 use straightway_cluster::ClusterError;
 
-use super::exchange::{Exchange, Phase};
+use super::exchange::{Exchange, ExchangePhase};
 
 /// The size of the chunks (windows) in which a body is verified and sent. Matches the size in which the cache verifies checksums.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
@@ -264,7 +264,7 @@ impl Drop for ObjectBody {
             // Unpin the object now. Any bytes still queued are in memory buffers, and do not point into the cache file.
             self.exchange.set_object(None);
         }
-        self.exchange.set_phase(Phase::Flushing);
+        self.exchange.set_phase(ExchangePhase::Flushing);
     }
 }
 

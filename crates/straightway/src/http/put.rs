@@ -12,7 +12,7 @@ use super::authorize::authorize;
 use super::body::Body;
 use super::described::{UploadMetadata, bad_request};
 use super::digest::{AnnouncedDigests, BodyHasher};
-use super::exchange::{Exchange, Phase};
+use super::exchange::{Exchange, ExchangePhase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{etag, key, protocols};
@@ -84,9 +84,9 @@ async fn receive_body(
     let mut hasher = BackgroundHasher::new(announced_digests.hasher(), BodyHasher::update);
     let shutdown_error = |_| Problem::busy("the node is stopping; send the request again");
     loop {
-        exchange.set_phase(Phase::Receiving);
+        exchange.set_phase(ExchangePhase::Receiving);
         let frame = upload.body.frame().await;
-        exchange.set_phase(Phase::Handling);
+        exchange.set_phase(ExchangePhase::Handling);
         let Some(frame) = frame else {
             upload.is_fully_read = true;
             return announced_digests

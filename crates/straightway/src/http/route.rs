@@ -15,7 +15,7 @@ use tracing::Span;
 
 use super::body::Body;
 use super::cors::CorsContext;
-use super::exchange::{Exchange, Phase};
+use super::exchange::{Exchange, ExchangePhase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{
@@ -164,9 +164,9 @@ fn take_head(parts: &mut Parts) -> Parts {
 /// Waits for the first byte or the end of the request body, subject to the upload timeout. Needed because only requests with an empty body
 /// can be served from the cache.
 async fn peek_body(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
-    exchange.set_phase(Phase::Receiving);
+    exchange.set_phase(ExchangePhase::Receiving);
     let result = body.peek().await;
-    exchange.set_phase(Phase::Handling);
+    exchange.set_phase(ExchangePhase::Handling);
     result
         .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the request broke off; send it again"))
 }
@@ -187,9 +187,9 @@ fn finish(
     if let Some(log_record) = log_record {
         exchange.store_record(log_record, response.status());
     }
-    // Streamed bodies enter `Phase::Flushing` themselves when they end.
+    // Streamed bodies enter `ExchangePhase::Flushing` themselves when they end.
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
-        exchange.set_phase(Phase::Flushing);
+        exchange.set_phase(ExchangePhase::Flushing);
     }
 }
 

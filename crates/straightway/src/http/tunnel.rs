@@ -17,7 +17,7 @@ use straightway_caching::structured::members;
 use tokio::io::copy_bidirectional;
 
 use super::body::Body;
-use super::exchange::{Exchange, Phase};
+use super::exchange::{Exchange, ExchangePhase};
 use crate::counters::DisconnectReason;
 
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
@@ -60,7 +60,7 @@ pub(crate) async fn run(
     client: impl Read + Write + Unpin,
     origin: OnUpgrade,
 ) -> Option<DisconnectReason> {
-    exchange.set_phase(Phase::Tunnelling);
+    exchange.set_phase(ExchangePhase::Tunnelling);
     let mut copy_future = pin!(async {
         let mut origin = TokioIo::new(origin.await.map_err(std::io::Error::other)?);
         copy_bidirectional(&mut TokioIo::new(client), &mut origin).await
@@ -77,6 +77,6 @@ pub(crate) async fn run(
         })
     })
     .await;
-    exchange.set_phase(Phase::Idle);
+    exchange.set_phase(ExchangePhase::Idle);
     cut_reason
 }

@@ -5,7 +5,7 @@
 //! call.
 use tokio::net::TcpStream;
 
-use crate::http::exchange::Phase;
+use crate::http::exchange::ExchangePhase;
 
 /// Whether the kernel may be delaying an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,9 +27,12 @@ impl AckState {
 
     /// Called when an HTTP/1 read would block. If a request is in progress, sends the delayed ACK at once. A client that uses Nagle's
     /// algorithm may be withholding the rest of the request until it gets that ACK.
-    pub(super) fn on_read_blocked(&mut self, phase: Phase, tcp: &TcpStream) {
+    pub(super) fn on_read_blocked(&mut self, phase: ExchangePhase, tcp: &TcpStream) {
         if *self == Self::Delayed
-            && matches!(phase, Phase::Head | Phase::Handling | Phase::Receiving)
+            && matches!(
+                phase,
+                ExchangePhase::Head | ExchangePhase::Handling | ExchangePhase::Receiving
+            )
         {
             self.ack_now(tcp);
         }

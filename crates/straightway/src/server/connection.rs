@@ -14,7 +14,7 @@ use super::http2;
 use super::pool::WorkerConnections;
 use super::socket::ClientSocket;
 use super::transport::Transport;
-use crate::http::exchange::{Exchange, Phase};
+use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::request_body::RequestBody;
 use crate::http::{route, tunnel};
 
@@ -118,7 +118,9 @@ async fn serve_until_idle<T: Transport>(
             // While draining, close a reused connection whose next request head is incomplete. hyper's state is rebuilt after an idle
             // period, so hyper would treat the connection as new and wait for the rest.
             Poll::Pending
-                if is_draining && exchange.had_request() && exchange.phase() == Phase::Head =>
+                if is_draining
+                    && exchange.had_request()
+                    && exchange.phase() == ExchangePhase::Head =>
             {
                 Poll::Ready(ServeOutcome::Closed)
             }

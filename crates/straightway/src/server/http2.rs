@@ -28,7 +28,7 @@ use super::socket::ClientSocket;
 use super::transport::Transport;
 use crate::counters::DisconnectReason;
 use crate::http::body::Body;
-use crate::http::exchange::{Exchange, Phase};
+use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::request_body::RequestBody;
 use crate::http::route;
 
@@ -68,7 +68,7 @@ struct Stream {
 impl Stream {
     fn begin(connection: &Arc<Connection>) -> Self {
         if connection.open_streams.fetch_add(1, Ordering::Relaxed) == 0 {
-            connection.exchange.set_phase(Phase::Handling);
+            connection.exchange.set_phase(ExchangePhase::Handling);
         }
         let exchange = Arc::new(Exchange::for_stream(&connection.exchange));
         let registration =
@@ -113,7 +113,7 @@ impl Drop for Stream {
         let connection = &self.connection;
         connection.exchange.count_sent();
         if connection.open_streams.fetch_sub(1, Ordering::Relaxed) == 1 {
-            connection.exchange.set_phase(Phase::NoStreams);
+            connection.exchange.set_phase(ExchangePhase::NoStreams);
         }
     }
 }
@@ -203,7 +203,7 @@ pub(super) async fn serve<T: Transport>(
     })
     .await;
     // Mark the connection as waiting, so that closing it does not count as an unanswered request. Each stream counts its own request.
-    exchange.set_phase(Phase::NoStreams);
+    exchange.set_phase(ExchangePhase::NoStreams);
     cut_reason
 }
 
@@ -252,7 +252,7 @@ async fn handle_request(
         send_body(exchange, body, &mut stream, unsent).await?;
     }
     // Treat the response as flushed. h2 still buffers at most `SEND_BUFFER_BYTES` plus one body chunk.
-    exchange.set_phase(Phase::Flushing);
+    exchange.set_phase(ExchangePhase::Flushing);
     exchange.on_flushed();
     Ok(())
 }

@@ -38,7 +38,7 @@ use super::pace::{self, BandwidthPacer};
 use super::transport::{Transport, write_in_chunks};
 use crate::counters::{DisconnectReason, bump};
 use crate::deliveries::set_reset_on_close;
-use crate::http::exchange::{DiskRead, Exchange, Phase};
+use crate::http::exchange::{DiskRead, Exchange, ExchangePhase};
 
 /// Slices up to this length are assumed to be response heads or multipart framing. Longer slices are body data, and are checked for
 /// unintended copying.
@@ -415,12 +415,12 @@ impl<T: Transport> Write for ClientSocket<T> {
         }
         this.exchange.on_flushed();
         if this.exchange.node().is_draining()
-            && this.exchange.phase() == Phase::Idle
+            && this.exchange.phase() == ExchangePhase::Idle
             && !this.is_acknowledged()
         {
             // Restart the idle timer, because the grace period for another request should begin only when the client has received this
             // response.
-            this.exchange.set_phase(Phase::Idle);
+            this.exchange.set_phase(ExchangePhase::Idle);
         }
         Poll::Ready(Ok(()))
     }
@@ -429,7 +429,7 @@ impl<T: Transport> Write for ClientSocket<T> {
     /// reset the connection and the client might lose the response (RFC 9112 §9.6).
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.exchange.phase() != Phase::Lingering {
+        if this.exchange.phase() != ExchangePhase::Lingering {
             ready!(this.poll_flush_backlog(cx))?;
             if this.exchange.node().is_draining() && this.is_acknowledged() {
                 // All response data is acknowledged, so do not delay shutdown for the TLS closing alert, which a vanished client would
@@ -444,7 +444,7 @@ impl<T: Transport> Write for ClientSocket<T> {
                 return Poll::Ready(Ok(()));
             }
             // Entering this phase starts the linger timeout. Incoming bytes do not extend it.
-            this.exchange.set_phase(Phase::Lingering);
+            this.exchange.set_phase(ExchangePhase::Lingering);
         }
         let mut scratch = [0; 4096];
         loop {

@@ -31,7 +31,7 @@ use tokio::task::spawn_blocking;
 use self::scan::{FolderScan, ScanReport};
 use self::source::{BundleSource, SourceError};
 use super::bundled::format_artifact_line;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{TransferBar, escape_controls, print_json, print_line};
@@ -71,8 +71,8 @@ pub(super) struct ImportArgs {
 }
 
 impl ImportArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let mode = self.mode().map_err(|reason| Failure::Error(reason.into()))?;
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
+        let mode = self.mode().map_err(|reason| CommandFailure::Error(reason.into()))?;
         let client = listeners::admin_client(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
         let (source, ScanReport { omitted_files, warnings }) =
@@ -127,7 +127,7 @@ impl ImportArgs {
         let bad_files = count_with_noun(omitted_files.len(), "bad file");
         let is_untagged = self.own_name.is_some() && report["artifacts"][0]["tags"][0].is_null();
         let consequence = if is_untagged { ", so main has not moved" } else { "" };
-        Err(Failure::Error(
+        Err(CommandFailure::Error(
             format!("{name} is imported without {bad_files}{consequence}; see the warnings above")
                 .into(),
         ))
@@ -148,7 +148,7 @@ impl ImportArgs {
         &self,
         mode: ImportMode,
         quiet: bool,
-    ) -> Result<(BundleSource, ScanReport), Failure> {
+    ) -> Result<(BundleSource, ScanReport), CommandFailure> {
         let path = self.from.clone();
         let own_name = self.own_name.clone();
         let open_task = spawn_blocking(move || -> Result<_, SourceError> {

@@ -11,7 +11,7 @@ use straightway_artifacts::warm::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::global::GlobalOptions;
 use super::list_file::ListFiles;
 use super::listeners;
@@ -74,7 +74,7 @@ struct TerminalReporter<'a> {
 }
 
 impl WarmArgs {
-    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), CommandFailure> {
         let client = HttpTransport(listeners::data_read_client(global, self.token_file.as_ref())?);
         let parse_target = |text: &str| WarmTarget::read(trim_space_and_bom(text), &client);
         let argument_targets: Result<Vec<_>, _> =
@@ -114,10 +114,10 @@ impl WarmArgs {
             let admin =
                 listeners::admin_client(global, self.token_file.as_ref()).await.map(HttpTransport);
             let report_result = match admin {
-                Ok(admin) => admin.report_choice(&choice).await.map_err(Failure::from),
+                Ok(admin) => admin.report_choice(&choice).await.map_err(CommandFailure::from),
                 Err(failure) => Err(failure),
             };
-            if let Err(Failure::Error(cause)) = report_result {
+            if let Err(CommandFailure::Error(cause)) = report_result {
                 terminal.warn(&format!("ls and export will miss the other files, because the admin listener has not taken the choice ({cause}); check --admin-url and --token-file"));
             }
         }
@@ -128,7 +128,7 @@ impl WarmArgs {
             summary.keep_lines().try_for_each(|line| print_line(&escape_controls(&line)))?;
             print_line(&summary.to_string())?;
         }
-        if summary.is_success() { Ok(()) } else { Err(Failure::Printed) }
+        if summary.is_success() { Ok(()) } else { Err(CommandFailure::Printed) }
     }
 
     fn options(

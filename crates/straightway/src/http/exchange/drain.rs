@@ -5,7 +5,7 @@
 //! `keepalive_min_timeout`.
 use std::time::Duration;
 
-use super::{Exchange, Phase};
+use super::{Exchange, ExchangePhase};
 
 impl Exchange {
     /// Whether the node is shutting down and this connection should accept no more requests.
@@ -19,8 +19,9 @@ impl Exchange {
 
 /// Whether the shutdown grace period, in which the client may send one more request, has expired. It starts only after the current response
 /// ends, because that response may have promised keep-alive.
-fn is_grace_over(phase: Phase, time_in_phase: Duration, grace: Duration) -> bool {
-    grace.is_zero() || matches!(phase, Phase::Idle | Phase::Head) && time_in_phase >= grace
+fn is_grace_over(phase: ExchangePhase, time_in_phase: Duration, grace: Duration) -> bool {
+    grace.is_zero()
+        || matches!(phase, ExchangePhase::Idle | ExchangePhase::Head) && time_in_phase >= grace
 }
 
 #[cfg(test)]
@@ -30,13 +31,13 @@ mod tests {
     #[test]
     fn only_time_between_requests_counts_against_the_grace() {
         for (phase, seconds, grace, is_over) in [
-            (Phase::Idle, 1, 2, false),
-            (Phase::Idle, 2, 2, true),
-            (Phase::Head, 1, 2, false),
-            (Phase::Head, 2, 2, true),
-            (Phase::Handling, 9, 2, false),
-            (Phase::Flushing, 9, 2, false),
-            (Phase::Handling, 0, 0, true),
+            (ExchangePhase::Idle, 1, 2, false),
+            (ExchangePhase::Idle, 2, 2, true),
+            (ExchangePhase::Head, 1, 2, false),
+            (ExchangePhase::Head, 2, 2, true),
+            (ExchangePhase::Handling, 9, 2, false),
+            (ExchangePhase::Flushing, 9, 2, false),
+            (ExchangePhase::Handling, 0, 0, true),
         ] {
             let found =
                 is_grace_over(phase, Duration::from_secs(seconds), Duration::from_secs(grace));

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use straightway_cache::{CacheError, Object, ReadPath, SendOutcome};
 
-use super::{Exchange, Phase};
+use super::{Exchange, ExchangePhase};
 
 /// If the cache is short of space, a response that has been stalled for this long is asked to unpin its object. The cache uses the same
 /// time limit to revoke the pins of slow readers.
@@ -31,7 +31,7 @@ impl Exchange {
     /// Records that the body continues from another source. The cached object is unpinned once its queued bytes have been sent.
     pub(crate) fn detach_object(&self) {
         self.set_object(None);
-        self.set_phase(Phase::Handling);
+        self.set_phase(ExchangePhase::Handling);
     }
 
     /// Writes `slices` to a writable socket. If the next bytes are not ready in memory, returns a future in which another thread reads,
@@ -72,7 +72,7 @@ impl Exchange {
     /// Clears the request to unpin the cached object, after the caller has copied the queued bytes out of the cache.
     pub(crate) fn clear_unpin_request(&self) {
         self.should_unpin.store(false, Ordering::Relaxed);
-        if self.phase() == Phase::Flushing {
+        if self.phase() == ExchangePhase::Flushing {
             // The body has already ended and will not be polled again, so release the object here.
             self.set_object(None);
         }

@@ -2,7 +2,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{Exchange, LINGER_TIMEOUT, NEW_CONNECTION_GRACE, NOT_DISCONNECTED, Phase};
+use super::{Exchange, ExchangePhase, LINGER_TIMEOUT, NEW_CONNECTION_GRACE, NOT_DISCONNECTED};
 use crate::counters::DisconnectReason;
 use crate::http::parking::MAX_BUSY_GAP;
 
@@ -36,37 +36,49 @@ impl Exchange {
         let since_ms = self.phase_since_ms.load(Ordering::Relaxed);
         let stalled_since_ms = self.stalled_since_ms.load(Ordering::Relaxed);
         let reason = match self.phase() {
-            Phase::Head if has_elapsed(since_ms, limits.header_timeout) => DisconnectReason::Header,
+            ExchangePhase::Head if has_elapsed(since_ms, limits.header_timeout) => {
+                DisconnectReason::Header
+            }
             // The node is shutting down. Wake the connection's task, so that it can close the connection.
-            Phase::Head
+            ExchangePhase::Head
                 if self.node.is_draining() && has_elapsed(since_ms, NEW_CONNECTION_GRACE) =>
             {
                 return self.wake();
             }
-            Phase::Idle | Phase::NoStreams if has_elapsed(since_ms, limits.idle_timeout) => {
+            ExchangePhase::Idle | ExchangePhase::NoStreams
+                if has_elapsed(since_ms, limits.idle_timeout) =>
+            {
                 DisconnectReason::Idle
             }
-            Phase::Idle if self.node.is_draining() => return self.wake(),
+            ExchangePhase::Idle if self.node.is_draining() => return self.wake(),
             // The connection is no longer busy. Wake its task, which frees the buffers until the next request.
-            Phase::Idle if has_elapsed(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) => {
+            ExchangePhase::Idle
+                if has_elapsed(since_ms, MAX_BUSY_GAP) && self.parking.set_busy(false) =>
+            {
                 return self.wake();
             }
-            Phase::Receiving if has_elapsed(since_ms, limits.send_timeout) => {
+            ExchangePhase::Receiving if has_elapsed(since_ms, limits.send_timeout) => {
                 DisconnectReason::Stalled
             }
-            Phase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => DisconnectReason::Idle,
-            Phase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => {
+            ExchangePhase::Lingering if has_elapsed(since_ms, LINGER_TIMEOUT) => {
                 DisconnectReason::Idle
             }
-            Phase::Handling | Phase::Flushing | Phase::Tunnelling
+            ExchangePhase::Tunnelling if has_elapsed(since_ms, TUNNEL_IDLE_TIMEOUT) => {
+                DisconnectReason::Idle
+            }
+            ExchangePhase::Handling | ExchangePhase::Flushing | ExchangePhase::Tunnelling
                 if stalled_since_ms != 0 && has_elapsed(stalled_since_ms, limits.send_timeout) =>
             {
                 DisconnectReason::Stalled
             }
-            Phase::Handling | Phase::Flushing if self.is_revoked() => DisconnectReason::Revoked,
-            Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
+            ExchangePhase::Handling | ExchangePhase::Flushing if self.is_revoked() => {
+                DisconnectReason::Revoked
+            }
+            ExchangePhase::Handling | ExchangePhase::Flushing if self.ask_to_unpin(now_ms) => {
+                return self.wake();
+            }
             // The origin has been silent for a while. Wake the connection's task to check whether the client has disconnected.
-            Phase::Handling if stalled_since_ms == 0 && self.is_origin_silent(now_ms) => {
+            ExchangePhase::Handling if stalled_since_ms == 0 && self.is_origin_silent(now_ms) => {
                 return self.wake();
             }
             _ => return,

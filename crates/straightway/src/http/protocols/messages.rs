@@ -5,7 +5,7 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 
 use crate::http::body::Body;
-use crate::http::exchange::{Exchange, Phase};
+use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::key::{self, KeyError};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
@@ -29,9 +29,9 @@ pub(super) async fn read_body(
     body: RequestBody,
     max_bytes: usize,
 ) -> Result<Bytes, Problem> {
-    exchange.set_phase(Phase::Receiving);
+    exchange.set_phase(ExchangePhase::Receiving);
     let read = Limited::new(body, max_bytes).collect().await;
-    exchange.set_phase(Phase::Handling);
+    exchange.set_phase(ExchangePhase::Handling);
     match read {
         Ok(read) => Ok(read.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => {

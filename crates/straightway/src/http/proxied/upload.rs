@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
-use crate::http::exchange::{Exchange, Phase};
+use crate::http::exchange::{Exchange, ExchangePhase};
 use crate::http::request_body::RequestBody;
 
 /// A request body that is streamed to the origin. The timeout for stalled uploads applies to it.
@@ -39,11 +39,11 @@ impl http_body::Body for ForwardedBody {
         }
         let frame = Pin::new(&mut this.body).poll_frame(cx);
         match &frame {
-            Poll::Pending if this.exchange.phase() == Phase::Handling => {
-                this.exchange.set_phase(Phase::Receiving);
+            Poll::Pending if this.exchange.phase() == ExchangePhase::Handling => {
+                this.exchange.set_phase(ExchangePhase::Receiving);
             }
-            Poll::Ready(_) if this.exchange.phase() == Phase::Receiving => {
-                this.exchange.set_phase(Phase::Handling);
+            Poll::Ready(_) if this.exchange.phase() == ExchangePhase::Receiving => {
+                this.exchange.set_phase(ExchangePhase::Handling);
             }
             _ => {}
         }
