@@ -38,43 +38,43 @@ use stat::{counts_json, group_json, write_labelled_rows, write_rows};
 
 /// Statistics of one buffer pool, under `pools.NAME` in `/api/stats`. `hit_rate` is added separately.
 pub const POOL: &[Stat<PoolStats>] = stats! {
-    Counter hits "" "Buffers taken from the pool." |s| s.hits;
-    Counter misses "" "Buffers that had to be allocated." |s| s.misses;
-    Counter returns "" "Buffers given back and kept." |s| s.returns;
-    Counter drops "" "Buffers given back and freed: the pool was full, or they were oversize." |s| s.drops;
-    Counter allocations "" "Allocations from the heap." |s| s.allocations;
-    Counter oversize "" "Buffers larger than the largest class." |s| s.oversize;
-    Gauge outstanding "" "Buffers in use." |s| s.outstanding;
-    Gauge bytes_held "bytes" "Memory kept for reuse." |s| s.bytes_held;
-    Gauge high_water_bytes "bytes" "Most memory that existed at once, used or kept." |s| s.high_water_bytes;
+    Counter hits "" "Buffers taken from the pool." |stats| stats.hits;
+    Counter misses "" "Buffers that had to be allocated." |stats| stats.misses;
+    Counter returns "" "Buffers given back and kept." |stats| stats.returns;
+    Counter drops "" "Buffers given back and freed: the pool was full, or they were oversize." |stats| stats.drops;
+    Counter allocations "" "Allocations from the heap." |stats| stats.allocations;
+    Counter oversize "" "Buffers larger than the largest class." |stats| stats.oversize;
+    Gauge outstanding "" "Buffers in use." |stats| stats.outstanding;
+    Gauge bytes_held "bytes" "Memory kept for reuse." |stats| stats.bytes_held;
+    Gauge high_water_bytes "bytes" "Most memory that existed at once, used or kept." |stats| stats.high_water_bytes;
 };
 
 /// Bytes copied in user space, by reason, under `copies` in `/api/stats`.
 pub const COPIES: &[Stat<CopyStats>] = stats! {
-    Counter ingest "bytes" "Bodies copied into the aligned buffers that go to the device." |s| s.ingest;
-    Counter small_read "bytes" "Objects copied out of the file." |s| s.small_read;
-    Counter checksums "bytes" "Checksums copied behind a body." |s| s.checksums;
-    Counter relocate "bytes" "Objects copied to another place on the device." |s| s.relocate;
-    Counter encrypt "bytes" "Objects copied into memory that encryption may read." |s| s.encrypt;
-    Counter cursor "bytes" "Bytes copied into and out of buffers through cursors." |s| s.cursor;
-    Counter gather "bytes" "Short feed events copied into one buffer, once for all subscribers." |s| s.gather;
+    Counter ingest "bytes" "Bodies copied into the aligned buffers that go to the device." |stats| stats.ingest;
+    Counter small_read "bytes" "Objects copied out of the file." |stats| stats.small_read;
+    Counter checksums "bytes" "Checksums copied behind a body." |stats| stats.checksums;
+    Counter relocate "bytes" "Objects copied to another place on the device." |stats| stats.relocate;
+    Counter encrypt "bytes" "Objects copied into memory that encryption may read." |stats| stats.encrypt;
+    Counter cursor "bytes" "Bytes copied into and out of buffers through cursors." |stats| stats.cursor;
+    Counter gather "bytes" "Short feed events copied into one buffer, once for all subscribers." |stats| stats.gather;
 };
 
 /// Statistics of the data listeners, under `http` in `/api/stats`. The requests by method and status and the latency histogram are added
 /// separately.
 pub const HTTP: &[Stat<HttpStats>] = stats! {
     Gauge connections_open "" "Connections that are open." HttpStats::connections_open;
-    Counter connections_accepted "" "Connections accepted." |s| s.connections_accepted;
-    Counter cut_idle "" "Connections closed because no request came." |s| s.cut_idle;
-    Counter cut_header "" "Connections closed because the headers of a request took too long." |s| s.cut_header;
-    Counter cut_stalled "" "Connections closed because a transfer made no progress." |s| s.cut_stalled;
-    Counter cut_revoked "" "Connections closed because the cache needed the space of the object, or its bytes were damaged." |s| s.cut_revoked;
-    Counter aborted_responses "" "Answers that ended before their last byte." |s| s.aborted_responses;
-    Counter received_bytes "bytes" "Body bytes taken in by PUT." |s| s.received_bytes;
-    Counter sent_bytes "bytes" "Bytes handed to sockets, headers included." |s| s.sent_bytes;
-    Counter flattened_bytes "bytes" "Mapped body bytes that were copied behind the headers; must stay 0." |s| s.flattened_bytes;
-    Counter mapped_bytes_refused "bytes" "Mapped bytes that reached TLS and were refused; must stay 0." |s| s.mapped_bytes_refused;
-    Counter tls_failures "" "TLS handshakes that failed." |s| s.tls_failures;
+    Counter connections_accepted "" "Connections accepted." |stats| stats.connections_accepted;
+    Counter cut_idle "" "Connections closed because no request came." |stats| stats.cut_idle;
+    Counter cut_header "" "Connections closed because the headers of a request took too long." |stats| stats.cut_header;
+    Counter cut_stalled "" "Connections closed because a transfer made no progress." |stats| stats.cut_stalled;
+    Counter cut_revoked "" "Connections closed because the cache needed the space of the object, or its bytes were damaged." |stats| stats.cut_revoked;
+    Counter aborted_responses "" "Answers that ended before their last byte." |stats| stats.aborted_responses;
+    Counter received_bytes "bytes" "Body bytes taken in by PUT." |stats| stats.received_bytes;
+    Counter sent_bytes "bytes" "Bytes handed to sockets, headers included." |stats| stats.sent_bytes;
+    Counter flattened_bytes "bytes" "Mapped body bytes that were copied behind the headers; must stay 0." |stats| stats.flattened_bytes;
+    Counter mapped_bytes_refused "bytes" "Mapped bytes that reached TLS and were refused; must stay 0." |stats| stats.mapped_bytes_refused;
+    Counter tls_failures "" "TLS handshakes that failed." |stats| stats.tls_failures;
 };
 
 /// Statistics of the data listeners' certificate, under `tls` in `/api/stats`. Absent without a certificate.
@@ -84,30 +84,30 @@ pub(super) const TLS_STATS: &[Stat<u64>] = stats! {
 
 /// Statistics of the live feed, under `feed` in `/api/stats`.
 pub const FEED: &[Stat<FeedStats>] = stats! {
-    Gauge subscribers "" "Subscribers." |s| s.subscribers;
-    Gauge streams "" "Streams of server-sent events." |s| s.streams;
-    Gauge head "" "The offset that the next event gets." |s| s.head;
-    Counter events "" "Events published." |s| s.events;
-    Gauge history_events "" "Events kept for subscribers that resume." |s| s.history_events;
-    Gauge history_bytes "bytes" "Bytes of those." |s| s.history_bytes;
-    Counter accepted "" "Subscribers accepted." |s| s.accepted;
-    Counter refused "" "Subscribers refused because a limit was reached." |s| s.refused;
-    Counter deliveries "" "Events handed to sockets." |s| s.deliveries;
-    Counter sent_bytes "bytes" "Bytes of delivered events, frames included." |s| s.sent_bytes;
-    Counter writes "" "Socket writes that delivered events." |s| s.writes;
-    Counter gaps "" "Gaps reported to subscribers." |s| s.gaps;
-    Counter expired "" "Events not sent because their lifetime had ended." |s| s.expired;
-    Counter overtaken "" "Urgent events that went ahead of others." |s| s.overtaken;
-    Counter lagging_closed "" "Subscribers disconnected because they fell behind." |s| s.lagging_closed;
-    Counter violations "" "Subscribers disconnected because they broke the protocol or a limit." |s| s.violations;
-    Counter silent "" "Subscribers disconnected because they did not answer pings." |s| s.silent;
-    Counter json_encoded "" "Events encoded as JSON, once for all subscribers." |s| s.json_encoded;
-    Counter deflated "" "JSON texts compressed for connections with permessage-deflate, once for all subscribers." |s| s.deflated;
-    Counter zstd_encoded "" "Events compressed with Zstandard, once for all subscribers." |s| s.zstd_encoded;
-    Counter fallbacks "" "Times that JSON was used in place of rkyv." |s| s.fallbacks;
-    Counter fallbacks_recovered "" "Peers that went back to rkyv." |s| s.fallbacks_recovered;
-    Gauge request_watchers "" "Clients that watch requests. The other numbers of the feed leave them out." |s| s.request_watchers;
-    Counter request_events "" "Requests published for them." |s| s.request_events;
+    Gauge subscribers "" "Subscribers." |stats| stats.subscribers;
+    Gauge streams "" "Streams of server-sent events." |stats| stats.streams;
+    Gauge head "" "The offset that the next event gets." |stats| stats.head;
+    Counter events "" "Events published." |stats| stats.events;
+    Gauge history_events "" "Events kept for subscribers that resume." |stats| stats.history_events;
+    Gauge history_bytes "bytes" "Bytes of those." |stats| stats.history_bytes;
+    Counter accepted "" "Subscribers accepted." |stats| stats.accepted;
+    Counter refused "" "Subscribers refused because a limit was reached." |stats| stats.refused;
+    Counter deliveries "" "Events handed to sockets." |stats| stats.deliveries;
+    Counter sent_bytes "bytes" "Bytes of delivered events, frames included." |stats| stats.sent_bytes;
+    Counter writes "" "Socket writes that delivered events." |stats| stats.writes;
+    Counter gaps "" "Gaps reported to subscribers." |stats| stats.gaps;
+    Counter expired "" "Events not sent because their lifetime had ended." |stats| stats.expired;
+    Counter overtaken "" "Urgent events that went ahead of others." |stats| stats.overtaken;
+    Counter lagging_closed "" "Subscribers disconnected because they fell behind." |stats| stats.lagging_closed;
+    Counter violations "" "Subscribers disconnected because they broke the protocol or a limit." |stats| stats.violations;
+    Counter silent "" "Subscribers disconnected because they did not answer pings." |stats| stats.silent;
+    Counter json_encoded "" "Events encoded as JSON, once for all subscribers." |stats| stats.json_encoded;
+    Counter deflated "" "JSON texts compressed for connections with permessage-deflate, once for all subscribers." |stats| stats.deflated;
+    Counter zstd_encoded "" "Events compressed with Zstandard, once for all subscribers." |stats| stats.zstd_encoded;
+    Counter fallbacks "" "Times that JSON was used in place of rkyv." |stats| stats.fallbacks;
+    Counter fallbacks_recovered "" "Peers that went back to rkyv." |stats| stats.fallbacks_recovered;
+    Gauge request_watchers "" "Clients that watch requests. The other numbers of the feed leave them out." |stats| stats.request_watchers;
+    Counter request_events "" "Requests published for them." |stats| stats.request_events;
 };
 
 /// The serialization statistics for one feed message type, and the encoding settings that the optimizer chose for it.
@@ -115,12 +115,12 @@ pub type Encoded = (TypeStats, Plan);
 
 /// Encoding statistics of one message type, under `encoding.TYPE` in `/api/stats`.
 pub const ENCODING: &[Stat<Encoded>] = stats! {
-    Counter count "" "Messages written." |(s, _)| s.serialization_count;
-    Gauge average_size "bytes" "Mean size of the sampled messages." |(s, _)| s.total_size / s.measured.max(1);
-    Gauge average_ns "nanoseconds" "Mean time to write a message." |(s, _)| u64::try_from(s.average_time.as_nanos()).unwrap_or(u64::MAX);
-    Counter compressed_from "bytes" "Bytes that were compressed." |(s, _)| s.compressed_from;
-    Counter compressed_to "bytes" "Bytes after compression." |(s, _)| s.compressed_to;
-    Counter reused "" "Messages whose cached encoding was reused." |(s, _)| s.reused;
+    Counter count "" "Messages written." |(stats, _)| stats.serialization_count;
+    Gauge average_size "bytes" "Mean size of the sampled messages." |(stats, _)| stats.total_size / stats.measured.max(1);
+    Gauge average_ns "nanoseconds" "Mean time to write a message." |(stats, _)| u64::try_from(stats.average_time.as_nanos()).unwrap_or(u64::MAX);
+    Counter compressed_from "bytes" "Bytes that were compressed." |(stats, _)| stats.compressed_from;
+    Counter compressed_to "bytes" "Bytes after compression." |(stats, _)| stats.compressed_to;
+    Counter reused "" "Messages whose cached encoding was reused." |(stats, _)| stats.reused;
     Gauge plan_reserve "bytes" "Buffer space reserved for each message; 0: the default." |(_, p)| u64::from(p.reserve);
     Gauge plan_pool "" "Whether buffers come from the pool." |(_, p)| u64::from(p.pool);
     Gauge plan_compress_from "bytes" "Size from which messages are compressed; 0: never." |(_, p)| u64::from(p.compress_from);
@@ -129,48 +129,48 @@ pub const ENCODING: &[Stat<Encoded>] = stats! {
 
 /// Statistics of this cluster member, under `cluster` in `/api/stats`. Absent if the node is not in a cluster.
 pub const CLUSTER: &[Stat<Metrics>] = stats! {
-    Gauge is_leader "" "Whether this member leads." |s| u64::from(s.is_leader);
-    Gauge has_leader "" "Whether this member knows of a leader." |s| u64::from(s.has_leader);
-    Gauge term "" "Raft's term." |s| s.term;
-    Gauge commit_index "" "The last entry that is known here to be committed." |s| s.commit_index;
-    Gauge applied_index "" "The last entry applied here." |s| s.applied_index;
-    Gauge durable_index "" "The last entry whose effects are in the catalogue's file." |s| s.durable_index;
-    Gauge objects "" "Objects in the catalogue." |s| s.objects;
-    Gauge objects_short "" "Objects with too few copies. In a cluster with fewer members than `--copies`, these are all objects." |s| s.objects_short;
-    Gauge members "" "Members." |s| s.members;
-    Gauge voters "" "Members that vote." |s| s.voters;
-    Gauge lease_held "" "Whether hits are served without asking a majority." |s| u64::from(s.lease_held);
-    Gauge lease_remaining_ms "milliseconds" "How long the serve lease still holds." |s| s.lease_remaining_ms;
-    Counter log_batches "" "Batches written to the log." |s| s.log.batches;
-    Counter log_syncs "" "Flushes of the log." |s| s.log.syncs;
-    Counter log_entries "" "Entries written to the log." |s| s.log.entries;
-    Counter log_payload_bytes "bytes" "Bytes of those entries." |s| s.log.payload_bytes;
-    Counter log_file_bytes "bytes" "Bytes written to the log, including its metadata." |s| s.log.file_bytes;
-    Gauge log_segments "" "Segments of the log with entries." |s| s.log.segments;
-    Gauge log_poisoned "" "Whether writing the log failed: the node then stops." |s| u64::from(s.log.poisoned);
-    Counter transfers_stored "" "Objects that other members sent here and that were stored." |s| s.transfers.stored;
-    Counter transfers_sent "" "Objects that other members fetched from here." |s| s.transfers.sent;
-    Counter transfers_parts "" "Parts of objects that other members fetched from here for their readers." |s| s.transfers.parts;
-    Counter transfers_snapshots "" "Snapshots that other members fetched from here." |s| s.transfers.snapshots;
-    Counter transfers_bytes_in "bytes" "Bytes received in transfers that other members began." |s| s.transfers.bytes_in;
-    Counter transfers_bytes_out "bytes" "Bytes sent in transfers that other members began." |s| s.transfers.bytes_out;
-    Counter transfers_failed "" "Transfers with other members that failed." |s| s.transfers.failed;
-    Counter repaired "" "Copies that this member restored." |s| s.repaired;
-    Counter repairs_failed "" "Copies that this member could not restore." |s| s.repairs_failed;
-    Counter mesh_sent "" "Datagrams that the mesh sent." |s| s.mesh.sent;
-    Counter mesh_received "" "Datagrams that came to the mesh." |s| s.mesh.received;
-    Counter mesh_unsent "" "Datagrams of the mesh that could not be sent." |s| s.mesh.unsent;
-    Counter mesh_failures "" "Times that the mesh's socket failed." |s| s.mesh.failures;
-    Counter wire_sent_direct "" "Messages sent on the lanes in one frame each." |s| s.wire.sent.direct;
-    Counter wire_sent_streamed "" "Messages sent on the lanes in chunks: those of more than 64 KiB." |s| s.wire.sent.streamed;
-    Counter wire_received_direct "" "Messages that came on the lanes in one frame each." |s| s.wire.received.direct;
-    Counter wire_received_streamed "" "Messages that came on the lanes in chunks." |s| s.wire.received.streamed;
-    Counter wire_frames "" "Frames read from the lanes, chunks among them." |s| s.wire.frames;
-    Counter wire_allocations_avoided "" "Payloads used as slices of the receive buffer, which saves an allocation and a copy for each." |s| s.wire.allocations_avoided;
-    Counter wire_gathered "" "Payloads and chunks that had to be copied together on arrival." |s| s.wire.gathered;
-    Counter wire_gathered_bytes "bytes" "Bytes that were copied to join payloads and chunks on arrival." |s| s.wire.gathered_bytes;
-    Counter wire_dropped "" "Messages to other members that were dropped: the queue was full, or the member away." |s| s.wire.dropped;
-    Counter wire_refused "" "Messages from other members that were refused because they are invalid." |s| s.wire.refused;
+    Gauge is_leader "" "Whether this member leads." |stats| u64::from(stats.is_leader);
+    Gauge has_leader "" "Whether this member knows of a leader." |stats| u64::from(stats.has_leader);
+    Gauge term "" "Raft's term." |stats| stats.term;
+    Gauge commit_index "" "The last entry that is known here to be committed." |stats| stats.commit_index;
+    Gauge applied_index "" "The last entry applied here." |stats| stats.applied_index;
+    Gauge durable_index "" "The last entry whose effects are in the catalogue's file." |stats| stats.durable_index;
+    Gauge objects "" "Objects in the catalogue." |stats| stats.objects;
+    Gauge objects_short "" "Objects with too few copies. In a cluster with fewer members than `--copies`, these are all objects." |stats| stats.objects_short;
+    Gauge members "" "Members." |stats| stats.members;
+    Gauge voters "" "Members that vote." |stats| stats.voters;
+    Gauge lease_held "" "Whether hits are served without asking a majority." |stats| u64::from(stats.lease_held);
+    Gauge lease_remaining_ms "milliseconds" "How long the serve lease still holds." |stats| stats.lease_remaining_ms;
+    Counter log_batches "" "Batches written to the log." |stats| stats.log.batches;
+    Counter log_syncs "" "Flushes of the log." |stats| stats.log.syncs;
+    Counter log_entries "" "Entries written to the log." |stats| stats.log.entries;
+    Counter log_payload_bytes "bytes" "Bytes of those entries." |stats| stats.log.payload_bytes;
+    Counter log_file_bytes "bytes" "Bytes written to the log, including its metadata." |stats| stats.log.file_bytes;
+    Gauge log_segments "" "Segments of the log with entries." |stats| stats.log.segments;
+    Gauge log_poisoned "" "Whether writing the log failed: the node then stops." |stats| u64::from(stats.log.poisoned);
+    Counter transfers_stored "" "Objects that other members sent here and that were stored." |stats| stats.transfers.stored;
+    Counter transfers_sent "" "Objects that other members fetched from here." |stats| stats.transfers.sent;
+    Counter transfers_parts "" "Parts of objects that other members fetched from here for their readers." |stats| stats.transfers.parts;
+    Counter transfers_snapshots "" "Snapshots that other members fetched from here." |stats| stats.transfers.snapshots;
+    Counter transfers_bytes_in "bytes" "Bytes received in transfers that other members began." |stats| stats.transfers.bytes_in;
+    Counter transfers_bytes_out "bytes" "Bytes sent in transfers that other members began." |stats| stats.transfers.bytes_out;
+    Counter transfers_failed "" "Transfers with other members that failed." |stats| stats.transfers.failed;
+    Counter repaired "" "Copies that this member restored." |stats| stats.repaired;
+    Counter repairs_failed "" "Copies that this member could not restore." |stats| stats.repairs_failed;
+    Counter mesh_sent "" "Datagrams that the mesh sent." |stats| stats.mesh.sent;
+    Counter mesh_received "" "Datagrams that came to the mesh." |stats| stats.mesh.received;
+    Counter mesh_unsent "" "Datagrams of the mesh that could not be sent." |stats| stats.mesh.unsent;
+    Counter mesh_failures "" "Times that the mesh's socket failed." |stats| stats.mesh.failures;
+    Counter wire_sent_direct "" "Messages sent on the lanes in one frame each." |stats| stats.wire.sent.direct;
+    Counter wire_sent_streamed "" "Messages sent on the lanes in chunks: those of more than 64 KiB." |stats| stats.wire.sent.streamed;
+    Counter wire_received_direct "" "Messages that came on the lanes in one frame each." |stats| stats.wire.received.direct;
+    Counter wire_received_streamed "" "Messages that came on the lanes in chunks." |stats| stats.wire.received.streamed;
+    Counter wire_frames "" "Frames read from the lanes, chunks among them." |stats| stats.wire.frames;
+    Counter wire_allocations_avoided "" "Payloads used as slices of the receive buffer, which saves an allocation and a copy for each." |stats| stats.wire.allocations_avoided;
+    Counter wire_gathered "" "Payloads and chunks that had to be copied together on arrival." |stats| stats.wire.gathered;
+    Counter wire_gathered_bytes "bytes" "Bytes that were copied to join payloads and chunks on arrival." |stats| stats.wire.gathered_bytes;
+    Counter wire_dropped "" "Messages to other members that were dropped: the queue was full, or the member away." |stats| stats.wire.dropped;
+    Counter wire_refused "" "Messages from other members that were refused because they are invalid." |stats| stats.wire.refused;
 };
 
 /// A member's statistics for one peer, under `cluster.peers.ID` in `/api/stats`. Message counts are summed over the two connections

@@ -133,7 +133,8 @@ fn summary(stats: &Value) -> Vec<String> {
     let mut rows = health_lines(stats);
     let mut part = |name: &'static str, text: String| rows.push((name, text));
     let url = stats["info"]["url"].as_str().unwrap_or("?");
-    let uptime = stats["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
+    let uptime =
+        stats["uptime_s"].as_f64().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     part("node", format!("{url}, up for {}", human_duration(uptime.unwrap_or_default())));
     let used = number("/cache/bytes");
     let capacity = number("/cache/capacity");

@@ -9,24 +9,24 @@ use crate::storage::KeepUsage;
 
 /// Statistics of the cache, under `cache` in `/api/stats`.
 pub const CACHE: &[Stat<CacheStats>] = stats! {
-    Gauge objects "" "Objects in the index. The head and each slice of a large response count as one each." |s| s.objects;
-    Gauge bytes "bytes" "Bytes of live extents, headers included." |s| s.bytes;
-    Gauge capacity "bytes" "Bytes that the data area holds." |s| s.capacity;
-    Counter hits "" "Lookups that found a live object." |s| s.hits;
-    Counter misses "" "Lookups that found no live object." |s| s.misses;
-    Counter stores "" "Objects stored." |s| s.stores;
-    Counter removes "" "Objects removed on request." |s| s.removes;
-    Counter purged "" "Objects removed by purges." |s| s.purged;
-    Counter evictions "" "Objects dropped to make room." |s| s.evictions;
-    Counter index_evictions "" "Evictions because the index had reached its limit, and not for space." |s| s.index_evictions;
-    Counter expired "" "Objects that were found to be expired." |s| s.expired;
-    Counter reinsertions "" "Objects copied forward because they were in use when their region was reclaimed." |s| s.reinsertions;
-    Counter checksum_failures "" "Objects dropped because their bytes did not match their checksum." |s| s.checksum_failures;
-    Counter io_errors "" "Reads or writes that the system refused." |s| s.io_errors;
-    Counter no_space "" "Stores that found no space." |s| s.no_space;
-    Counter checkpoints "" "Index checkpoints written." |s| s.checkpoints;
-    Counter journal_flushes "" "Times that journaled changes were flushed to the medium." |s| s.journal_flushes;
-    Counter scrubbed_bytes "bytes" "Bytes that were read only to verify them: by the scrubber of kept files, for `--scrub-rate`, and for imports." |s| s.scrubbed_bytes;
+    Gauge objects "" "Objects in the index. The head and each slice of a large response count as one each." |stats| stats.objects;
+    Gauge bytes "bytes" "Bytes of live extents, headers included." |stats| stats.bytes;
+    Gauge capacity "bytes" "Bytes that the data area holds." |stats| stats.capacity;
+    Counter hits "" "Lookups that found a live object." |stats| stats.hits;
+    Counter misses "" "Lookups that found no live object." |stats| stats.misses;
+    Counter stores "" "Objects stored." |stats| stats.stores;
+    Counter removes "" "Objects removed on request." |stats| stats.removes;
+    Counter purged "" "Objects removed by purges." |stats| stats.purged;
+    Counter evictions "" "Objects dropped to make room." |stats| stats.evictions;
+    Counter index_evictions "" "Evictions because the index had reached its limit, and not for space." |stats| stats.index_evictions;
+    Counter expired "" "Objects that were found to be expired." |stats| stats.expired;
+    Counter reinsertions "" "Objects copied forward because they were in use when their region was reclaimed." |stats| stats.reinsertions;
+    Counter checksum_failures "" "Objects dropped because their bytes did not match their checksum." |stats| stats.checksum_failures;
+    Counter io_errors "" "Reads or writes that the system refused." |stats| stats.io_errors;
+    Counter no_space "" "Stores that found no space." |stats| stats.no_space;
+    Counter checkpoints "" "Index checkpoints written." |stats| stats.checkpoints;
+    Counter journal_flushes "" "Times that journaled changes were flushed to the medium." |stats| stats.journal_flushes;
+    Counter scrubbed_bytes "bytes" "Bytes that were read only to verify them: by the scrubber of kept files, for `--scrub-rate`, and for imports." |stats| stats.scrubbed_bytes;
 };
 
 /// Eviction counts, under `cache.evicted.REASON` in `/api/stats`.
@@ -67,28 +67,28 @@ pub(in crate::admin) const KEEP_STATS: &[Stat<KeepStats>] = stats! {
 
 /// Statistics of the memory for the bodies of large objects, under `memory` in `/api/stats`.
 pub(in crate::admin) const MEMORY_STATS: &[Stat<MemoryStats>] = stats! {
-    Gauge setting "bytes" "The most memory for the bodies of large objects: `--memory`, or its default." |s| s.setting;
-    Gauge limit "bytes" "The part of the setting that they may take now; less while the system is short of memory." |s| s.limit;
-    Gauge resident "bytes" "Memory that they take." |s| s.resident;
-    Gauge lent "bytes" "The part of that memory which readers and writers hold." |s| s.lent;
-    Counter hit_bytes "bytes" "Bytes of large objects that readers found in this memory." |s| s.bytes_from_memory;
-    Counter miss_bytes "bytes" "Bytes that were read from the disk into it for a reader." |s| s.bytes_from_disk;
+    Gauge setting "bytes" "The most memory for the bodies of large objects: `--memory`, or its default." |stats| stats.setting;
+    Gauge limit "bytes" "The part of the setting that they may take now; less while the system is short of memory." |stats| stats.limit;
+    Gauge resident "bytes" "Memory that they take." |stats| stats.resident;
+    Gauge lent "bytes" "The part of that memory which readers and writers hold." |stats| stats.lent;
+    Counter hit_bytes "bytes" "Bytes of large objects that readers found in this memory." |stats| stats.bytes_from_memory;
+    Counter miss_bytes "bytes" "Bytes that were read from the disk into it for a reader." |stats| stats.bytes_from_disk;
 };
 
 /// Statistics of the methods by which stored bytes are sent, under `zero_copy` in `/api/stats`.
 pub const ZERO_COPY: &[Stat<ZeroCopyStats>] = stats! {
-    Counter mmap_reads "" "Reads answered by a slice of the mapping or of a frame." |s| s.mmap_reads;
-    Counter mmap_bytes "bytes" "Bytes of those reads." |s| s.mmap_bytes;
-    Counter sendfile_transfers "" "Transfers by sendfile, or of frames by vmsplice: responses, and calls that send a slice." |s| s.sendfile_transfers;
-    Counter sendfile_bytes "bytes" "Bytes of those transfers." |s| s.sendfile_bytes;
-    Counter mmap_skipped "" "Reads that did not use the mapping because the object is below the threshold." |s| s.mmap_skipped;
-    Counter writev_transfers "" "Transfers by writev out of the mapping or a frame." |s| s.writev_transfers;
-    Counter writev_bytes "bytes" "Bytes of those transfers." |s| s.writev_bytes;
-    Counter pread_reads "" "Reads by pread into a pooled buffer." |s| s.pread_reads;
-    Counter pread_bytes "bytes" "Bytes of those reads." |s| s.pread_bytes;
-    Counter bytes_copied "bytes" "Bytes copied in user space on their way to a reader." |s| s.bytes_copied;
-    Counter bytes_served "bytes" "Bytes handed to readers by any path." |s| s.bytes_served;
-    Counter cold_reads "" "Windows that had to be read from the device before they were served." |s| s.cold_reads;
+    Counter mmap_reads "" "Reads answered by a slice of the mapping or of a frame." |stats| stats.mmap_reads;
+    Counter mmap_bytes "bytes" "Bytes of those reads." |stats| stats.mmap_bytes;
+    Counter sendfile_transfers "" "Transfers by sendfile, or of frames by vmsplice: responses, and calls that send a slice." |stats| stats.sendfile_transfers;
+    Counter sendfile_bytes "bytes" "Bytes of those transfers." |stats| stats.sendfile_bytes;
+    Counter mmap_skipped "" "Reads that did not use the mapping because the object is below the threshold." |stats| stats.mmap_skipped;
+    Counter writev_transfers "" "Transfers by writev out of the mapping or a frame." |stats| stats.writev_transfers;
+    Counter writev_bytes "bytes" "Bytes of those transfers." |stats| stats.writev_bytes;
+    Counter pread_reads "" "Reads by pread into a pooled buffer." |stats| stats.pread_reads;
+    Counter pread_bytes "bytes" "Bytes of those reads." |stats| stats.pread_bytes;
+    Counter bytes_copied "bytes" "Bytes copied in user space on their way to a reader." |stats| stats.bytes_copied;
+    Counter bytes_served "bytes" "Bytes handed to readers by any path." |stats| stats.bytes_served;
+    Counter cold_reads "" "Windows that had to be read from the device before they were served." |stats| stats.cold_reads;
     Counter blocked_sends "" "Sends that waited for the disk for a timer tick (1 to 10 ms) or longer, because the system dropped a page right after it was found in memory." |_| ZeroCopyManager::blocked_sends();
-    Gauge pins_held "" "Extents pinned at this moment." |s| s.pins_held;
+    Gauge pins_held "" "Extents pinned at this moment." |stats| stats.pins_held;
 };

@@ -26,10 +26,10 @@ pub(in crate::admin) type ResultCounts = (u64, u64);
 
 /// Statistics of all routes together, under `routes` in `/api/stats`.
 pub(in crate::admin) const ROUTING_STATS: &[Stat<RoutingStats>] = stats! {
-    Gauge configured "" "Routes that the node has." |s| s.route_count as u64;
-    Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
-    Counter hashed_bytes "bytes" "Bytes of mirrors' files that were hashed and compared with their digests." |s| s.hashed_bytes;
-    Gauge background_tasks "" "Requests to origins that no client waits for, such as revalidations and the lists that mirrors fetch." |s| s.background_tasks as u64;
+    Gauge configured "" "Routes that the node has." |stats| stats.route_count as u64;
+    Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |stats| stats.wrong_digests;
+    Counter hashed_bytes "bytes" "Bytes of mirrors' files that were hashed and compared with their digests." |stats| stats.hashed_bytes;
+    Gauge background_tasks "" "Requests to origins that no client waits for, such as revalidations and the lists that mirrors fetch." |stats| stats.background_tasks as u64;
 };
 
 /// Statistics per cache result, such as hit or miss, under `routes.STATISTIC.RESULT` in `/api/stats`.
@@ -46,9 +46,9 @@ pub(in crate::admin) const REASON_STATS: &[Stat<u64>] = stats! {
 /// Statistics of one origin, under `routes.origins.ADDRESS` in `/api/stats`. About 30 origins are counted separately, and the rest together
 /// as `other`.
 pub(in crate::admin) const ORIGIN_STATS: &[Stat<OriginStats>] = stats! {
-    Counter requests "" "Requests to the origin, including those that got no response." |s| s.requests;
-    Counter received_bytes "bytes" "Body bytes of its responses." |s| s.received_bytes;
-    Gauge failing "" "Whether its latest requests have failed; `true` or `false` in JSON." |s| u64::from(s.outage.is_some());
+    Counter requests "" "Requests to the origin, including those that got no response." |stats| stats.requests;
+    Counter received_bytes "bytes" "Body bytes of its responses." |stats| stats.received_bytes;
+    Gauge failing "" "Whether its latest requests have failed; `true` or `false` in JSON." |stats| u64::from(stats.outage.is_some());
 };
 
 /// Errors of one origin, by kind.
