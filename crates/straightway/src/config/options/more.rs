@@ -75,8 +75,8 @@ options! {
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
         keep_header: Vec<String>, Restart => more.keep_headers.add(trim_space_and_bom(text))?,
         /// Memory for the bodies of large objects, taken as needed and given back when the system runs short; 0 leaves them to the page
-        /// cache [default: the cache's size, up to seven eighths of a cgroup's limit or else half of the machine's memory; 0 for a cache of
-        /// up to 1GiB, on tmpfs, and without direct I/O or vmsplice]
+        /// cache [default: the cache's size, up to a cgroup's limit less a headroom, or else half of the machine's memory; 0 for a cache
+        /// of up to 1GiB, on tmpfs, and without direct I/O or vmsplice]
         #[arg(env = "STRAIGHTWAY_MEMORY", value_name = "SIZE")]
         memory: Option<String>, Live => more.memory = Some(size(text)?),
         /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a
