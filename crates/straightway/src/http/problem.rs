@@ -161,7 +161,7 @@ impl Problem {
         }
     }
 
-    /// The status.
+    /// The HTTP status of the error response.
     pub fn status(&self) -> StatusCode {
         self.status
     }
