@@ -54,7 +54,7 @@ pub struct ListedChange {
     pub number: u64,
     /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// What has happened.
+    /// The kind of change, such as an import or a removal.
     pub action: HistoryAction,
     /// The name of the operator's token.
     pub token: Option<String>,

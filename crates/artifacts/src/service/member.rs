@@ -100,8 +100,8 @@ impl LocalMember {
         self.change_responses(index, &Purge::All, change).await;
     }
 
-    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Another member asks this only when it has
-    /// found that response to be outdated. The call therefore also prevents in-flight responses for `key` from being stored.
+    /// Handles another member's report that the response for `key` is outdated. Prevents running fetches of `key` from being stored,
+    /// and returns whether this member may have the response or be fetching it.
     pub fn may_have_cached(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // Record a purge even if no request is in flight. A request relayed to another member counts as in flight only once its

@@ -48,7 +48,7 @@ pub struct HistoryEntry {
     pub token: Option<Text>,
     /// The address of the operator's client.
     pub client: Option<Text>,
-    /// What has happened.
+    /// The kind of change, such as an import or a removal.
     pub action: HistoryAction,
     /// The name, key, prefix or tag that the command was given.
     pub target: Option<HistoryTarget>,
