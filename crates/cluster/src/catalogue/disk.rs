@@ -14,7 +14,8 @@ use redb::{
 
 use super::changes::ChangedRows;
 use super::rows::{
-    FORMAT_KEY, RowCounts, RowEncoder, STATE_KEY, StateLoader, Table, node_key, request_key,
+    CatalogueTable, FORMAT_KEY, RowCounts, RowEncoder, STATE_KEY, StateLoader, node_key,
+    request_key,
 };
 use super::state::{CatalogueMeta, CatalogueState};
 use crate::error::{ClusterError, advice_for};
@@ -271,10 +272,11 @@ impl CatalogueDisk {
         let encoder = &mut self.row_encoder;
         let txn = begin_write(&self.db, durability)?;
         if changes.entries_cleared {
-            txn.delete_table(Table::Entries.definition()).map_err(map_redb_error("cleared"))?;
+            txn.delete_table(CatalogueTable::Entries.definition())
+                .map_err(map_redb_error("cleared"))?;
         }
         if changes.entries_cleared || !changes.entries.is_empty() {
-            let mut table = open_table(&txn, Table::Entries)?;
+            let mut table = open_table(&txn, CatalogueTable::Entries)?;
             for (key, entry) in &changes.entries {
                 put_or_remove_row(
                     &mut table,
@@ -284,14 +286,14 @@ impl CatalogueDisk {
             }
         }
         if !changes.members.is_empty() {
-            let mut table = open_table(&txn, Table::Members)?;
+            let mut table = open_table(&txn, CatalogueTable::Members)?;
             for (id, member) in &changes.members {
                 let value = member.as_ref().map(|member| encoder.member(member));
                 put_or_remove_row(&mut table, &node_key(*id), value)?;
             }
         }
         if !changes.tickets.is_empty() {
-            let mut table = open_table(&txn, Table::Tickets)?;
+            let mut table = open_table(&txn, CatalogueTable::Tickets)?;
             for (hash, ticket) in &changes.tickets {
                 put_or_remove_row(
                     &mut table,
@@ -301,21 +303,21 @@ impl CatalogueDisk {
             }
         }
         if !changes.windows.is_empty() {
-            let mut table = open_table(&txn, Table::Windows)?;
+            let mut table = open_table(&txn, CatalogueTable::Windows)?;
             for (node, window) in &changes.windows {
                 let value = window.map(|window| encoder.window(*node, window));
                 put_or_remove_row(&mut table, &node_key(*node), value)?;
             }
         }
         if !changes.answers.is_empty() {
-            let mut table = open_table(&txn, Table::Answers)?;
+            let mut table = open_table(&txn, CatalogueTable::Answers)?;
             for (request, outcome) in &changes.answers {
                 let value = outcome.map(|outcome| encoder.answer(*request, outcome));
                 put_or_remove_row(&mut table, &request_key(*request), value)?;
             }
         }
         put_or_remove_row(
-            &mut open_table(&txn, Table::Meta)?,
+            &mut open_table(&txn, CatalogueTable::Meta)?,
             STATE_KEY,
             Some(encoder.meta(meta, counts)),
         )?;
@@ -325,16 +327,16 @@ impl CatalogueDisk {
     /// Creates all tables, and the row that names the format.
     fn initialise(&mut self, meta: &CatalogueMeta) -> Result<(), ClusterError> {
         let txn = begin_write(&self.db, Durability::Immediate)?;
-        for table in Table::ALL {
+        for table in CatalogueTable::ALL {
             open_table(&txn, table)?;
         }
         put_or_remove_row(
-            &mut open_table(&txn, Table::Meta)?,
+            &mut open_table(&txn, CatalogueTable::Meta)?,
             FORMAT_KEY,
             Some(self.row_encoder.format()),
         )?;
         put_or_remove_row(
-            &mut open_table(&txn, Table::Meta)?,
+            &mut open_table(&txn, CatalogueTable::Meta)?,
             STATE_KEY,
             Some(self.row_encoder.meta(meta, [0; 5])),
         )?;
@@ -360,7 +362,7 @@ pub(super) fn begin_write(
 /// Opens a table for writing.
 pub(super) fn open_table(
     txn: &WriteTransaction,
-    table: Table,
+    table: CatalogueTable,
 ) -> Result<WritableTable<'_>, ClusterError> {
     txn.open_table(table.definition()).map_err(map_redb_error("opened"))
 }
@@ -405,7 +407,7 @@ fn read(
         return Ok(None);
     }
     let mut loader = StateLoader::default();
-    for table in Table::ALL {
+    for table in CatalogueTable::ALL {
         let rows = match txn.open_table(table.definition()) {
             Ok(rows) => rows,
             Err(TableError::Storage(error)) => return Err(map_read_error(location)(error)),

@@ -10,7 +10,7 @@ use super::disk::{
     self, GuardedDatabase, begin_write, map_redb_error, open_table, put_or_remove_row,
 };
 use super::limits;
-use super::rows::{self, FORMAT_KEY, MAX_VALUE_BYTES, STATE_KEY, Table};
+use super::rows::{self, CatalogueTable, FORMAT_KEY, MAX_VALUE_BYTES, STATE_KEY};
 use super::snapshot::{
     CatalogueMark, END_MARKER, HEADER_BYTES, MAGIC, Manifest, ROW_HEADER_BYTES, SUM_BYTES, VERSION,
     invalid, mark_of,
@@ -53,7 +53,7 @@ pub struct SnapshotReader {
     uncommitted_bytes: usize,
     has_header: bool,
     has_trailer: bool,
-    current_table: Table,
+    current_table: CatalogueTable,
     metadata: Option<(CatalogueMark, Option<ClusterId>)>,
     blake3: [u8; SUM_BYTES],
 }
@@ -68,7 +68,7 @@ impl std::fmt::Debug for SnapshotReader {
 
 /// The position of a row in the received bytes.
 struct RowPosition {
-    table: Table,
+    table: CatalogueTable,
     key: Range<usize>,
     value: Range<usize>,
 }
@@ -77,7 +77,7 @@ impl SnapshotReader {
     pub(super) fn new(slot: SnapshotSlot) -> Result<Self, ClusterError> {
         let db = slot.location.create_staging()?;
         let txn = begin_write(&db, Durability::None)?;
-        for table in Table::ALL {
+        for table in CatalogueTable::ALL {
             open_table(&txn, table)?;
         }
         Ok(Self {
@@ -90,7 +90,7 @@ impl SnapshotReader {
             uncommitted_bytes: 0,
             has_header: false,
             has_trailer: false,
-            current_table: Table::Meta,
+            current_table: CatalogueTable::Meta,
             metadata: None,
             blake3: [0; SUM_BYTES],
         })
@@ -184,7 +184,7 @@ impl SnapshotReader {
         if key_len > limits::KEY || value_len > MAX_VALUE_BYTES {
             return Err(invalid("a row is over the length limit"));
         }
-        let table = Table::from_number(table)
+        let table = CatalogueTable::from_number(table)
             .filter(|table| *table >= self.current_table)
             .ok_or_else(|| invalid("a row belongs to an unknown table, or is out of order"))?;
         let (Some(key), Some(value)) =
@@ -200,16 +200,21 @@ impl SnapshotReader {
         Ok(Some(ROW_HEADER_BYTES + key_len + value_len))
     }
 
-    fn check_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), ClusterError> {
+    fn check_row(
+        &mut self,
+        table: CatalogueTable,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), ClusterError> {
         let archive = rows::verify_row(key, value)
             .ok_or_else(|| invalid(format!("a row of table {} is damaged", table.name())))?;
-        if (table, key) == (Table::Meta, STATE_KEY) {
+        if (table, key) == (CatalogueTable::Meta, STATE_KEY) {
             let (meta, _) =
                 rows::read_meta(archive).ok_or_else(|| invalid("its metadata is damaged"))?;
             let cluster = meta.cluster;
             self.metadata = Some((mark_of(meta), cluster));
         }
-        if (table, key) == (Table::Meta, FORMAT_KEY) {
+        if (table, key) == (CatalogueTable::Meta, FORMAT_KEY) {
             rows::check_format(archive).map_err(invalid)?;
         }
         Ok(())

@@ -29,7 +29,7 @@ const SUM_BYTES: usize = 4;
 /// The tables, in the order in which their rows are read and sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(super) enum Table {
+pub(super) enum CatalogueTable {
     Meta,
     Entries,
     Members,
@@ -38,7 +38,7 @@ pub(super) enum Table {
     Answers,
 }
 
-impl Table {
+impl CatalogueTable {
     pub(super) const ALL: [Self; 6] =
         [Self::Meta, Self::Entries, Self::Members, Self::Tickets, Self::Windows, Self::Answers];
 
@@ -62,8 +62,8 @@ impl Table {
     }
 }
 
-/// The row count of each table except [`Table::Meta`]. Used to detect rows lost with a database page, which per-row checksums cannot
-/// reveal.
+/// The row count of each table except [`CatalogueTable::Meta`]. Used to detect rows lost with a database page, which per-row checksums
+/// cannot reveal.
 pub(super) type RowCounts = [u64; 5];
 
 #[derive(Debug, Archive, Serialize, Deserialize)]
@@ -203,7 +203,7 @@ pub(super) fn request_key((node, serial): (RaftId, u64)) -> [u8; 16] {
 }
 
 impl CatalogueState {
-    /// Returns the row count of each table except [`Table::Meta`].
+    /// Returns the row count of each table except [`CatalogueTable::Meta`].
     pub(super) fn counts(&self) -> RowCounts {
         let (windows, answers) = self.requests.counts();
         [self.index.len(), self.members.len(), self.tickets.len(), windows, answers]
@@ -212,24 +212,24 @@ impl CatalogueState {
 
     /// Calls `visit` with the table, key and value of each row, in database order.
     #[cfg(test)]
-    pub(super) fn each_row(&self, mut visit: impl FnMut(Table, &[u8], &[u8])) {
+    pub(super) fn each_row(&self, mut visit: impl FnMut(CatalogueTable, &[u8], &[u8])) {
         let mut encoder = RowEncoder::default();
-        visit(Table::Meta, FORMAT_KEY, encoder.format());
-        visit(Table::Meta, STATE_KEY, encoder.meta(&self.meta, self.counts()));
+        visit(CatalogueTable::Meta, FORMAT_KEY, encoder.format());
+        visit(CatalogueTable::Meta, STATE_KEY, encoder.meta(&self.meta, self.counts()));
         for entry in self.index.values() {
-            visit(Table::Entries, entry.key.as_bytes(), encoder.entry(entry));
+            visit(CatalogueTable::Entries, entry.key.as_bytes(), encoder.entry(entry));
         }
         for member in self.members.values() {
-            visit(Table::Members, &node_key(member.id), encoder.member(member));
+            visit(CatalogueTable::Members, &node_key(member.id), encoder.member(member));
         }
         for ticket in self.tickets.values() {
-            visit(Table::Tickets, &ticket.hash, encoder.ticket(ticket));
+            visit(CatalogueTable::Tickets, &ticket.hash, encoder.ticket(ticket));
         }
         for (node, window) in self.requests.windows() {
-            visit(Table::Windows, &node_key(node), encoder.window(node, window));
+            visit(CatalogueTable::Windows, &node_key(node), encoder.window(node, window));
         }
         for (request, outcome) in self.requests.answers() {
-            visit(Table::Answers, &request_key(request), encoder.answer(request, outcome));
+            visit(CatalogueTable::Answers, &request_key(request), encoder.answer(request, outcome));
         }
     }
 }
@@ -256,7 +256,7 @@ impl StateLoader {
     /// Verifies a row's checksum, decodes the row and adds it to the state.
     pub(super) fn load_row(
         &mut self,
-        table: Table,
+        table: CatalogueTable,
         key: &[u8],
         value: &[u8],
     ) -> Result<(), RowError> {
@@ -264,17 +264,17 @@ impl StateLoader {
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
         let invalid_row = || format!("a row of table {} is not a valid record", table.name());
         match table {
-            Table::Meta if key == FORMAT_KEY => {
+            CatalogueTable::Meta if key == FORMAT_KEY => {
                 self.has_format_row = true;
                 return check_format(archive);
             }
-            Table::Meta if key != STATE_KEY => return Err(invalid_row()),
-            Table::Meta => {
+            CatalogueTable::Meta if key != STATE_KEY => return Err(invalid_row()),
+            CatalogueTable::Meta => {
                 let (meta, counts) = read_meta(archive).ok_or_else(invalid_row)?;
                 self.state.meta = meta;
                 self.expected_counts = Some(counts);
             }
-            Table::Entries => {
+            CatalogueTable::Entries => {
                 let key = std::str::from_utf8(key).map_err(|_| invalid_row())?.into();
                 let record =
                     view::<ArchivedEntryRecord<'static>>(archive).ok_or_else(invalid_row)?;
@@ -284,7 +284,7 @@ impl StateLoader {
                 }
                 self.state.index.insert(entry.into());
             }
-            Table::Members => {
+            CatalogueTable::Members => {
                 let member: Member = deserialize_archive::<Member, ArchivedMember>(archive)
                     .ok_or_else(invalid_row)?;
                 if key != node_key(member.id) || member.id >= self.state.meta.next_member_id {
@@ -292,7 +292,7 @@ impl StateLoader {
                 }
                 self.state.members.insert(member.id, member.into());
             }
-            Table::Tickets => {
+            CatalogueTable::Tickets => {
                 let ticket: Ticket = deserialize_archive::<Ticket, ArchivedTicket>(archive)
                     .ok_or_else(invalid_row)?;
                 if key != ticket.hash {
@@ -300,13 +300,13 @@ impl StateLoader {
                 }
                 self.state.tickets.insert(ticket.hash, ticket);
             }
-            Table::Windows => {
+            CatalogueTable::Windows => {
                 let node = RaftId::from_be_bytes(key.try_into().map_err(|_| invalid_row())?);
                 let window = deserialize_archive::<AnswerWindow, ArchivedAnswerWindow>(archive)
                     .ok_or_else(invalid_row)?;
                 self.state.requests.restore_window(node, window);
             }
-            Table::Answers => {
+            CatalogueTable::Answers => {
                 let (node, serial) = key.split_first_chunk::<8>().ok_or_else(invalid_row)?;
                 let serial = u64::from_be_bytes(serial.try_into().map_err(|_| invalid_row())?);
                 let outcome = deserialize_archive::<Outcome, ArchivedOutcome>(archive)

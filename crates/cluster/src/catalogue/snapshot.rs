@@ -13,7 +13,7 @@ use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 
 use super::disk::{GuardedDatabase, catch_redb_panic, map_redb_error};
-use super::rows::{self, STATE_KEY, Table};
+use super::rows::{self, CatalogueTable, STATE_KEY};
 use super::state::CatalogueMeta;
 use crate::error::ClusterError;
 
@@ -61,7 +61,7 @@ type Range = redb::Range<'static, &'static [u8], &'static [u8]>;
 /// Serializes a catalogue snapshot in chunks. Does blocking I/O, so it must not run on a runtime thread. The database cannot reuse the
 /// snapshot's pages while the writer exists.
 pub struct SnapshotWriter {
-    rows: Option<(Table, Range)>,
+    rows: Option<(CatalogueTable, Range)>,
     txn: ReadTransaction,
     /// Keeps the database open while the snapshot is read, even if the catalogue switches to a new database.
     _db: Arc<GuardedDatabase>,
@@ -84,7 +84,8 @@ impl std::fmt::Debug for SnapshotWriter {
 impl SnapshotWriter {
     pub(super) fn new(db: Arc<GuardedDatabase>) -> Result<Self, ClusterError> {
         let txn = db.get()?.begin_read().map_err(map_redb_error("read"))?;
-        let meta = txn.open_table(Table::Meta.definition()).map_err(map_redb_error("read"))?;
+        let meta =
+            txn.open_table(CatalogueTable::Meta.definition()).map_err(map_redb_error("read"))?;
         let mark = meta
             .get(STATE_KEY)
             .map_err(map_redb_error("read"))?
@@ -105,7 +106,7 @@ impl SnapshotWriter {
             serialized_bytes: 0,
             manifest: None,
         };
-        writer.start_table(Table::Meta)?;
+        writer.start_table(CatalogueTable::Meta)?;
         Ok(writer)
     }
 
@@ -144,7 +145,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    fn start_table(&mut self, table: Table) -> Result<(), ClusterError> {
+    fn start_table(&mut self, table: CatalogueTable) -> Result<(), ClusterError> {
         let db_table = self.txn.open_table(table.definition()).map_err(map_redb_error("read"))?;
         self.rows = Some((table, db_table.range::<&[u8]>(..).map_err(map_redb_error("read"))?));
         Ok(())
@@ -170,7 +171,7 @@ impl SnapshotWriter {
             self.buffer.extend_from_slice(key);
             self.buffer.extend_from_slice(value);
             self.hash_and_count(start);
-        } else if let Some(next_table) = Table::from_number(table as u8 + 1) {
+        } else if let Some(next_table) = CatalogueTable::from_number(table as u8 + 1) {
             self.start_table(next_table)?;
         } else {
             self.rows = None;

@@ -1,6 +1,7 @@
 //! Raft log storage: durable segment files, an in-memory tail that raft-rs reads, and a simulated log for tests.
 //!
 //! A batch is written with one flush, and survives a crash completely or not at all. `docs/internals/log-format.md` describes the bytes.
+mod folder;
 mod header;
 mod memory;
 mod prepare;
@@ -8,7 +9,6 @@ mod record;
 mod recover;
 mod shape;
 mod storage;
-mod volume;
 mod wal;
 
 use std::fmt::Debug;

@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, never, select_biased};
 use parking_lot::Mutex;
 
+use super::folder::{LogFolder, SegmentFile, write_all};
 use super::header::SegmentHeader;
-use super::volume::{SegmentFile, Volume, write_all};
 use crate::error::ClusterError;
 use crate::ids::StorageId;
 
@@ -43,7 +43,7 @@ pub(super) struct PreparedSegment {
 /// Creates segments, and keeps old ones to be used again.
 #[derive(Debug)]
 pub(super) struct SegmentFactory {
-    volume: Arc<dyn Volume>,
+    folder: Arc<dyn LogFolder>,
     storage_id: StorageId,
     default_len: u64,
     state: Mutex<PreparationState>,
@@ -62,13 +62,13 @@ impl SegmentFactory {
     /// Creates a factory for segments of `default_len` bytes, numbered from `next_generation`. Deletes unfinished and spare files left by
     /// an earlier process.
     pub(super) fn new(
-        volume: Arc<dyn Volume>,
+        folder: Arc<dyn LogFolder>,
         storage_id: StorageId,
         default_len: u64,
         next_generation: u64,
     ) -> Result<Self, ClusterError> {
         let factory = Self {
-            volume,
+            folder,
             storage_id,
             default_len,
             state: Mutex::new(PreparationState {
@@ -78,14 +78,14 @@ impl SegmentFactory {
             }),
         };
         let names =
-            factory.volume.list().map_err(ClusterError::file("list", factory.volume.path("")))?;
+            factory.folder.list().map_err(ClusterError::file("list", factory.folder.path("")))?;
         for name in names {
             if name == UNFINISHED_FILE || name.ends_with(SPARE_SUFFIX) {
                 // Delete leftover files instead of reusing them, because reuse would require checking their length.
                 factory
-                    .volume
+                    .folder
                     .remove(&name)
-                    .map_err(ClusterError::file("remove", factory.volume.path(&name)))?;
+                    .map_err(ClusterError::file("remove", factory.folder.path(&name)))?;
             }
         }
         Ok(factory)
@@ -96,7 +96,7 @@ impl SegmentFactory {
         operation: &'static str,
         name: &str,
     ) -> impl FnOnce(io::Error) -> ClusterError {
-        ClusterError::file(operation, self.volume.path(name))
+        ClusterError::file(operation, self.folder.path(name))
     }
 
     /// Creates a segment of the configured size.
@@ -124,18 +124,18 @@ impl SegmentFactory {
         let operation = "reserve room for the log in";
         let (temp_name, file) = match spare {
             Some(spare) => {
-                (spare, self.volume.open(spare).map_err(self.map_file_error("open", spare))?)
+                (spare, self.folder.open(spare).map_err(self.map_file_error("open", spare))?)
             }
             None => (
                 UNFINISHED_FILE,
-                self.volume
+                self.folder
                     .create(UNFINISHED_FILE, len)
                     .map_err(self.map_file_error(operation, UNFINISHED_FILE))?,
             ),
         };
         let salt = getrandom::u64().map_err(|error| ClusterError::File {
             act: "get random bytes for",
-            path: self.volume.path(temp_name),
+            path: self.folder.path(temp_name),
             source: io::Error::other(error),
         })?;
         let storage_id = self.storage_id;
@@ -146,8 +146,8 @@ impl SegmentFactory {
         file.sync_data().map_err(self.map_file_error("flush", temp_name))?;
         file.forget();
         let name = segment_name(generation);
-        self.volume.rename(temp_name, &name).map_err(self.map_file_error("rename", temp_name))?;
-        self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
+        self.folder.rename(temp_name, &name).map_err(self.map_file_error("rename", temp_name))?;
+        self.folder.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         Ok(PreparedSegment { file, header })
     }
 
@@ -159,9 +159,9 @@ impl SegmentFactory {
         let spare_name = format!("{:016x}{SPARE_SUFFIX}", state.next_spare_id);
         let (operation, result) = if keep_as_spare {
             state.next_spare_id += 1;
-            ("put away", self.volume.rename(&name, &spare_name))
+            ("put away", self.folder.rename(&name, &spare_name))
         } else {
-            ("remove", self.volume.remove(&name))
+            ("remove", self.folder.remove(&name))
         };
         let spare_exists = match result {
             Ok(()) => keep_as_spare,
@@ -171,7 +171,7 @@ impl SegmentFactory {
         };
         // Make the rename durable before offering the file for reuse. A crash could otherwise leave the file with its old name but a new
         // segment's header.
-        self.volume.sync().map_err(self.map_file_error("flush the folder of", &name))?;
+        self.folder.sync().map_err(self.map_file_error("flush the folder of", &name))?;
         if spare_exists {
             state.spares.push(spare_name);
         }
@@ -221,7 +221,7 @@ impl SegmentPreparer {
             .spawn(move || thread.run())
             .map_err(ClusterError::file(
                 "start the thread that makes segments in",
-                factory.volume.path(""),
+                factory.folder.path(""),
             ))?;
         Ok(Self {
             factory,

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 
 use raft::prelude::Entry;
 
+use super::folder::LogFolder;
 use super::header::{HEADER_BYTES, SegmentHeader};
 use super::prepare::{generation_of, segment_name};
 use super::record::{self, ALIGN, RecordContent, RecordKind, RecordView};
 use super::shape::LogOutline;
-use super::volume::Volume;
 use super::{LogOptions, Recovered};
 use crate::error::ClusterError;
 
@@ -62,8 +62,8 @@ impl ScannedLog {
 }
 
 /// Lists the sequence numbers of all segment files, in ascending order.
-pub(super) fn generations(volume: &dyn Volume) -> Result<Vec<u64>, ClusterError> {
-    let names = volume.list().map_err(ClusterError::file("list", volume.path("")))?;
+pub(super) fn generations(folder: &dyn LogFolder) -> Result<Vec<u64>, ClusterError> {
+    let names = folder.list().map_err(ClusterError::file("list", folder.path("")))?;
     let mut generations: Vec<u64> = names.iter().filter_map(|name| generation_of(name)).collect();
     generations.sort_unstable();
     Ok(generations)
@@ -71,20 +71,20 @@ pub(super) fn generations(volume: &dyn Volume) -> Result<Vec<u64>, ClusterError>
 
 /// Reads the log. Returns `None` if there is none.
 pub(super) fn recover(
-    volume: &dyn Volume,
+    folder: &dyn LogFolder,
     options: &LogOptions,
 ) -> Result<Option<ScannedLog>, ClusterError> {
-    let generations = generations(volume)?;
+    let generations = generations(folder)?;
     let Some(newest_generation) = generations.last() else { return Ok(None) };
     let next_generation = newest_generation
         .checked_add(1)
-        .ok_or_else(|| corrupt(volume, *newest_generation, 0, "no generation follows"))?;
-    let mut walk = LogScanner::new(volume);
+        .ok_or_else(|| corrupt(folder, *newest_generation, 0, "no generation follows"))?;
+    let mut walk = LogScanner::new(folder);
     let mut unused_segments = Vec::new();
     for generation in generations {
         let name = segment_name(generation);
-        let path = volume.path(&name);
-        let data = volume.read(&name).map_err(ClusterError::file("read", &path))?;
+        let path = folder.path(&name);
+        let data = folder.read(&name).map_err(ClusterError::file("read", &path))?;
         let header = SegmentHeader::read(&data, &path, generation, options.storage)?;
         if walk.has_ended {
             walk.scan_torn_tail(&data, HEADER_BYTES, &header)?;
@@ -96,13 +96,13 @@ pub(super) fn recover(
     walk.into_scanned_log(unused_segments, next_generation).map(Some)
 }
 
-fn corrupt(volume: &dyn Volume, generation: u64, offset: usize, reason: &str) -> ClusterError {
-    let path = volume.path(&segment_name(generation));
+fn corrupt(folder: &dyn LogFolder, generation: u64, offset: usize, reason: &str) -> ClusterError {
+    let path = folder.path(&segment_name(generation));
     ClusterError::Corrupt { path, offset: offset as u64, reason: reason.to_owned() }
 }
 
 struct LogScanner<'a> {
-    volume: &'a dyn Volume,
+    folder: &'a dyn LogFolder,
     replay: Replay,
     used_segments: Vec<UsedSegment>,
     /// The offset after the last complete batch in the last of the `used_segments`.
@@ -117,9 +117,9 @@ struct LogScanner<'a> {
 }
 
 impl<'a> LogScanner<'a> {
-    fn new(volume: &'a dyn Volume) -> Self {
+    fn new(folder: &'a dyn LogFolder) -> Self {
         Self {
-            volume,
+            folder,
             replay: Replay::default(),
             used_segments: Vec::new(),
             write_offset: HEADER_BYTES,
@@ -154,7 +154,7 @@ impl<'a> LogScanner<'a> {
             }
             let Some(content) = view.parse_content() else {
                 return Err(corrupt(
-                    self.volume,
+                    self.folder,
                     header.generation,
                     offset,
                     "a record of no known meaning",
@@ -170,7 +170,7 @@ impl<'a> LogScanner<'a> {
                 for content in batch_records.drain(..) {
                     let result = self.replay.apply(content, &mut self.used_segments);
                     result.map_err(|reason| {
-                        corrupt(self.volume, header.generation, batch_end, &reason)
+                        corrupt(self.folder, header.generation, batch_end, &reason)
                     })?;
                 }
                 batch_end = offset;
@@ -235,12 +235,12 @@ impl<'a> LogScanner<'a> {
             };
             if Some(view.header.batch_number) != interrupted_batch {
                 let (generation, break_offset) = self.break_position;
-                let later_path = self.volume.path(&segment_name(header.generation));
+                let later_path = self.folder.path(&segment_name(header.generation));
                 let reason = format!(
                     "a flushed record is damaged, because a later one is intact (at byte {offset} of {})",
                     later_path.display(),
                 );
-                return Err(corrupt(self.volume, generation, break_offset, &reason));
+                return Err(corrupt(self.folder, generation, break_offset, &reason));
             }
             offset = view.end;
             torn_len = offset - start;
@@ -259,7 +259,7 @@ impl<'a> LogScanner<'a> {
         // If segment 1 is gone, the log must have held flushed records. Finding none therefore means that the log is corrupt.
         if self.used_segments.is_empty() && first_generation > 1 {
             return Err(corrupt(
-                self.volume,
+                self.folder,
                 first_generation,
                 HEADER_BYTES,
                 "the first record of the log is gone",
@@ -268,7 +268,7 @@ impl<'a> LogScanner<'a> {
         let (outline, entries) = self
             .replay
             .finish()
-            .map_err(|reason| corrupt(self.volume, first_generation, HEADER_BYTES, &reason))?;
+            .map_err(|reason| corrupt(self.folder, first_generation, HEADER_BYTES, &reason))?;
         let recovered = Recovered {
             hard_state: outline.hard_state.clone().unwrap_or_default(),
             snapshot: outline.mark.clone(),

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use raft::prelude::Entry;
 
+use super::folder::{LockedFolder, LogFolder, SegmentFile, fill_with_zeros, write_all};
 use super::header::{HEADER_BYTES, MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES};
 use super::prepare::{PreparedSegment, SegmentFactory, SegmentPreparer, segment_name};
 use super::record::{self, EncodedBatch, FLAG_LAST, FLAG_REPLACES, RecordKind};
 use super::recover::{self, ScannedLog, UsedSegment};
 use super::shape::LogOutline;
-use super::volume::{LockedFolder, SegmentFile, Volume, fill_with_zeros, write_all};
 use super::{Batch, LogMark, LogOptions, LogStats, LogStore, Recovered, Synced};
 use crate::error::{ClusterError, is_disk_full};
 
@@ -25,9 +25,9 @@ static ZEROS: [u8; PAGE] = [0; PAGE];
 /// [`ClusterError::Poisoned`], because it is not known what is on the disk.
 #[derive(Debug)]
 pub struct SegmentLog {
-    // Fields drop in order. `preparer` comes first, so that its thread stops before `volume` releases the directory lock.
+    // Fields drop in order. `preparer` comes first, so that its thread stops before `folder` releases the directory lock.
     preparer: SegmentPreparer,
-    volume: Arc<dyn Volume>,
+    folder: Arc<dyn LogFolder>,
     options: LogOptions,
     outline: LogOutline,
     /// Full segments, oldest first.
@@ -68,7 +68,7 @@ impl SegmentLog {
     }
 
     pub(super) fn open_on(
-        volume: Arc<dyn Volume>,
+        folder: Arc<dyn LogFolder>,
         options: LogOptions,
     ) -> Result<(Self, Recovered), ClusterError> {
         let len = options.segment_bytes;
@@ -79,22 +79,22 @@ impl SegmentLog {
             return Err(ClusterError::Config { what: message });
         }
         let len = len.next_multiple_of(MIN_SEGMENT_BYTES);
-        let scan = recover::recover(&*volume, &options)?;
+        let scan = recover::recover(&*folder, &options)?;
         if scan.is_none() && options.must_exist {
             let reason = format!(
                 "{} is empty, and this node had one; remove the node from the cluster and let it join again",
-                volume.path("").display(),
+                folder.path("").display(),
             );
             return Err(ClusterError::Invalid { what: "the log", reason });
         }
         let next_generation = scan.as_ref().map_or(1, |scan| scan.next_generation);
         let factory =
-            SegmentFactory::new(Arc::clone(&volume), options.storage, len, next_generation)?;
+            SegmentFactory::new(Arc::clone(&folder), options.storage, len, next_generation)?;
         let mut scan = scan.unwrap_or_else(ScannedLog::empty);
-        let active = Self::reopen(&*volume, &factory, &mut scan)?;
+        let active = Self::reopen(&*folder, &factory, &mut scan)?;
         let mut log = Self {
             preparer: SegmentPreparer::start(factory)?,
-            volume,
+            folder,
             options: LogOptions { segment_bytes: len, ..options },
             outline: scan.outline,
             full_segments: scan.used_segments.into(),
@@ -111,7 +111,7 @@ impl SegmentLog {
 
     /// Opens the segment to append to after recovery. Erases any partially written batch, and removes the unused segments that follow.
     fn reopen(
-        volume: &dyn Volume,
+        folder: &dyn LogFolder,
         factory: &SegmentFactory,
         scan: &mut ScannedLog,
     ) -> Result<ActiveSegment, ClusterError> {
@@ -127,10 +127,10 @@ impl SegmentLog {
             factory.retire(&header)?;
         }
         let name = segment_name(segment.header.generation);
-        let file = volume.open(&name).map_err(ClusterError::file("open", volume.path(&name)))?;
+        let file = folder.open(&name).map_err(ClusterError::file("open", folder.path(&name)))?;
         if scan.has_torn_tail {
             let result = fill_with_zeros(&*file, scan.write_offset, segment.header.len);
-            result.map_err(ClusterError::file("clear the end of", volume.path(&name)))?;
+            result.map_err(ClusterError::file("clear the end of", folder.path(&name)))?;
         }
         file.forget();
         Ok(ActiveSegment { segment, file, write_offset: scan.write_offset })
@@ -151,7 +151,7 @@ impl SegmentLog {
 
     /// Records an I/O failure on the file `name`, so that all later writes are refused. Returns the error to report.
     fn poison(&mut self, operation: &str, name: &str, error: &io::Error) -> ClusterError {
-        let message = format!("cannot {operation} {}: {error}", self.volume.path(name).display());
+        let message = format!("cannot {operation} {}: {error}", self.folder.path(name).display());
         self.poison_with(message)
     }
 
@@ -334,7 +334,7 @@ impl SegmentLog {
             Ok(calls) => self.stats.writes += calls,
             // Do not poison the log: nothing was written, so the write can be retried once the disk has free space.
             Err((0, error)) if is_disk_full(&error) => {
-                return Err(ClusterError::file("write to", self.volume.path(&name))(error));
+                return Err(ClusterError::file("write to", self.folder.path(&name))(error));
             }
             Err((_, error)) => return Err(self.poison("write to", &name, &error)),
         }

@@ -29,7 +29,7 @@ use crate::node::objects::replicas::Replicas;
 use crate::node::objects::unannounced::{NewObject, UnannouncedObjects};
 use crate::node::objects::unlogged::UnloggedData;
 use crate::node::peers::directory::Peers;
-use crate::node::threads::handles::Threads;
+use crate::node::threads::handles::MemberThreads;
 use crate::node::threads::lease::ServeLease;
 use crate::store::ObjectInfo;
 use crate::transfer::{Pull, TransferServer};
@@ -64,7 +64,7 @@ pub(crate) struct Node {
     pub(crate) beacons: Mutex<Option<Discovery>>,
     /// The peer discovery tasks. Empty unless a peer list is configured.
     pub(crate) discovery: Mutex<JoinSet<()>>,
-    pub(crate) threads: Mutex<Option<Threads>>,
+    pub(crate) threads: Mutex<Option<MemberThreads>>,
 }
 
 impl fmt::Debug for Cluster {
@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Waits until the node cannot go on, because its disk failed, it has been removed, or it was stopped. Returns the reason.
     pub async fn failed(&self) -> String {
-        self.0.leader.health.end_reason().await
+        self.0.leader.run_state.end_reason().await
     }
 }
 

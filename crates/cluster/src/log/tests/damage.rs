@@ -91,7 +91,7 @@ fn segments_that_are_missing_exchanged_or_renamed_are_refused() {
     let names = disk.names(".log");
     for name in &names[..2] {
         let disk = disk.copy();
-        super::super::volume::Volume::remove(&disk, name).unwrap();
+        super::super::folder::LogFolder::remove(&disk, name).unwrap();
         let error = open(&disk).unwrap_err();
         assert!(matches!(error, ClusterError::Corrupt { .. }), "without {name}: {error}");
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::log::volume::{SegmentFile, Volume};
+use crate::log::folder::{LogFolder, SegmentFile};
 
 /// The unit that a crash keeps or loses.
 pub(super) const SECTOR: usize = 512;
@@ -181,7 +181,7 @@ impl SimulatedDisk {
     }
 }
 
-impl Volume for SimulatedDisk {
+impl LogFolder for SimulatedDisk {
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("/memory").join(name)
     }

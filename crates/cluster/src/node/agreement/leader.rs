@@ -13,10 +13,10 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
-use crate::node::threads::health::Health;
 use crate::node::threads::inbox::{DriverInput, InboxSender, ReplySender};
 use crate::node::threads::pending::{CompletedCommand, PendingCommands, to_soft_purge_id};
 use crate::node::threads::progress::RaftProgress;
+use crate::node::threads::run_state::MemberRunState;
 
 /// The timeout for committing and applying a proposal, and separately for confirming a purge.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(25);
 pub(crate) struct LeaderClient {
     pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RaftProgress>,
-    pub(crate) health: Arc<Health>,
+    pub(crate) run_state: Arc<MemberRunState>,
     pub(crate) raft_inbox: InboxSender,
     pending_commands: Arc<PendingCommands>,
     releases: ReleaseBatcher,
@@ -50,14 +50,14 @@ impl LeaderClient {
     pub(crate) fn new(
         peers: Arc<Peers>,
         progress: Arc<RaftProgress>,
-        health: Arc<Health>,
+        run_state: Arc<MemberRunState>,
         raft_inbox: InboxSender,
         pending_commands: Arc<PendingCommands>,
     ) -> Self {
         Self {
             peers,
             progress,
-            health,
+            run_state,
             raft_inbox,
             pending_commands,
             releases: ReleaseBatcher::default(),
@@ -117,7 +117,7 @@ impl LeaderClient {
         let mut leader_watch = self.progress.watch();
         let mut was_proposed = false;
         while Instant::now() < deadline {
-            self.health.check()?;
+            self.run_state.check()?;
             let leader = leader_watch.borrow_and_update().leader;
             match self.propose_to(leader, command.clone()).await {
                 Ok(()) => was_proposed = true,
@@ -136,7 +136,7 @@ impl LeaderClient {
             }
             let retry_at = (Instant::now() + REPROPOSE_INTERVAL).min(deadline);
             tokio::select! {
-                result = &mut outcome => return result.map_err(|_| self.health.stopped_error()),
+                result = &mut outcome => return result.map_err(|_| self.run_state.stopped_error()),
                 _ = leader_watch.changed() => {}
                 () = tokio::time::sleep_until(retry_at) => {}
             }
@@ -171,7 +171,7 @@ impl LeaderClient {
                 Err(ClusterError::Refused { reason: format!("{} leads", Leader(leader)) })
             }
             Ok(Err(NotProposed::Busy)) => Err(ClusterError::Busy { what: "the leader's log" }),
-            Err(_) => Err(self.health.stopped_error()),
+            Err(_) => Err(self.run_state.stopped_error()),
         }
     }
 
@@ -180,7 +180,7 @@ impl LeaderClient {
     pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<u64, ClusterError> {
         let deadline = Instant::now() + timeout;
         loop {
-            self.health.check()?;
+            self.run_state.check()?;
             let leader = self.progress.leadership().leader;
             let request = async {
                 if leader == self.id() {
@@ -213,11 +213,11 @@ impl LeaderClient {
         let started_at = Instant::now();
         let result = tokio::select! {
             result = timeout_at(deadline, applied_watch.wait_for(|applied_index| *applied_index >= index)) => result,
-            _ = self.health.end_reason() => return Err(self.health.stopped_error()),
+            _ = self.run_state.end_reason() => return Err(self.run_state.stopped_error()),
         };
         match result {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(self.health.stopped_error()),
+            Ok(Err(_)) => Err(self.run_state.stopped_error()),
             Err(_) => Err(ClusterError::NoQuorum { waited: started_at.elapsed() }),
         }
     }
@@ -226,7 +226,7 @@ impl LeaderClient {
     pub(crate) async fn wait_released(&self, index: u64) -> Result<(), ClusterError> {
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         loop {
-            self.health.check()?;
+            self.run_state.check()?;
             let leader = self.progress.leadership().leader;
             let request = async {
                 if leader == self.id() {

@@ -51,13 +51,13 @@ use crate::node::peers::beacons;
 use crate::node::peers::directory::{Peers, member_addresses};
 use crate::node::peers::mesh::MemberMesh;
 use crate::node::threads::applier::{Applier, ApplierProgress};
-use crate::node::threads::driver::{Driver, DriverState, FetchSnapshot, members_of};
-use crate::node::threads::handles::{self, Threads};
-use crate::node::threads::health::Health;
+use crate::node::threads::driver::{DriverState, FetchSnapshot, RaftDriver, members_of};
+use crate::node::threads::handles::{self, MemberThreads};
 use crate::node::threads::lease::ServeLease;
 use crate::node::threads::log_writer::{LogJobSender, LogWriter, Outbox};
 use crate::node::threads::pending::PendingCommands;
 use crate::node::threads::progress::{ProgressDetail, RaftProgress};
+use crate::node::threads::run_state::MemberRunState;
 use crate::node::threads::wake::ThreadWaker;
 use crate::node::threads::{inbox, installing};
 use crate::store::{BoxFuture, ObjectStore};
@@ -306,11 +306,11 @@ async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, Clus
     let pending_commands = Arc::new(PendingCommands::new(id, boot));
     let lease = Arc::new(ServeLease::new(boot));
     lease.record_applied(applied_index, false);
-    let health = Arc::new(Health::new(progress.clone(), lease.clone()));
+    let run_state = Arc::new(MemberRunState::new(progress.clone(), lease.clone()));
     let leader = Arc::new(LeaderClient::new(
         peers.clone(),
         progress.clone(),
-        health.clone(),
+        run_state.clone(),
         raft_inbox.clone(),
         pending_commands.clone(),
     ));
@@ -325,7 +325,7 @@ async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, Clus
         standing_ticket: OnceLock::new(),
     });
     deferred_admission.set(&admission);
-    let removal = Arc::new(RemovalDetector::new(id, progress.clone(), health.clone()));
+    let removal = Arc::new(RemovalDetector::new(id, progress.clone(), run_state.clone()));
 
     let transfers = Transfers::new(network.clone());
     let (copy_reporter, copy_reports) = CopyReporter::new();
@@ -344,7 +344,7 @@ async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, Clus
         peers: peers.clone(),
         progress: repair_progress.clone(),
         replicas: replicas.clone(),
-        health: health.clone(),
+        run_state: run_state.clone(),
     });
     let snapshots = Arc::new(SnapshotFetcher {
         peers: peers.clone(),
@@ -352,7 +352,7 @@ async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, Clus
         raft_inbox: raft_inbox.clone(),
     });
 
-    let driver = Driver {
+    let driver = RaftDriver {
         core,
         storage,
         inbox,
@@ -422,14 +422,14 @@ async fn build(plan: NodeSetup, parts: RecoveredStorage) -> Result<Cluster, Clus
         threads: Mutex::new(None),
     });
     deferred_node.set(&node);
-    let weak_health = || Arc::downgrade(&health);
-    let threads = Threads {
+    let weak_run_state = || Arc::downgrade(&run_state);
+    let threads = MemberThreads {
         applier_tasks: task_sender,
         log_jobs: LogJobSender(job_sender),
         handles: vec![
-            handles::start("raft", weak_health(), move || driver.run())?,
-            handles::start("raft-log", weak_health(), move || log_writer.run(&jobs))?,
-            handles::start("raft-apply", weak_health(), move || applier.run(&tasks))?,
+            handles::start("raft", weak_run_state(), move || driver.run())?,
+            handles::start("raft-log", weak_run_state(), move || log_writer.run(&jobs))?,
+            handles::start("raft-apply", weak_run_state(), move || applier.run(&tasks))?,
         ],
     };
     *node.threads.lock() = Some(threads);

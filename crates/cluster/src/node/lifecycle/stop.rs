@@ -6,7 +6,7 @@ use crate::error::ClusterError;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::membership::change::MembershipChange;
 use crate::node::threads::applier::ApplierTask;
-use crate::node::threads::handles::Threads;
+use crate::node::threads::handles::MemberThreads;
 use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::log_writer::LogJob;
 use crate::store::BoxFuture;
@@ -29,7 +29,7 @@ impl Cluster {
         Box::pin(async move {
             let node = &*self.0;
             let Some(threads) = node.threads.lock().take() else { return };
-            node.leader.health.set_stopping();
+            node.leader.run_state.set_stopping();
             let mut discovery = std::mem::take(&mut *node.discovery.lock());
             discovery.shutdown().await;
             transfer_leadership(node).await;
@@ -43,7 +43,7 @@ impl Cluster {
             ) {
                 tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
-            let Threads { applier_tasks: tasks, log_jobs: jobs, handles } = threads;
+            let MemberThreads { applier_tasks: tasks, log_jobs: jobs, handles } = threads;
             let join_task = tokio::task::spawn_blocking(move || {
                 let mut handles = handles.into_iter();
                 let mut join = || handles.next().map(JoinHandle::join);
@@ -54,7 +54,7 @@ impl Cluster {
                 join();
             });
             let _ = join_task.await;
-            node.leader.health.end("was stopped".to_owned());
+            node.leader.run_state.end("was stopped".to_owned());
             node.peers.network.close().await;
         })
     }
@@ -63,7 +63,7 @@ impl Cluster {
 /// Transfers leadership before shutdown if this node is the leader, so that the other members need not wait for an election timeout.
 async fn transfer_leadership(node: &Node) {
     let leader = &node.leader;
-    if !leader.is_leader() || leader.health.has_ended() {
+    if !leader.is_leader() || leader.run_state.has_ended() {
         return;
     }
     let voters = leader.progress.detail().conf_state.voters;

@@ -144,7 +144,7 @@ impl Membership {
         let deadline = Instant::now() + timeout;
         let mut last_error = ClusterError::NoQuorum { waited: timeout };
         while Instant::now() < deadline {
-            self.leader.health.check()?;
+            self.leader.run_state.check()?;
             let leader = self.leader.progress.leadership().leader;
             if change.is_done(leader, &self.leader.progress.detail().conf_state) {
                 return Ok(());

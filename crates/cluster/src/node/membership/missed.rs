@@ -31,7 +31,7 @@ struct MemberList {
 pub(crate) async fn poll_member_lists(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     for round in 0_usize.. {
         sleep_until_next_period(POLL_INTERVAL).await;
-        let Some(leader) = leader.upgrade().filter(|leader| !leader.health.is_stopping()) else {
+        let Some(leader) = leader.upgrade().filter(|leader| !leader.run_state.is_stopping()) else {
             return;
         };
         if lease.gate.may_serve(boot_clock()).is_ok() {

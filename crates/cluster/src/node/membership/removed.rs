@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::ids::RaftId;
-use crate::node::threads::health::Health;
 use crate::node::threads::progress::RaftProgress;
+use crate::node::threads::run_state::MemberRunState;
 
 /// The interval between checks of whether a majority rejects this node as a non-member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,17 +22,21 @@ pub(crate) struct RemovalDetector {
     refusing_members: Mutex<BTreeSet<RaftId>>,
     id: RaftId,
     progress: Arc<RaftProgress>,
-    health: Arc<Health>,
+    run_state: Arc<MemberRunState>,
 }
 
 impl RemovalDetector {
-    pub(crate) fn new(id: RaftId, progress: Arc<RaftProgress>, health: Arc<Health>) -> Self {
+    pub(crate) fn new(
+        id: RaftId,
+        progress: Arc<RaftProgress>,
+        run_state: Arc<MemberRunState>,
+    ) -> Self {
         Self {
             has_refusals: AtomicBool::new(false),
             refusing_members: Mutex::default(),
             id,
             progress,
-            health,
+            run_state,
         }
     }
 
@@ -80,7 +84,7 @@ async fn stop_if_removed(watch: Weak<RemovalDetector>) {
     }
     let Some(watch) = watch.upgrade() else { return };
     let refusing_voters = watch.refusing_majority().unwrap_or_default();
-    watch.health.fail(format!(
+    watch.run_state.fail(format!(
         "has been removed from the cluster, according to members {refusing_voters:?}; empty its data folder and let it join again"
     ));
 }

@@ -24,7 +24,7 @@ use crate::node::clock::now_ms;
 use crate::node::objects::copying::LATE_COPY_TIMEOUT;
 use crate::node::objects::replicas::Replicas;
 use crate::node::peers::directory::Peers;
-use crate::node::threads::health::Health;
+use crate::node::threads::run_state::MemberRunState;
 use crate::store::ObjectInfo;
 
 /// Maximum number of objects that are checked without a pause.
@@ -49,7 +49,7 @@ pub(crate) struct Repairer {
     pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RepairProgress>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) health: Arc<Health>,
+    pub(crate) run_state: Arc<MemberRunState>,
 }
 
 /// The repair task's wake-up signal and counters.
@@ -112,7 +112,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, repair_after: Duration) {
 
 /// The repairer, unless the node is stopping.
 fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
-    repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
+    repairer.upgrade().filter(|repairer| !repairer.run_state.is_stopping())
 }
 
 /// Repairs the under-replicated objects that were put at or before log index `end_index`. If a member has been unreachable for too long,
@@ -313,7 +313,7 @@ impl Repairer {
             if matches!(outcome, RepairOutcome::Failed | RepairOutcome::Repaired) {
                 // The members may have changed during the copy.
                 scheduler.check_members(&self.peers);
-                if self.health.is_stopping() {
+                if self.run_state.is_stopping() {
                     break;
                 }
             }

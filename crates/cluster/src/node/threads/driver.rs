@@ -46,7 +46,7 @@ const MAX_COMPACTION_BYTES: u64 = 64 << 20;
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
 
 /// Runs Raft on a dedicated thread: feeds it requests, messages and ticks, and passes its output to the network and the other threads.
-pub(crate) struct Driver {
+pub(crate) struct RaftDriver {
     pub(crate) core: Core,
     pub(crate) storage: RaftStorage,
     pub(crate) inbox: Inbox,
@@ -83,7 +83,7 @@ pub(crate) struct DriverState {
     fetched_snapshot: Option<Verified>,
     persisted_number: u64,
     applied_index: u64,
-    /// The value of `applied_index` when [`Driver::housekeeping`] last published Raft's state.
+    /// The value of `applied_index` when [`RaftDriver::housekeeping`] last published Raft's state.
     published_index: u64,
 }
 
@@ -113,7 +113,7 @@ impl DriverState {
     }
 }
 
-impl Driver {
+impl RaftDriver {
     /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self) -> Result<(), ClusterError> {
         let mut ticks = TickSchedule::new(Instant::now());

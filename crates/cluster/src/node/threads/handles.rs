@@ -7,11 +7,11 @@ use crossbeam_channel::Sender;
 
 use crate::error::ClusterError;
 use crate::node::threads::applier::ApplierTask;
-use crate::node::threads::health::Health;
 use crate::node::threads::log_writer::LogJobSender;
+use crate::node::threads::run_state::MemberRunState;
 
 /// A member's thread handles, and the channels used to stop the threads.
-pub(crate) struct Threads {
+pub(crate) struct MemberThreads {
     pub(crate) applier_tasks: Sender<ApplierTask>,
     pub(crate) log_jobs: LogJobSender,
     pub(crate) handles: Vec<JoinHandle<()>>,
@@ -20,7 +20,7 @@ pub(crate) struct Threads {
 /// Starts a thread of a member. If the thread fails, the member ends.
 pub(crate) fn start(
     name: &str,
-    health: Weak<Health>,
+    run_state: Weak<MemberRunState>,
     run: impl FnOnce() -> Result<(), ClusterError> + Send + 'static,
 ) -> Result<JoinHandle<()>, ClusterError> {
     std::thread::Builder::new()
@@ -36,8 +36,8 @@ pub(crate) fn start(
                 Err(_) => "has stopped after an internal error, which it printed; report it, and start the node again"
                     .to_owned(),
             };
-            if let Some(health) = health.upgrade() {
-                health.fail(reason);
+            if let Some(run_state) = run_state.upgrade() {
+                run_state.fail(reason);
             }
         })
         .map_err(|error| ClusterError::Config {

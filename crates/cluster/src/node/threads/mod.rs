@@ -5,15 +5,15 @@
 //! makes the installation of a snapshot safe against crashes, and `handles` starts the threads.
 //!
 //! The other modules hold shared state. `progress` has the leader and the log indices, and `pending` has this node's unapplied commands.
-//! `lease` has the lease for serving reads locally, and `health` records whether the member has stopped.
+//! `lease` has the lease for serving reads locally, and `run_state` records whether the member has stopped.
 pub(crate) mod applier;
 pub(crate) mod driver;
 pub(crate) mod handles;
-pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod installing;
 pub(crate) mod lease;
 pub(crate) mod log_writer;
 pub(crate) mod pending;
 pub(crate) mod progress;
+pub(crate) mod run_state;
 pub(crate) mod wake;

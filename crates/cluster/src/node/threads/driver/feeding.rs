@@ -2,19 +2,19 @@
 use crossbeam_channel::TrySendError;
 use raft::prelude::{Message, MessageType};
 
-use super::Driver;
+use super::RaftDriver;
 use crate::error::ClusterError;
 use crate::net::{Held, Lane};
 use crate::node::threads::applier::ApplierTask;
 
 /// Maximum number of entry batches that are normally queued for the applying thread. The queue itself is larger (`APPLIER_QUEUE_CAPACITY`).
-/// The extra slots are for snapshot tasks and for [`Driver::send_after_backlog`], which queues the whole backlog at once.
+/// The extra slots are for snapshot tasks and for [`RaftDriver::send_after_backlog`], which queues the whole backlog at once.
 const MAX_QUEUED_BATCHES: usize = 8;
 /// Maximum number of append messages that are deferred while the backlog is full. A leader never has this many unacknowledged messages in
 /// flight, so the limit is only a safeguard.
 const MAX_DEFERRED_APPENDS: usize = 1024;
 
-impl Driver {
+impl RaftDriver {
     /// Passes batches to the applying thread as long as it has room.
     pub(super) fn feed_applier(&mut self) {
         let backlog = &mut self.state.backlog;

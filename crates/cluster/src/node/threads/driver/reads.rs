@@ -1,11 +1,12 @@
 //! Requests that wait for a majority or for all members: reads, serve leases and confirmed removals.
 use super::{
-    Driver, NotProposed, ReadToken, ReadWaiter, ReplySender, Wait, boot_clock, members_of, reply,
+    NotProposed, RaftDriver, ReadToken, ReadWaiter, ReplySender, Wait, boot_clock, members_of,
+    reply,
 };
 use crate::consensus::Committed;
 use crate::lease::BootTime;
 
-impl Driver {
+impl RaftDriver {
     pub(super) fn read(&mut self, reply_tx: ReplySender<u64>) {
         let token = self.next_token();
         match self.core.read(token) {

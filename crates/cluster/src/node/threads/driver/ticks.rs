@@ -4,7 +4,7 @@
 //! heartbeats of those ticks merge with them. Ticks are not aligned, because members that tick together would split their votes more often.
 use std::time::{Duration, Instant};
 
-use super::{Driver, TICK};
+use super::{RaftDriver, TICK};
 use crate::error::ClusterError;
 use crate::timer::{rest_of_period, steady_time};
 
@@ -69,7 +69,7 @@ impl TickSchedule {
     }
 }
 
-impl Driver {
+impl RaftDriver {
     /// Defers as many ticks as possible. Returns when the thread must wake up.
     pub(super) fn plan_wake_up(&self, ticks: &mut TickSchedule) -> Instant {
         let next_tick = ticks.defer(self.deferrable_ticks());

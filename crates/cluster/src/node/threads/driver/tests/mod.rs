@@ -33,7 +33,7 @@ impl Posted {
 }
 
 struct Place {
-    driver: Driver,
+    driver: RaftDriver,
     letterbox: InboxSender,
     posted: Posted,
     jobs: Receiver<LogJob>,
@@ -59,7 +59,7 @@ fn place_among(conf_state: ConfState) -> Place {
     let (job_sender, jobs) = bounded(64);
     let (task_sender, tasks) = bounded(64);
     let posted = Posted::default();
-    let driver = Driver {
+    let driver = RaftDriver {
         core: Core::new(1, storage.clone(), 1, Some((ELECTION_TICKS, ELECTION_TICKS + 1))).unwrap(),
         storage,
         inbox,

@@ -11,7 +11,7 @@ use crate::node::threads::progress::RaftProgress;
 
 /// Tracks whether the member is running, stopping or stopped, and why it stopped.
 #[derive(Debug)]
-pub(crate) struct Health {
+pub(crate) struct MemberRunState {
     /// Why the member has stopped, once it has.
     end_reason: watch::Sender<Option<String>>,
     is_stopping: AtomicBool,
@@ -19,7 +19,7 @@ pub(crate) struct Health {
     lease: Arc<ServeLease>,
 }
 
-impl Health {
+impl MemberRunState {
     pub(crate) fn new(progress: Arc<RaftProgress>, lease: Arc<ServeLease>) -> Self {
         let is_stopping = AtomicBool::new(false);
         Self { end_reason: watch::Sender::new(None), is_stopping, progress, lease }

@@ -11,7 +11,7 @@ use crate::error::ClusterError;
 use crate::sys::{drop_cached_pages, zero_past_cache};
 
 /// The folder that holds the log's segments.
-pub(super) trait Volume: Send + Sync + Debug {
+pub(super) trait LogFolder: Send + Sync + Debug {
     /// The path of a file for error messages.
     fn path(&self, name: &str) -> PathBuf;
     /// The names of all files.
@@ -22,7 +22,7 @@ pub(super) trait Volume: Send + Sync + Debug {
     fn create(&self, name: &str, len: u64) -> io::Result<Box<dyn SegmentFile>>;
     /// Opens an existing file for writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn SegmentFile>>;
-    /// Renames a file. Not durable before [`Volume::sync`].
+    /// Renames a file. Not durable before [`LogFolder::sync`].
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -123,7 +123,7 @@ impl LockedFolder {
     }
 }
 
-impl Volume for LockedFolder {
+impl LogFolder for LockedFolder {
     fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
