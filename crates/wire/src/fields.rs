@@ -14,7 +14,7 @@ pub enum Compression {
 /// Codec and original length of a compressed payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compressed {
-    /// The codec.
+    /// The compression algorithm.
     pub codec: Compression,
     /// Uncompressed length in bytes.
     pub uncompressed_len: u32,

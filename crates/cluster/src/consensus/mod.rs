@@ -57,7 +57,7 @@ pub enum Role {
 /// The term and its leader, as far as they are known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Leadership {
-    /// The term.
+    /// The Raft term.
     pub term: u64,
     /// The term's leader, 0 while there is none.
     pub leader: RaftId,

@@ -90,7 +90,7 @@ impl TicketId {
 /// A join ticket, with which a node finds a cluster and proves that it may join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ticket {
-    /// The cluster.
+    /// The cluster that issued the ticket.
     pub cluster: ClusterId,
     /// The members to ask: 1 to [`MAX_MEMBERS`], with 1 to [`MAX_ADDRESSES`] addresses each.
     pub members: Vec<TicketMember>,
