@@ -1,4 +1,4 @@
-//! Detects whether a mirror's origin is a [`Centre`] (an upstream Straightway mirror).
+//! Detects whether a mirror's origin is a centre (an upstream Straightway mirror), and learns its [`CentreUrls`].
 //!
 //! A Straightway entry in `Cache-Status` is not proof, because the upstream node may be a plain cache in front of a service. But most
 //! services send no such entry, and so need no probe.
@@ -14,7 +14,7 @@ use super::service::MirrorService;
 use crate::cache::response::CACHE_NAME;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::route::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER, Route};
+use crate::route::{CENTRE_PROBE_PATH, CentreUrls, MIRROR_URL_HEADER, Route};
 use crate::upstream::{
     NODE_USER_AGENT, OriginBody, OriginClient, OriginError, RequestBody, RequestedUrl, no_body,
 };
@@ -115,7 +115,7 @@ async fn probe(
     if !is_outage(head.status()) {
         let centres_file = &mirrors.store.centres;
         let centre = parse_centre(&head);
-        if let Some(Centre { origin, public_url: public }) = &centre {
+        if let Some(CentreUrls { origin, public_url: public }) = &centre {
             centres_file.set(origin.to_string(), Some(public.to_string())).await;
         } else if is_serving
             && head.status().is_client_error()
@@ -148,12 +148,12 @@ async fn send_probe(
     Ok(response?.map(drop))
 }
 
-fn parse_centre(head: &Response<()>) -> Option<Centre> {
+fn parse_centre(head: &Response<()>) -> Option<CentreUrls> {
     let public_url: Uri = head.headers().get(MIRROR_URL_HEADER)?.to_str().ok()?.parse().ok()?;
     let RequestedUrl(probe_url) = head.extensions().get::<RequestedUrl>()?;
     let origin: Uri = probe_url.to_string().strip_suffix(CENTRE_PROBE_PATH)?.parse().ok()?;
     let is_folder = public_url.scheme().is_some() && public_url.path().ends_with('/');
-    is_folder.then_some(Centre { origin, public_url })
+    is_folder.then_some(CentreUrls { origin, public_url })
 }
 
 /// Whether `Cache-Status` shows that a Straightway node has sent or forwarded the response.

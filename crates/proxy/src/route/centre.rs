@@ -17,7 +17,7 @@ const PROBE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The two addresses of a *centre*: another node's mirror that is this mirror's origin. Both end with a slash.
 #[derive(Debug)]
-pub(crate) struct Centre {
+pub(crate) struct CentreUrls {
     /// The configured origin URL at which the upstream mirror was detected.
     pub(crate) origin: Uri,
     /// The base URL that the upstream mirror uses in its links. This node never connects to that address.
@@ -27,7 +27,7 @@ pub(crate) struct Centre {
 /// What a route has learned about whether its origin is another Straightway mirror.
 #[derive(Debug, Default)]
 pub(super) struct CentreProbeState {
-    centre: Option<Centre>,
+    centre: Option<CentreUrls>,
     /// When a response last showed whether the origin is another Straightway mirror.
     checked_at: Option<Instant>,
     /// When the node last probed whether the origin is another Straightway mirror. Used to rate-limit probes. Set when a slow probe ends or
@@ -35,7 +35,7 @@ pub(super) struct CentreProbeState {
     probed_at: Option<Instant>,
 }
 
-impl Centre {
+impl CentreUrls {
     /// Rewrites a link from the upstream mirror's public address (`self.public_url`) to its configured address (`self.origin`). Returns
     /// `None` if the link is not under the public address. The public path is also recognized on the configured host, because relative
     /// links resolve to that host.
@@ -78,7 +78,7 @@ impl Route {
     ///
     /// Passing `None` does not clear a mirror that was detected earlier. That mirror may just be down, with its reverse proxy responding
     /// instead.
-    pub(crate) fn note_centre(&self, centre: Option<Centre>) {
+    pub(crate) fn note_centre(&self, centre: Option<CentreUrls>) {
         let mut probe_state = self.probe_state.lock();
         probe_state.checked_at = Some(Instant::now());
         if centre.is_some() {
@@ -89,9 +89,9 @@ impl Route {
     /// Restores the route's centre (an upstream Straightway mirror) from `addresses`, a saved map from origin URL to public URL.
     pub(crate) fn restore_centre(&self, addresses: &BTreeMap<String, String>) {
         let mut centres = addresses.iter().filter_map(|(origin, public_url)| {
-            Some(Centre { origin: origin.parse().ok()?, public_url: public_url.parse().ok()? })
+            Some(CentreUrls { origin: origin.parse().ok()?, public_url: public_url.parse().ok()? })
         });
-        let centre = centres.find(|Centre { origin, .. }| {
+        let centre = centres.find(|CentreUrls { origin, .. }| {
             self.needs_centre_probe()
                 && self.is_origin(origin)
                 && self.relative_to_origin(origin) == Some("")
@@ -101,7 +101,7 @@ impl Route {
 
     /// Forgets that the origin is a Straightway mirror, and returns that mirror's addresses. Call this when the origin turns out to be an
     /// ordinary service again.
-    pub(crate) fn take_centre(&self) -> Option<Centre> {
+    pub(crate) fn take_centre(&self) -> Option<CentreUrls> {
         self.probe_state.lock().centre.take()
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let settings = RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap();
         let route = Route::new(settings);
         let centre =
-            Centre { origin: origin.parse().unwrap(), public_url: public.parse().unwrap() };
+            CentreUrls { origin: origin.parse().unwrap(), public_url: public.parse().unwrap() };
         route.note_centre(Some(centre));
         route
     }

@@ -49,7 +49,7 @@ pub(crate) use allow::{ServerTrust, is_public};
 pub use bucket::BucketRequestError;
 pub(crate) use bucket::{FolderQuery, encode_object_name};
 use centre::CentreProbeState;
-pub(crate) use centre::{CENTRE_PROBE_PATH, Centre, MIRROR_URL_HEADER};
+pub(crate) use centre::{CENTRE_PROBE_PATH, CentreUrls, MIRROR_URL_HEADER};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub use keys::MirrorKeys;
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
