@@ -6,7 +6,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<String> {
     let starts = text.match_indices("let (").map(|(start, _)| text.split_at(start));
     starts
         .filter(|(before, _)| before.trim_end_matches(' ').ends_with('\n'))
-        .filter(|(_, code)| unpacks_tuple_literal(code))
+        .filter(|(_, code)| unpacks_tuple_literal(code) || unpacks_defaults(code))
         .map(|(before, _)| {
             let line = before.matches('\n').count() + 1;
             format!("{path}:{line}: several values share a `let`; give each its own")
@@ -24,6 +24,13 @@ fn unpacks_tuple_literal(code: &str) -> bool {
     local.init.is_some_and(|init| init.diverge.is_none() && matches!(*init.expr, Expr::Tuple(_)))
 }
 
+/// Whether the `let` at the start of `code` has `Default::default()` as its value, which makes each part of the tuple separately.
+fn unpacks_defaults(code: &str) -> bool {
+    let Some((pattern, value)) = code.split_once('=') else { return false };
+    // If the `let` has no value, the `=` belongs to a later statement.
+    !pattern.contains(";\n") && value.trim_start().starts_with("Default::default();")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -33,6 +40,10 @@ mod tests {
         for (code, expected) in [
             ("let (a, b) = (x, y);", 1),
             ("let (a, mut b): (A, B) =\n(vec![0; 4], \";\");", 1),
+            ("let (a, b) = Default::default();", 1),
+            ("let (a, b): ([A; 2], B) =\nDefault::default();", 1),
+            ("let (a, b);\nlet c = Default::default();", 0),
+            ("let (a, b) = channel(Default::default());", 0),
             ("let (a, b) = channel();", 0),
             ("let (a, b) = (0..4).partition(is_even);", 0),
             ("let (Some(a), Some(b)) = (x, y) else { return; };", 0),

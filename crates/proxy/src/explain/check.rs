@@ -97,9 +97,12 @@ pub(crate) async fn check(
     let bodies = &mirrors.bodies;
     let started_at = Instant::now();
     let write_deadline = started_at + STORE_TIMEOUT;
-    let (peer_caches, is_kept) = Default::default();
-    let visit =
-        Arc::new(WarmCheck { mirrors: mirrors.clone(), write_deadline, peer_caches, is_kept });
+    let visit = Arc::new(WarmCheck {
+        mirrors: mirrors.clone(),
+        write_deadline,
+        peer_caches: Mutex::default(),
+        is_kept: AtomicBool::new(false),
+    });
     let check_future = async {
         let response = match request.preset() {
             Some(preset) => {

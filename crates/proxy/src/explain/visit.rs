@@ -31,9 +31,11 @@ pub(super) async fn explain(
     request: &Arc<ProxyRequest>,
     preset: &'static dyn Preset,
 ) -> RequestPrediction {
-    let (name_finding, failure_finding) = Default::default();
-    let dry_run =
-        Arc::new(ExplainDryRun { mirrors: mirrors.clone(), name_finding, failure_finding });
+    let dry_run = Arc::new(ExplainDryRun {
+        mirrors: mirrors.clone(),
+        name_finding: Mutex::default(),
+        failure_finding: Mutex::default(),
+    });
     let explainer = RequestExplainer::new(mirrors);
     match mirrors.get(request, preset, StepSource::DryRun(dry_run.clone())).await {
         Ok(mut response) => {

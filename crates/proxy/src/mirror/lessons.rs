@@ -31,14 +31,12 @@ pub(super) struct PrefetchState {
 
 impl Default for PrefetchState {
     fn default() -> Self {
-        let [fetch_permits, search_permits] = [MAX_CONCURRENT_LISTS; 2].map(Semaphore::new);
-        let (attempts, awaited_urls) = Default::default();
         Self {
             tasks: BackgroundTasks::default(),
-            fetch_permits,
-            search_permits,
-            attempts,
-            awaited_urls,
+            fetch_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
+            search_permits: Semaphore::new(MAX_CONCURRENT_LISTS),
+            attempts: Mutex::default(),
+            awaited_urls: Mutex::default(),
         }
     }
 }
