@@ -353,14 +353,10 @@ impl OriginFetch {
                 response.times.received,
             )
         };
-        if storable.is_ok() && self.plan.may_be_range(&request, &response.head) {
-            if self.plan.requests_slice() {
-                return FetchStep::Retry(self.plan.without_range());
-            }
-            self.remove_stale(status, false).await;
-            return self.forward_uncached(response, StoreObstacle::Range);
-        }
-        if let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
+        let may_be_range = storable.is_ok() && self.plan.may_be_range(&request, &response.head);
+        // Striping is tried before the decision, because only the other members and test requests to the origin show whether it works.
+        if !may_be_range
+            && let Ok(Storable::Whole(head) | Storable::Part(head, _)) = &storable
             && let Some(stripes) = self.stripes_for(head, &response)
             && let message = (status, response.head.headers.clone())
             && let Some(step) = Box::pin(self.stripe(head.clone(), stripes, message))
@@ -370,7 +366,7 @@ impl OriginFetch {
         {
             return step;
         }
-        let facts = self.store_decision_inputs(storable.as_ref().ok(), &response);
+        let facts = self.store_decision_inputs(storable.as_ref().ok(), &response, may_be_range);
         let storable = storable.map(|(Storable::Whole(head) | Storable::Part(head, _))| head);
         let (response, obstacle) = match facts.decide(storable) {
             StoreDecision::Sliced(head) => {

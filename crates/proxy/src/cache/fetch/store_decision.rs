@@ -33,6 +33,8 @@ pub(super) struct StoreDecisionInputs {
     is_success: bool,
     /// Whether the response states which range of the body it carries.
     has_range: bool,
+    /// Whether a cacheable response with status 200 may carry only the requested range, judging by its length.
+    may_be_range: bool,
     /// Whether the response is cacheable partial content rather than a whole body.
     is_storable_part: bool,
     /// Whether only the member that owns the response should store it.
@@ -55,6 +57,9 @@ impl StoreDecisionInputs {
         let fits = self.oversize_reason.is_none();
         let is_whole = !self.is_storable_part;
         match storable {
+            // A range that is stored as the whole body would give later clients wrong bytes.
+            Ok(_) if self.may_be_range && self.asked_for_slice => StoreDecision::RetryWithoutRange,
+            Ok(_) if self.may_be_range => StoreDecision::Pass(StoreObstacle::Range),
             Ok(head) if self.can_slice => StoreDecision::Sliced(head),
             Ok(_) if self.is_left_to_owner && fits => StoreDecision::Pass(StoreObstacle::Owner),
             // The client asked for a range, which cannot be served from a body of unknown length.
@@ -99,6 +104,7 @@ impl OriginFetch {
         &self,
         storable: Option<&Storable>,
         response: &OriginResponse,
+        may_be_range: bool,
     ) -> StoreDecisionInputs {
         let request = &self.request;
         let status = response.head.status;
@@ -111,7 +117,8 @@ impl OriginFetch {
             || response.owner.is_some() && request.is_private();
         // A slice of a striped body needs no local size check, because the response's owner has admitted the body for all members.
         let is_admitted = request.stripe_role.is_slice() && content_range.is_some();
-        let oversize_reason = if is_admitted {
+        // A possible range is never stored, so it skips the size check, which logs warnings and clears the URL's hints.
+        let oversize_reason = if is_admitted || may_be_range {
             None
         } else {
             self.oversize_reason(len, storable.is_some(), is_left_to_owner)
@@ -120,6 +127,7 @@ impl OriginFetch {
         let oversize_reason =
             oversize_reason.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
         let can_slice = !is_left_to_owner
+            && !may_be_range
             && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {
                 self.should_slice(head, response, oversize_reason.is_some())
             });
@@ -128,6 +136,7 @@ impl OriginFetch {
             oversize_reason,
             is_success: status.is_success(),
             has_range: content_range.is_some(),
+            may_be_range,
             is_storable_part: matches!(storable, Some(Storable::Part(..))),
             is_left_to_owner,
             can_slice,
@@ -159,6 +168,8 @@ mod tests {
         let shared = StoreDecisionInputs { may_share_oversized: true, ..large };
         let uncuttable = StoreDecisionInputs { len: None, changed_range: true, ..small };
         let slice = StoreDecisionInputs { has_range: true, asked_for_slice: true, ..small };
+        let possible_range = StoreDecisionInputs { may_be_range: true, ..small };
+        let possible_slice = StoreDecisionInputs { asked_for_slice: true, ..possible_range };
         let no_room = || PassAndStopCollapsing(Length(Reason::NoRoom));
         let private = || PassAndStopCollapsing(Rule(Private));
         for (facts, storable, expected) in [
@@ -166,6 +177,10 @@ mod tests {
             (StoreDecisionInputs { can_slice: true, ..small }, Ok(()), Sliced(())),
             (StoreDecisionInputs { can_slice: true, ..large }, Ok(()), Sliced(())),
             (StoreDecisionInputs { is_left_to_owner: true, ..small }, Ok(()), Pass(Owner)),
+            (possible_range, Ok(()), Pass(Range)),
+            (StoreDecisionInputs { is_left_to_owner: true, ..possible_range }, Ok(()), Pass(Range)),
+            (possible_slice, Ok(()), RetryWithoutRange),
+            (StoreDecisionInputs { may_be_range: false, ..possible_slice }, Ok(()), Whole(())),
             (uncuttable, Ok(()), Pass(Range)),
             (StoreDecisionInputs { len: Some(1), ..uncuttable }, Ok(()), Whole(())),
             (StoreDecisionInputs { is_success: false, ..uncuttable }, Ok(()), Whole(())),
