@@ -26,7 +26,7 @@ pub trait Written: fmt::Debug + Send + Sync {
     fn copy(&self, offset: u64, max_len: usize) -> Copying;
 }
 
-/// The future of [`Written::copy`].
+/// A pending read of bytes that a running download writes to the store. [`Written::copy`] returns it.
 pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
 /// A body that is being downloaded into a store. Any number of readers can stream it during the download.

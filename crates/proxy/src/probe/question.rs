@@ -207,7 +207,7 @@ impl ProbeResult {
 }
 
 impl StoredKey {
-    /// The key up to its first `#`.
+    /// The response's URL, which is the key up to its first `#`.
     pub fn url(&self) -> &str {
         ResponseKey::parse(&self.key).url
     }

@@ -44,7 +44,8 @@ pub(super) struct StripeSource {
     pub(super) is_digest_check: bool,
     /// Whether the read began after the digest check, as far as this member knows. Such a read plans no delegates.
     pub(super) is_known_verified: AtomicBool,
-    /// Whether any slice request was a cache miss. Requests that copy a popular slice to this member do not count.
+    /// Whether this read has missed the cache for a slice, so that the body needs a new digest check. A miss that only copies a popular
+    /// slice to this member sets `has_copied` instead.
     pub(super) has_fetched: AtomicBool,
     /// Whether a popular slice was fetched to store a copy on this member.
     pub(super) has_copied: AtomicBool,
