@@ -64,7 +64,7 @@ pub struct NodeState {
     pub(crate) connection_slots: ConnectionSlots,
     pub(crate) listeners: ListenerSettings,
     pub(crate) request_settings: RequestSettings,
-    /// Handles requests for objects.
+    /// The store of uploaded objects, backed by the local cache or by the cluster.
     pub(crate) objects: Objects,
     /// The node's artifacts (such as models and images), and the keep records that protect them from eviction.
     pub(crate) artifacts: Arc<Artifacts>,

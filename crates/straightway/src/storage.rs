@@ -112,7 +112,7 @@ impl DiskOpener {
     }
 }
 
-/// Opening and closing.
+/// Opening and closing the cache files.
 impl Storage {
     /// Creates a builder for the first configured cache file. Only the path and block size are set.
     pub(crate) fn builder(storage_settings: &groups::StorageSettings) -> CacheBuilder {

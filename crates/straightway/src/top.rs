@@ -115,7 +115,7 @@ impl HottestUrls {
         }
     }
 
-    /// Advances the sliding window and adjusts the sampling probability. The network thread calls this at each sweep.
+    /// Advances the sliding window and adjusts the sampling probability. The network thread calls this at each periodic timeout check.
     pub(crate) fn tick(&self, now_ms: u64) {
         let period_start_ms = self.period_start_ms.load(Ordering::Relaxed);
         if now_ms < period_start_ms + SAMPLING_PERIOD_MS {

@@ -77,7 +77,7 @@ pub(super) enum ListenerScope {
     Monitor,
 }
 
-/// Handles one request.
+/// Handles a request to the admin or monitoring listener. Responds with 404 if the path is outside `scope`.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     history: &StatsHistory,

@@ -60,9 +60,9 @@ use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// An admin connection is closed after this long without a [`ActivityCounter`] (a sign of activity), so clients that never read are disconnected.
-/// Streamed responses signal activity as the client reads, and long-running requests do so on a timer. The timeout is longer than any
-/// metrics scrape.
+/// An admin connection is closed if its [`ActivityCounter`] does not grow for this long, which disconnects clients that never read.
+/// Streamed responses count as activity when the client reads, and long-running requests on a timer. The timeout is longer than any metrics
+/// scrape.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The running admin listener, and the monitoring listener if there is one.

@@ -2,14 +2,14 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The options of a run.
+/// The options of a benchmark run.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Number of connections. Each has one request at a time.
     pub connections: usize,
     /// When the run ends.
     pub until: Until,
-    /// Bytes of each object.
+    /// The size of each object in bytes.
     pub size: usize,
     /// The number of distinct objects.
     pub keys: usize,
@@ -32,7 +32,7 @@ impl Default for Options {
     }
 }
 
-/// When a run ends.
+/// The condition that ends a benchmark run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
     /// Stop sending new requests after this duration.

@@ -15,7 +15,7 @@ use crate::client::{Client, ClientError, Kept};
 /// Delay after a failed attempt to reconnect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// The progress of a run.
+/// The progress counters of a running benchmark.
 #[derive(Debug, Default)]
 pub struct Live {
     /// Requests answered or failed.
@@ -50,7 +50,7 @@ impl Side {
     }
 }
 
-/// The results of a run.
+/// The results of a benchmark run.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
     /// The results of the reads.

@@ -130,7 +130,7 @@ pub(super) async fn list(
     if is_empty { report_no_match(global, &name.to_string(), Some(name)) } else { Ok(()) }
 }
 
-/// The artifacts of all kinds.
+/// Fetches the node's list of stored models, images and packages from the admin API.
 pub(super) async fn fetch_all(admin: &Client) -> Result<ArtifactList, CommandFailure> {
     fetch_json(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await
 }

@@ -4,7 +4,7 @@ use std::fs::{self, FileType};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A file to store.
+/// A local file to upload to the node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LocalFile {
     pub(super) path: PathBuf,
@@ -12,7 +12,7 @@ pub(super) struct LocalFile {
     pub(super) len: u64,
 }
 
-/// A path that is not stored, and why.
+/// A local path that is not uploaded, with the reason.
 #[derive(Debug)]
 pub(super) struct SkippedPath {
     pub(super) path: PathBuf,
@@ -21,7 +21,7 @@ pub(super) struct SkippedPath {
     pub(super) is_failure: bool,
 }
 
-/// Files to store, and the paths that were skipped.
+/// The local files to upload, and the paths that were skipped.
 #[derive(Debug, Default)]
 pub(super) struct LocalFiles {
     pub(super) found: Vec<LocalFile>,

@@ -14,7 +14,7 @@ use crate::config::encoding;
 use crate::config::options::ConfigError;
 use crate::config::units::trim_space_and_bom;
 
-/// The files, and the machines that their packages are for.
+/// The `--file` arguments, with the platforms and Python versions for which a lock file's packages are selected.
 #[derive(Debug, Args)]
 pub(super) struct ListFiles {
     /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm or Yarn; - for standard input; repeatable

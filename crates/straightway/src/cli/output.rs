@@ -13,7 +13,7 @@ use crate::shown::{count_with_noun, escape_json_controls};
 
 static IS_MUTED: AtomicBool = AtomicBool::new(false);
 
-/// Discards all that is printed to [`stdout`] from now on.
+/// Discards all further output to [`stdout`].
 pub(super) fn mute() {
     IS_MUTED.store(true, Ordering::Relaxed);
 }

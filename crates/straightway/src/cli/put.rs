@@ -48,7 +48,7 @@ pub(super) struct PutArgs {
     token_file: Option<PathBuf>,
 }
 
-/// Options that hold for all objects of one command.
+/// The lifetime and tags that a command sets on every object that it uploads.
 #[derive(Debug, Clone, Args)]
 pub(super) struct MetadataOptions {
     /// Lifetime, such as 12h [default: the node's]

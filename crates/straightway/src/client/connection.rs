@@ -30,9 +30,9 @@ pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 /// A response whose headers have arrived. The body may still be streaming.
 #[derive(Debug)]
 pub struct Reply {
-    /// Status code.
+    /// The response's HTTP status.
     pub status: StatusCode,
-    /// Headers.
+    /// The response's headers.
     pub headers: HeaderMap,
     body: Incoming,
     authority: String,
@@ -92,7 +92,7 @@ impl Reply {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// A header as text.
+    /// Returns the value of the response header `name` as text.
     pub fn header(&self, name: impl header::AsHeaderName) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }

@@ -11,7 +11,7 @@ pub enum ClientError {
     /// The URL is not usable.
     #[error("{url:?} is no URL of a node: {reason}; write one such as http://127.0.0.1:8080")]
     Url {
-        /// The URL.
+        /// The rejected URL.
         url: String,
         /// Why the URL is not usable.
         reason: String,
@@ -19,7 +19,7 @@ pub enum ClientError {
     /// The node cannot be reached.
     #[error("no node answers at {authority}; is it running?")]
     Connect {
-        /// Host and port.
+        /// The node's host and port.
         authority: String,
         /// The operating system's error.
         #[source]
@@ -30,7 +30,7 @@ pub enum ClientError {
         "TLS with {authority} cannot be set up; give the certificate that signed the node's with --ca-file"
     )]
     Tls {
-        /// Host and port.
+        /// The node's host and port.
         authority: String,
         /// The TLS error.
         #[source]
@@ -39,7 +39,7 @@ pub enum ClientError {
     /// The connection broke.
     #[error("the connection to {authority} broke")]
     Broken {
-        /// Host and port.
+        /// The node's host and port.
         authority: String,
         /// The connection's error.
         #[source]
@@ -48,11 +48,11 @@ pub enum ClientError {
     /// The node did not respond in time.
     #[error("{authority} has not {what} for {seconds} s; is the node, or the network, stuck?")]
     Silent {
-        /// Host and port.
+        /// The node's host and port.
         authority: String,
         /// What the node failed to do in time, worded to follow "has not" in the error message, such as `"answered"`.
         what: &'static str,
-        /// The time limit.
+        /// The timeout that expired, in seconds.
         seconds: u64,
     },
     /// A value cannot be sent in an HTTP header, because it contains a control character.
@@ -64,7 +64,7 @@ pub enum ClientError {
     /// The node refused the request.
     #[error("{method} {key:?}: {status}: {detail}")]
     Refused {
-        /// The method.
+        /// The HTTP method of the refused request.
         method: Method,
         /// The object key or API path that was requested.
         key: String,
@@ -76,7 +76,7 @@ pub enum ClientError {
     /// The body does not match its digest.
     #[error("{key:?}: {what}; fetch or store it again")]
     Digest {
-        /// The key.
+        /// The key of the object that was being transferred.
         key: String,
         /// A description of the mismatch.
         what: &'static str,
@@ -95,7 +95,7 @@ pub enum ClientError {
     /// The node answers, but does not upgrade the connection to a WebSocket.
     #[error("{authority} does not open its feed: {reason}; is it the admin listener of a node?")]
     Upgrade {
-        /// Host and port.
+        /// The node's host and port.
         authority: String,
         /// Why the upgrade failed.
         reason: String,

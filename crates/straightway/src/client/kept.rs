@@ -24,7 +24,7 @@ pub struct Kept {
 /// A response whose body was received and discarded.
 #[derive(Debug)]
 pub struct Answered {
-    /// Status code.
+    /// The response's HTTP status.
     pub status: StatusCode,
     /// The body's length in bytes.
     pub bytes: u64,

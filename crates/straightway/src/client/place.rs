@@ -12,7 +12,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// A connection that lasts this long counts as stable and resets the reconnect backoff.
 const STABLE_CONNECTION_AGE: Duration = Duration::from_mins(1);
 
-/// The position of a subscriber in the stream.
+/// A subscriber's position in the node's event feed.
 #[derive(Debug, Default)]
 pub(super) struct FeedPosition {
     pub(super) epoch: Option<u64>,

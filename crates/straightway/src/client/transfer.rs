@@ -29,9 +29,9 @@ pub trait Progress: Send + Sync {
 /// Metadata of an object to store.
 #[derive(Debug, Clone, Default)]
 pub struct PutOptions {
-    /// MIME type.
+    /// The object's MIME type.
     pub content_type: Option<String>,
-    /// Lifetime in seconds.
+    /// The object's lifetime in seconds.
     pub max_age: Option<u64>,
     /// Tags by which the object can be purged.
     pub tags: Vec<String>,

@@ -258,7 +258,8 @@ impl ConfigFile {
     }
 }
 
-/// Validates the values in `options`. `Ok(Some(error))` is an error that counts only as a warning.
+/// Validates the values in `options`. Returns `Ok(Some(error))` for an invalid cluster option of a standalone node. That is only a warning,
+/// because such a node ignores the option.
 fn check_serve_options(
     mut options: ServeOptions,
     is_member: bool,

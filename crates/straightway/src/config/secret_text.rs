@@ -13,9 +13,9 @@ const MAX_VARIABLE_BYTES: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Credentials<'a> {
     Token(&'a str),
-    /// `USER:PASSWORD`.
+    /// A login, written as `USER:PASSWORD`.
     Login(&'a str),
-    /// `USER:PASSWORD` in Base64.
+    /// A login, written as the Base64 encoding of `USER:PASSWORD`.
     Basic(&'a str),
 }
 

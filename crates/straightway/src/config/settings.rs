@@ -30,7 +30,7 @@ pub use straightway_proxy::route::{
 };
 pub use tokens::{PathPrefix, TokenAccess, TokenSettings};
 
-/// Everything that [`crate::node::run`] needs.
+/// The validated settings with which [`crate::node::run`] starts a node.
 #[derive(Debug, Clone)]
 pub struct NodeSettings {
     /// The addresses on which the node serves clients. Port 0 selects a free port.
@@ -41,7 +41,7 @@ pub struct NodeSettings {
     pub cache: PathBuf,
     /// Size of the cache in bytes.
     pub size: u64,
-    /// I/O backend.
+    /// The backend for the cache's disk I/O.
     pub io: IoMode,
     /// The bearer token required for requests that modify data, such as PUT and DELETE.
     pub token: Option<Secret>,
@@ -146,9 +146,9 @@ pub enum AccessLog {
     /// Requests are not logged.
     #[default]
     Off,
-    /// As text, in the combined log format of Apache and nginx.
+    /// Requests are logged as text, in the combined log format of Apache and nginx.
     Text,
-    /// As JSON objects.
+    /// Each request is logged as a JSON object.
     Json,
 }
 
@@ -157,7 +157,7 @@ pub enum AccessLog {
 pub struct TlsPaths {
     /// Certificate chain, leaf first.
     pub cert: PathBuf,
-    /// Private key.
+    /// The path of the private key's PEM file.
     pub key: PathBuf,
 }
 

@@ -152,7 +152,7 @@ impl SubscriberConnection {
         self.queue_frame(SharedPacket::from(frame))
     }
 
-    /// Queues a frame.
+    /// Appends a WebSocket frame to the subscriber's write queue. Fails if the queue is full.
     pub(super) fn queue_frame(&mut self, frame: SharedPacket) -> io::Result<()> {
         if self.write_queue.len() >= MAX_QUEUED_FRAMES {
             return Err(io::Error::other("the peer sends commands but does not read the answers"));

@@ -26,7 +26,7 @@ use super::state::FeedState;
 use super::view::{FilterTable, RingView};
 use crate::clock::now_ms;
 
-/// The token of the waker. All other tokens are indexes of connections.
+/// The poll token of the waker that interrupts the feed's event loop. All other poll tokens are indexes of connections.
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// Interval at which the timeouts of all subscribers are checked.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);

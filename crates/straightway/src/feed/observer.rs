@@ -8,7 +8,7 @@ use super::ring::{OBJECT_PRIORITY, URGENT_PRIORITY};
 use super::state::FeedState;
 use crate::validators::etag;
 
-/// Publishes the changes of the cache.
+/// A cache observer that publishes each change to the event feed.
 #[derive(Debug)]
 pub(crate) struct FeedObserver(pub(super) Arc<FeedState>);
 

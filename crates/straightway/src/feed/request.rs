@@ -19,7 +19,7 @@ const MAX_STATUSES: usize = 32;
 pub(crate) struct RequestEvent {
     pub(crate) method: String,
     pub(crate) host: Option<String>,
-    /// Path and query.
+    /// The request's path and query.
     pub(crate) target: String,
     /// The name of the route that handled the request. `None` for a request for an uploaded object, in which case `result` is also `None`.
     pub(crate) route: Option<String>,

@@ -24,7 +24,7 @@ const MAX_CONSECUTIVE_READS: usize = 4;
 const SEND_BUFFER_BYTES: usize = 128 * 1024;
 
 impl FeedHub {
-    /// Adds new subscribers.
+    /// Takes the new subscribers from the join queue, and adds their connections to the event loop.
     pub(super) fn accept_subscribers(&mut self) {
         let joining =
             self.shared.join_queue.lock().as_mut().map(std::mem::take).unwrap_or_default();

@@ -14,7 +14,7 @@ use super::watchers::RequestWatcher;
 /// A connection that was upgraded to a WebSocket, with its negotiated options.
 #[derive(Debug)]
 pub struct Subscriber {
-    /// The socket.
+    /// The subscriber's TCP socket.
     pub stream: StdTcpStream,
     /// Bytes already read from the socket after the end of the upgrade request.
     pub unread: Bytes,

@@ -11,7 +11,7 @@ pub use super::object_body::{BodyError, ObjectBody};
 /// An HTTP response body. This is an enum instead of a boxed trait object, which saves an allocation on a cache hit.
 #[derive(Debug, Default)]
 pub enum Body {
-    /// No bytes.
+    /// An empty body.
     #[default]
     Empty,
     /// A body that consists of a single buffer.

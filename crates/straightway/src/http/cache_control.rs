@@ -65,7 +65,7 @@ pub(crate) fn downstream_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> 
 const LIFETIME_DIRECTIVES: [&[u8]; 5] =
     [b"max-age", b"s-maxage", b"no-cache", b"no-store", b"must-revalidate"];
 
-/// Whether a `Cache-Control` value contains one of the [`LIFETIME_DIRECTIVES`] directives.
+/// Whether a `Cache-Control` value contains one of the [`LIFETIME_DIRECTIVES`].
 pub(crate) fn has_lifetime_directive(line: &[u8]) -> bool {
     structured::members(line).any(|directive| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();

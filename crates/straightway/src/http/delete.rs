@@ -12,7 +12,7 @@ use super::problem::Problem;
 use crate::auth::GuardedAction;
 use crate::objects::{ObjectError, WriteCondition};
 
-/// Handles DELETE.
+/// Handles a `DELETE` request for an uploaded object.
 pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     parts: Parts,

@@ -53,7 +53,7 @@ const MAX_CONTROL_FLUSH_BYTES: u64 = 1024;
 /// During shutdown, a connection younger than this stays open so that its first request can be served.
 const NEW_CONNECTION_GRACE: Duration = Duration::from_secs(1);
 
-/// The phase of a connection.
+/// The step of the request and response cycle that a connection is in. It determines which timeout applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum ExchangePhase {

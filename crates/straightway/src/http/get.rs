@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::{health, key, object, protocols};
 use crate::auth::GuardedAction;
 
-/// Handles GET and HEAD.
+/// Handles a `GET` or `HEAD` request for an uploaded object.
 pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     parts: &mut Parts,

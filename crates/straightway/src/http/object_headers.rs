@@ -164,7 +164,7 @@ impl ObjectHeaders {
         &self.content_type
     }
 
-    /// Adds the headers that 200, 206 and 304 have in common.
+    /// Adds the validators and caching headers, such as `ETag` and `Age`, that 200, 206 and 304 responses all have.
     pub(crate) fn add_validators(&mut self, headers: &mut HeaderMap, now_ms: u64) {
         self.advance_clock(now_ms);
         let date = date::value(now_ms);
@@ -180,7 +180,7 @@ impl ObjectHeaders {
         append(headers, &self.stored_headers[..self.not_modified_count]);
     }
 
-    /// Adds the headers that 200 and 206 have in common.
+    /// Adds the headers that 200 and 206 responses share: the validators, and those that describe the body, such as `Content-Type`.
     pub(crate) fn add_representation(&mut self, headers: &mut HeaderMap, now_ms: u64) {
         self.add_validators(headers, now_ms);
         headers.insert(CONTENT_TYPE, self.content_type.clone());

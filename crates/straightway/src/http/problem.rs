@@ -141,7 +141,7 @@ impl Problem {
         Self::new(status, error.to_string())
     }
 
-    /// Adds one header.
+    /// Adds a header to the error response.
     #[must_use]
     pub fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.extra_headers.push((name, value));

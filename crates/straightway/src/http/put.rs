@@ -20,7 +20,7 @@ use crate::auth::GuardedAction;
 use crate::counters::bump;
 use crate::objects::{ObjectOptions, ObjectUpload, WriteCondition};
 
-/// Handles PUT.
+/// Handles a `PUT` request by storing its body as an object.
 pub(crate) async fn handle(
     exchange: &Arc<Exchange>,
     mut parts: Parts,

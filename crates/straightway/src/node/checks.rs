@@ -87,8 +87,9 @@ pub(super) fn check_exposure(
     }
 }
 
-/// Refuses a node whose data directory is in the missing folder of a disk. The node would lack its records of purges, and would create that
-/// folder on the wrong file system. A member would also take a new identity, and perhaps found a second cluster.
+/// Refuses to start if the data directory is inside a cache disk's folder that does not exist, as when the disk is not mounted. The node
+/// would lack its records of purges, and would create that folder on the wrong file system. A cluster member would also take a new
+/// identity, and might found a second cluster.
 pub(super) fn check_data_dir(storage: &StorageSettings, is_member: bool) -> Result<(), NodeError> {
     let data_dir = &storage.data_dir;
     let missing_folders: Vec<&Path> = storage.disks.iter().filter_map(missing_folder).collect();

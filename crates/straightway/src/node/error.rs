@@ -33,7 +33,7 @@ pub enum NodeError {
     Cache {
         /// The failed operation as it appears in the error message, such as `"opened"`.
         act: &'static str,
-        /// Why it failed.
+        /// The cache's error.
         #[source]
         source: CacheError,
     },

@@ -240,8 +240,8 @@ pub(super) fn limit_catalogue(cluster: &Cluster, configured_limit: Option<u64>, 
 
 /// Returns the default memory limit of the cluster's object catalogue: `capacity / 16`, clamped to between 16 MiB and 1 GiB.
 ///
-/// `current_bytes` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to `found - 4 MiB`,
-/// rounded up to a power of two. Rounding gives members the same limit even if they start at different times.
+/// `current_bytes` is the catalogue's current size. If it exceeds that limit by more than 4 MiB, the limit is raised to
+/// `current_bytes - 4 MiB`, rounded up to a power of two. Rounding gives members the same limit even if they start at different times.
 fn default_catalogue_limit(capacity: u64, current_bytes: u64) -> u64 {
     // Concurrent PUTs can overshoot the limit slightly. This allowance keeps the overshoot from raising the limit at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

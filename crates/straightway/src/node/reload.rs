@@ -72,7 +72,7 @@ struct ValidatedConfig {
     origin_tls: Arc<rustls::ClientConfig>,
 }
 
-/// Why settings cannot be used.
+/// An error of any type that makes a reload reject the new settings.
 type BoxError = Box<dyn Error + Send + Sync>;
 
 impl ConfigReader {

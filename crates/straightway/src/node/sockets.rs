@@ -14,7 +14,7 @@ use crate::server::listen;
 /// How long startup retries binding an address that is in use.
 const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Listening sockets.
+/// The node's listening sockets, grouped by the kind of listener.
 #[derive(Debug)]
 pub(super) struct ListeningSockets {
     pub(super) data: Vec<TcpListener>,

@@ -43,7 +43,7 @@ pub(crate) enum ResumeSource {
 /// An incoming transfer whose first chunk has arrived. The response status is sent only after that chunk, so a transfer that cannot start
 /// yields an error instead of a truncated 200.
 pub(crate) struct ArrivingObject {
-    /// The first bytes.
+    /// The first chunk of the body, which has already arrived.
     pub(crate) first_chunk: Bytes,
     /// The source of the remaining bytes.
     pub(crate) source: Box<dyn BodySource>,

@@ -18,7 +18,7 @@ const MAX_BATCH_TIME: Duration = Duration::from_millis(250);
 /// Maximum number of responses in a batch, chosen so that the JSON fits into one cluster message.
 const BATCH_RESPONSES: usize = 3000;
 
-/// A number of responses or objects.
+/// The number of cached responses or objects that a scan has counted, and whether the scan was complete.
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCount {
     pub(crate) total: u64,

@@ -4,7 +4,7 @@ use serde::Serialize;
 pub(crate) use straightway_artifacts::inventory::MissingMember;
 use straightway_cache::ObjectMeta;
 
-/// One page of a list.
+/// One page of a listing of stored objects.
 #[derive(Debug)]
 pub(crate) struct ObjectPage {
     /// The metadata of the objects on this page.

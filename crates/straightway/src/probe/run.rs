@@ -13,7 +13,7 @@ use straightway_packet::overlay::{Control, Heartbeat, Message, PacketType};
 use super::socket::{MIN_PROBE, ProbeError, bind};
 use super::tally::{RoundTrips, Tally};
 
-/// The settings of a measurement.
+/// The settings for measuring a UDP path with probe packets.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Lengths of the probes, in bytes of UDP payload.

@@ -26,7 +26,7 @@ pub enum ProbeError {
         /// The resolver's error.
         source: std::io::Error,
     },
-    /// There was no answer.
+    /// The target replied to none of the probes.
     #[error(
         "no answer from {target} to {sent} probes; does `straightway probe --listen` run there, and do firewalls let UDP through?"
     )]

@@ -9,7 +9,7 @@ const SETS: usize = 8192;
 /// Number of client entries in each set (the table's associativity).
 const WAYS: usize = 8;
 
-/// The used allowance of each client, in a set-associative table. Clients cannot predict the hash that chooses their set.
+/// The rate limiter's state for each client, in a set-associative table. Clients cannot predict the hash that chooses their set.
 pub(super) struct AllowanceTable {
     hasher: RandomState,
     sets: Box<[Mutex<[ClientUsage; WAYS]>]>,

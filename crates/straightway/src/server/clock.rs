@@ -7,9 +7,11 @@ use straightway_cluster::timer::next_check;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A thread is idle this long after its last connection. By then, the hottest URLs have seen a quiet period and count every request again.
+/// A network thread counts as idle after this long without a connection. The delay lets the sampler of the hottest-URL statistics notice
+/// the quiet period, and return to counting every request.
 const IDLE_AFTER_MS: u64 = 3000;
-/// The interval between the sweeps of an idle thread, which only move the window of the hottest URLs.
+/// The interval between the sweeps (periodic timeout checks) of an idle thread. Without connections, a sweep only advances the sliding
+/// window of the hottest-URL statistics.
 const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The clock of one network thread.
@@ -21,10 +23,10 @@ pub(super) struct ThreadClock {
     resumed: Notify,
 }
 
-/// What a sweep over the connections of a thread has found.
+/// The result of a sweep, the periodic timeout check of a network thread's connections.
 pub(super) struct SweepOutcome {
     pub(super) has_connections: bool,
-    /// The interval between sweeps that the timeouts of connections need.
+    /// The delay until the next timeout check, derived from the shortest connection timeout.
     pub(super) interval: Duration,
 }
 
@@ -45,7 +47,7 @@ impl ThreadClock {
         now_ms
     }
 
-    /// Makes the thread sweep within one period, even if it is idle.
+    /// Ends an idle thread's long pause, so that it checks timeouts and advances its clock within the normal interval.
     pub(super) fn resume(&self) {
         self.resumed.notify_waiters();
     }

@@ -37,7 +37,7 @@ use self::listen::DataListener;
 use self::worker::{AcceptedConnection, NetworkThread, StopCommand};
 use crate::state::NodeState;
 
-/// The interval at which the disk watch needs a tick, to notice a stall while no request waits.
+/// The interval at which the disk stall detector is run, so that it notices a stall even if no request is waiting for the disk.
 const DISK_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The running server for client traffic: the accept loops and the network threads.
@@ -103,7 +103,8 @@ impl DataServer {
     }
 }
 
-/// Runs until the sender of `stop` is dropped, because a disk can also stall while the server drains.
+/// Periodically runs the disk stall detector. Continues until the sender of `stop` is dropped, because a disk can also stall during
+/// shutdown.
 async fn tick_disk_watch(disk_watch: DiskWatch, mut stop: watch::Receiver<StopCommand>) {
     while !matches!(timeout_at(next_check(DISK_TICK_INTERVAL), stop.changed()).await, Ok(Err(_))) {
         disk_watch.tick();

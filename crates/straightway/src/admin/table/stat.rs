@@ -1,10 +1,10 @@
 //! One statistic, and how a table of them becomes JSON or Markdown.
 use serde_json::{Map, Value};
 
-/// Whether a number only grows, or goes up and down.
+/// The metric type of a statistic: a counter or a gauge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Only grows while the node runs.
+    /// A value that only grows while the node runs.
     Counter,
     /// A current value, which can go up and down.
     Gauge,
@@ -17,7 +17,7 @@ pub struct Stat<S: 'static> {
     pub name: &'static str,
     /// Unit of the number; empty for plain counts.
     pub unit: &'static str,
-    /// Counter or gauge.
+    /// Whether the statistic is a counter or a gauge.
     pub kind: Kind,
     /// The description shown in `/metrics` and in the documentation.
     pub help: &'static str,

@@ -36,7 +36,7 @@ pub enum ConfigError {
     /// An invalid value.
     #[error("{key}: {message}")]
     Value {
-        /// The setting.
+        /// The name of the setting whose value is invalid.
         key: &'static str,
         /// Why the value is invalid, and which values are valid.
         message: String,

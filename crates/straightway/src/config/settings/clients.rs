@@ -21,7 +21,7 @@ pub struct ProxyPeers {
     pub port: Option<u16>,
 }
 
-/// Limits for each client.
+/// The per-client limits on request rate and bandwidth.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientLimits {

@@ -76,7 +76,7 @@ pub struct MoreSettings {
     pub proxy_protocol: Vec<ProxyPeers>,
     /// Proxies whose `X-Forwarded-For` or `Forwarded` header names the client.
     pub trust_proxy: Vec<Network>,
-    /// Limits for each client.
+    /// The per-client limits on request rate and bandwidth.
     pub client_limits: ClientLimits,
     /// The default outgoing proxy, for routes that do not set `proxy`.
     #[doc(hidden)]

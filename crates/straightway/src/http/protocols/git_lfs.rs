@@ -55,7 +55,7 @@ struct RequestedObject {
     size: u64,
 }
 
-/// Answers a batch request.
+/// Handles a Git LFS batch request, which asks for links to download or upload objects.
 pub(super) async fn handle_batch(
     exchange: &Arc<Exchange>,
     parts: &Parts,
