@@ -124,7 +124,7 @@ impl<'a> DependencyCollector<'a> {
     }
 }
 
-/// The warning for a configuration that could not be read.
+/// Formats the warning that the dependencies of `model` are unknown, because its configuration `file` could not be read.
 pub(crate) fn unreadable_warning(model: &ArtifactName, file: &str) -> String {
     let limit_mib = MAX_CONFIGURATION_BYTES >> 20;
     format!(

@@ -205,9 +205,8 @@ impl Catalog {
         }
     }
 
-    /// Sets [`File::generation`], a number that changes when a cache key is removed and added again. If the ledger already has the file's
-    /// key, that key's generation is used. Otherwise `file` retains its own generation. If it has none, a new generation is derived from
-    /// `change`.
+    /// Sets [`File::generation`], a number that changes when a cache key is removed and added again. Prefers the number that the ledger has
+    /// for the key, then the one that `file` has, and otherwise derives a new one from `change`.
     pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
         file.generation = self
             .indexes

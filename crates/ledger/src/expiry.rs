@@ -14,9 +14,10 @@ const GRACE_DIVISOR: u64 = 100;
 /// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
-/// Detects when protection from eviction has expired. A hold protects files until a deadline, and a lease protects them for as long as it
-/// is renewed. The time since the deadline or the last renewal is measured with a monotonic clock, so a restart resets it. Only the member
-/// responsible for expiry runs this watch.
+/// Detects expired holds and leases. A hold protects files from eviction until a deadline, and a lease for as long as it is renewed.
+///
+/// The time since the deadline or the last renewal is measured with a monotonic clock, so a restart resets it. In a cluster, only the
+/// member responsible for expiry runs the tracker.
 #[derive(Debug, Default)]
 pub struct ExpiryTracker {
     /// The monotonic time at which each overdue hold or lease renewal was first seen.

@@ -26,7 +26,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// An empty ledger.
+    /// Creates an empty ledger with the given ID.
     pub fn new(id: LedgerId) -> Self {
         Self::restore(Snapshot { id, content: LedgerContent::default(), leases: BTreeMap::new() })
     }
@@ -120,7 +120,7 @@ impl Ledger {
     }
 }
 
-/// Queries.
+/// Methods that read the ledger without changing it.
 impl Ledger {
     /// The ledger's current ID, under which new changes are recorded.
     pub fn id(&self) -> LedgerId {
@@ -281,9 +281,10 @@ impl Ledger {
         commands::find_obstacle(&self.catalog, id, as_of)
     }
 
-    /// Returns a sort key, `(moment, tie-breaker)`, for each version of `repository`. Older versions sort first. The moment is when the
-    /// version was added. If a tag later moves to the version, as in a rollback, that move counts instead. The tie-breaker orders the
-    /// versions of a single change: untagged versions first, then the others in the order in which they were tagged.
+    /// Returns a key for each version of `repository` that sorts older versions first, as `(time, tie-breaker)`.
+    ///
+    /// The time is when the version was added, or when a tag last moved to it, as in a rollback. Among the versions of a single change,
+    /// untagged ones come first, then the others in the order in which they were tagged.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (ChangeTime, usize)> {
         let mut sort_keys = BTreeMap::new();
         for (id, item) in self.versions(repository) {

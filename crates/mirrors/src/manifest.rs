@@ -23,7 +23,7 @@ pub struct ImageManifest {
 pub struct ImageDescriptor {
     /// The digest exactly as written in the manifest. It has not been validated.
     pub digest: String,
-    /// The part's length in bytes.
+    /// The length in bytes of the manifest, configuration or layer.
     pub size: Option<u64>,
     /// The platform of a manifest.
     pub platform: Option<ImagePlatform>,

@@ -87,7 +87,7 @@ pub struct UpstreamLocation {
 /// The parts of a client's request that a preset needs to generate or adjust a response.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
-    /// The method.
+    /// The request's HTTP method.
     pub method: &'a Method,
     /// The path relative to the mirror.
     pub path: &'a str,
@@ -351,7 +351,8 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The files that the index at `path` lists, for [`PathAction::RefreshIndexedFiles`](crate::PathAction::RefreshIndexedFiles).
+    /// Parses `index`, the document at `path`, and returns the files that it lists. The node
+    /// [refreshes](crate::PathAction::RefreshIndexedFiles) its copies of them when the index changes.
     fn members(&self, _path: &str, _index: &[u8]) -> Vec<IndexedFile> {
         Vec::new()
     }

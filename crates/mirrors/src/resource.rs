@@ -74,7 +74,7 @@ impl Resource {
         Self::new(FreshnessClass::Revalidate, StorageForm::Document(rewrite))
     }
 
-    /// How the resource's body is rewritten.
+    /// Returns how the body is rewritten before it is stored, or `None` if it is not rewritten.
     pub fn rewrite(&self) -> Option<Rewrite> {
         match self.form {
             StorageForm::Document(rewrite) => rewrite,

@@ -14,7 +14,7 @@ pub struct RequestedArtifact {
 }
 
 impl RequestedArtifact {
-    /// Creates a subject for a whole repository, with no version or file.
+    /// Creates a value that refers to a whole repository, with no version or file.
     pub(crate) fn for_repository(repository: impl Into<String>) -> Self {
         Self { repository: repository.into(), version: None, file: None }
     }

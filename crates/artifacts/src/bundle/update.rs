@@ -13,7 +13,7 @@ use straightway_proxy::transfer::TransferMirror;
 
 use super::reuse::{RecordWithMirror, ReuseSources, image_name};
 
-/// What the predecessors of an incremental bundle say about one version. `locks` names the lock files that listed the version.
+/// What earlier bundles say about one version of an incremental bundle. `locks` has the digests of the lock files that listed the version.
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
@@ -100,11 +100,11 @@ pub(super) fn skip_removed(
     (skipped_versions, preconditions)
 }
 
-/// Detects a repeated import or a rollback. Looks at the versions that the incremental bundle adds to its predecessors. Returns `true` if
-/// there is at least one such version, and the ledger already has all of them.
+/// Whether an incremental bundle adds at least one version to its predecessors, and the ledger already has every added version. That
+/// indicates a repeated import or a rollback.
 ///
-/// The ledger alone does not always show which bundles were imported. That information is missing after a restore, after an import by an
-/// earlier release, and after an import without `--keep`.
+/// This check is needed because the ledger does not always show which bundles were imported. That information is missing after a restore,
+/// after an import by an earlier release, and after an import without `--keep`.
 fn adds_only_known_versions(
     ledger: &Ledger,
     artifacts: &[RecordWithMirror],

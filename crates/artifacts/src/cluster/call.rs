@@ -113,7 +113,7 @@ pub enum MemberAnswer {
     Losses(Vec<KeepLoss>),
     /// One page of the member's kept keys that carry the requested purge tag.
     Tagged {
-        /// The keys.
+        /// The cache keys on this page.
         keys: Vec<String>,
         /// The cursor for the next page, or `None` on the last page.
         cursor: Option<u64>,

@@ -59,7 +59,7 @@ pub struct ExportRequest {
 /// An export whose bundle is yet to be written.
 #[derive(Debug)]
 pub struct PreparedExport {
-    /// The bundle.
+    /// The bundle, ready to be streamed to the client.
     pub bundle: BundleExport,
     /// The names of the artifacts and signatures that were omitted because they are too incomplete.
     pub left_out: Vec<String>,

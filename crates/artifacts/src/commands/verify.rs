@@ -37,7 +37,7 @@ pub struct Verification {
     artifacts: Arc<Artifacts>,
     names: Vec<String>,
     kept_versions: KeptVersions,
-    /// The chosen versions, as they were before the checks.
+    /// The versions to verify, as they were before the checks.
     selected_versions: Versions,
     histories: HashMap<String, StemHistory>,
 }

@@ -84,9 +84,8 @@ impl LossSearch<'_> {
         versions.push(artifact);
     }
 
-    /// Labels a version in `versions` with the branch or tag `pointer`. `keep` identifies the version, which was protected from eviction
-    /// under that branch or tag. If `pointer` may have moved to another version since then, no label is added. `target` is the current
-    /// commit of `pointer`, if known.
+    /// Restores the branch or tag `pointer` on the version that was kept under it (`keep`), if no entry of `versions` has it. Does not
+    /// restore it if it may have moved to another version. `target` is the commit that it points to now, if known.
     fn add_pointer(
         &self,
         keep: &RepositoryKeep,

@@ -48,7 +48,7 @@ pub struct RemovalPlan {
 /// The versions and tags to remove from the ledger for one repository at one mirror.
 #[derive(Debug, Clone)]
 pub struct RecordRemoval {
-    /// The repository.
+    /// The name of the model, image or package whose versions and tags are removed.
     pub name: ArtifactName,
     /// The versions to remove.
     pub versions: BTreeSet<String>,
@@ -229,8 +229,10 @@ impl Inventory<'_> {
 }
 
 impl RemovalPlan {
-    /// Whether the plan covers everything that belongs to `name` despite an unreachable member. False if `name` is a single image version,
-    /// because its manifests may be on that member. Also false if `name` is a model branch or tag whose commit was not found.
+    /// Whether the plan is certain to remove all of `name` although a member is unreachable.
+    ///
+    /// False for a single image version, because its manifests may be on that member. Also false for a model's branch or tag whose commit
+    /// was not found.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
         let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
             return true;

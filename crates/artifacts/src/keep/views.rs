@@ -11,7 +11,7 @@ use straightway_mirrors::record::{StoredRecord, TagTarget};
 use super::messages::{HoldSummary, KeepSummary};
 use crate::ledger::ItemSelection;
 
-/// A copy of one artifact version or set of paths that the ledger protects from eviction. It can be used without holding the ledger's lock.
+/// The name and files of one kept version or group of paths. They are copied out of the ledger, so that using them needs no lock.
 #[derive(Debug)]
 pub(super) struct HeldItem {
     pub(super) id: ItemId,

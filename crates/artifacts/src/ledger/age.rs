@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::store::LogPosition;
 
 const FILE_NAME: &str = "ledger";
-/// The size to which the file is padded. An update then overwrites a single sector in place, and needs no free disk space.
+/// The size in bytes to which the [`WatermarkFile`] is padded. An update then overwrites a single sector in place, and needs no free disk
+/// space.
 const FILE_BYTES: usize = 128;
 
 /// The data folder of a member.

@@ -106,8 +106,8 @@ pub(super) async fn covered_responses(
     Ok(matched_responses)
 }
 
-/// If `key` belongs to a repository that matches `name`, splits it into the origin's URL prefix and a `RequestedArtifact` (repository, version and
-/// file). `roots` lists the known URL prefixes. A prefix's flag is `true` if it belongs to a mirror of the same kind as `name`.
+/// Parses a cache key into its origin's URL prefix and the repository, version and file that it refers to. Returns `None` unless the
+/// repository matches `name`. `roots` lists the known URL prefixes, each with `true` if its mirror is of the same kind as `name`.
 fn subject_of<'a>(
     key: &ResponseKey<'a>,
     name: &ArtifactName,

@@ -130,9 +130,8 @@ impl MemberLedger<'_> {
         self.resolve_doubt(LedgerSyncState::Current).await
     }
 
-    /// Recovers a cache that may have missed purges (is "in doubt"). Drops all responses that the ledger does not list, and resumes
-    /// serving. `standing` must be a sync state in which the member's ledger includes every purge. If the member has left that state, does
-    /// nothing.
+    /// If the cache may have missed purges, drops all responses that the ledger does not list, and lets the cache serve again. This is safe
+    /// only while the ledger includes every purge, so it does nothing unless the member is still in the sync state `standing`.
     async fn resolve_doubt(self, standing: LedgerSyncState) -> Result<(), KeepError> {
         let responses = self.responses;
         // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot

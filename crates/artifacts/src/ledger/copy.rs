@@ -37,7 +37,7 @@ const MAX_UNRECORDED_PURGES: usize = 1024;
 pub(crate) struct LedgerCopy {
     pub(crate) storage: KeepStorage,
     pub(crate) claims: RwLock<MemberClaims>,
-    /// Notified after each change.
+    /// Wakes the tasks that wait for a change of the ledger.
     pub(crate) change_sender: watch::Sender<()>,
     /// A counter for invalidating cached artifact records. Incremented on each change that may affect records, and when the member falls
     /// behind or catches up.

@@ -17,8 +17,8 @@ use crate::placement::StemClaim;
 /// The name of the placeholder keep (an entry that protects files from eviction) that is created when both stored copies of the ledger are
 /// damaged. It covers every key that was protected before the damage.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
-/// A sentinel key which records that a lost ledger may have listed models imported from local folders. It is added to [`DAMAGED_LEDGER`],
-/// the placeholder for that ledger. No response has this key.
+/// A dummy cache key that serves as a flag in the placeholder keep [`DAMAGED_LEDGER`]. If it is present, the lost ledger may have listed
+/// models imported from local folders.
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]

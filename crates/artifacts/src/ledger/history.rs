@@ -34,7 +34,7 @@ pub(crate) fn purge_note(cache_purge: &straightway_cache::Purge) -> HistoryNote 
     HistoryNote { target: purge.map(HistoryTarget::Purge), ..HistoryNote::default() }
 }
 
-/// Logs what an operator has done to artifacts.
+/// Writes a history entry to the node's log, unless it affects no artifact or only records an expiry.
 pub(super) fn log_entry(entry: &HistoryEntry) {
     if entry.items.is_empty() || entry.action == HistoryAction::Expired {
         return;

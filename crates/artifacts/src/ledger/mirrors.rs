@@ -57,8 +57,8 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
-/// Whether the local models of `mirror` hide upstream models of the same name on `route`. A local model is one imported from a folder. True
-/// in three cases: `route` serves `mirror`, `route` has a current or former path of `mirror`, or no route serves `mirror`.
+/// Whether the models imported into `mirror` from local folders hide upstream models of the same name on `route`. They do if `route` serves
+/// `mirror`, if `route` has a current or former path of `mirror`, or if no route serves `mirror`.
 pub(crate) fn has_own_names_of(
     ledger: &Ledger,
     mirror: &MirrorId,

@@ -17,8 +17,8 @@ use crate::storage::KeepStorage;
 /// The name prefix of the durable cache entries that list the keys protected from eviction. Each entry holds one segment of the list.
 const PREFIX: &str = "\u{1}protected/";
 const STEMS_PER_SEGMENT: usize = 512;
-/// The value of `Disks::active_mask`, the bitmask of the disks in use, for a cache that has only ever had one disk. If the cache reports
-/// another value at startup, the space reserved on each disk is recomputed.
+/// The bitmask of the disks in use (`Disks::active_mask`) if the cache has only ever had one disk. With any other mask, startup recomputes
+/// the space reserved on each disk.
 const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]

@@ -55,15 +55,13 @@ pub(super) struct LedgerHead {
     /// Incremented on each write. If the two stored copies of this record differ, the higher sequence number wins.
     sequence: u64,
     runs: Vec<PieceRun>,
-    /// The average snapshot bytes per unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size), used to estimate the size
-    /// of the next snapshot.
+    /// The average size in bytes of one ledger entry in the last snapshot, used to estimate the size of the next snapshot.
     unit_bytes: u64,
-    /// The ledger's `stored_size()` when the last snapshot was taken.
+    /// The number of ledger entries in the last snapshot, as counted by [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size).
     snapshot_size: usize,
     /// The Raft log position of the persisted ledger, or `None` if its last change was made outside a cluster.
     pub(super) place: Option<LogPosition>,
-    /// Whether the cached responses that the last ledger change required to be deleted are known to be gone. If not, startup repeats the
-    /// deletion.
+    /// Whether the cache has finished deleting the responses that the last ledger change discarded. If not, startup repeats the deletion.
     pub(super) is_finished: bool,
     /// Whether the cache still contains old-format keeps (eviction exemptions) that were already migrated into this ledger. If so, startup
     /// must not migrate them again.
@@ -282,7 +280,7 @@ impl LedgerStore {
         self.write_head(head).await
     }
 
-    /// Replaces the whole persisted ledger with `snapshot`. `stored_size` comes from the ledger's method of that name.
+    /// Replaces the whole persisted ledger with `snapshot`. `stored_size` is the number of ledger entries in the snapshot.
     pub(super) async fn replace(
         &mut self,
         snapshot: Vec<u8>,
@@ -507,8 +505,8 @@ impl PieceRun {
     }
 }
 
-/// Returns the ratio of a snapshot's length in bytes to `stored_size`, the ledger's `stored_size()`. The ratio is used to estimate the
-/// length of later snapshots. It has a lower bound, because a nearly empty ledger would give too small an estimate.
+/// Returns the average size in bytes of one of a snapshot's `stored_size` entries, for estimating the length of later snapshots. The result
+/// has a lower bound, because a nearly empty ledger would give too small an estimate.
 fn snapshot_bytes_per_unit(snapshot_bytes: u64, stored_size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (stored_size as u64 + 1)).max(MIN_UNIT_BYTES)

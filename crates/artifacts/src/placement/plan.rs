@@ -288,9 +288,10 @@ struct VoterLoad<'a> {
 }
 
 impl VoterLoad<'_> {
-    /// Returns a bitmask of the voters that may fetch a body from the origin. If the body is assigned as a whole, its assigned voters
-    /// qualify. If it is split into byte ranges, the voters with room for the whole body qualify. If no voter has that much room, a voter
-    /// needs only half as much room as the emptiest voter.
+    /// Returns a bitmask of the voters that may fetch a body from the origin.
+    ///
+    /// For a body that is not split, these are its assigned voters. For a split body, they are the voters with room for all of it or, if
+    /// there are none, the voters with at least half as much room as the emptiest one.
     fn owner_mask(&self, placed_stem: &PlacedStem) -> u64 {
         if let [holders] = placed_stem.extent_masks[..] {
             return holders;

@@ -44,7 +44,7 @@ const MAX_INCOMPLETE: usize = 256;
 /// The models, images and packages of a node or its cluster.
 #[derive(Debug)]
 pub struct Artifacts {
-    /// The kept files.
+    /// The service that protects files from eviction, and replicates and repairs them.
     pub keeps: Arc<Keeps>,
     pub(crate) ledger: Arc<SiteLedger>,
     operator_permits: Arc<Semaphore>,

@@ -19,7 +19,7 @@ pub enum WarmError {
     IncompleteResponse {
         /// The path of the request.
         path: String,
-        /// The cause.
+        /// The error that interrupted the response.
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },

@@ -159,8 +159,8 @@ fn select_locked_release(
     Err(error)
 }
 
-/// Selects a release as pip would, and returns its version and files. This is the `requested_version` version, or else the newest that is
-/// not yanked. A pre-release is chosen only if there is no final release.
+/// Selects a release as pip would, and returns its version and files. This is `requested_version`, or else the newest version that is not
+/// yanked. A pre-release is chosen only if there is no final release.
 fn select_release(
     mut files: Vec<ReleaseFile>,
     requested_version: Option<&str>,

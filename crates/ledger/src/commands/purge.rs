@@ -31,7 +31,7 @@ pub(crate) fn purged_items(
     })
 }
 
-/// Finds the ledger items and leases whose files `purge` may match, and adds `purge` to the set of each one in `by_user`.
+/// Groups purges by what they affect: adds `purge` to the entry in `by_user` of each ledger item or lease whose files it may match.
 fn assign_to_key_users(
     catalog: &Catalog,
     purge: &Purge,

@@ -58,7 +58,7 @@ pub struct HistoryEntry {
     pub omitted_items: usize,
 }
 
-/// What has happened to the items of an entry.
+/// The kind of change that a history entry records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryAction {
@@ -131,8 +131,8 @@ impl History {
         self.dropped_until_ms
     }
 
-    /// The history's size in units of `ENTRY_OVERHEAD_BYTES`. One unit is about the size of a stored cache key, so the result can be added
-    /// to the ledger's key count.
+    /// Estimates how many stored cache keys would take as much space as the history, so that the result can be added to the ledger's key
+    /// count.
     pub(crate) fn size(&self) -> usize {
         self.bytes() / ENTRY_OVERHEAD_BYTES
     }
@@ -223,7 +223,7 @@ impl HistoryEntry {
 }
 
 impl HistoryTarget {
-    /// The name, key, prefix or tag.
+    /// The name, key, prefix or tag that the command was given.
     pub fn text(&self) -> &Text {
         let (Self::Name(text)
         | Self::Purge(Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text))) = self;

@@ -11,7 +11,7 @@ use crate::names::Text;
 /// One entry in the history of a branch or tag: a version that it has pointed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagEntry {
-    /// The version that the tag was recorded with.
+    /// The commit, digest or package version that the tag pointed to.
     pub version: Text,
     /// The signature manifest's digest, if the tag points to a signature of the version rather than to the version itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]

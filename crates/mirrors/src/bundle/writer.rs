@@ -113,8 +113,8 @@ impl LayoutWriter {
         self.take_contents()
     }
 
-    /// Builds the metadata of an incremental bundle, which omits the content of the `earlier_files` files from previous bundles. If no
-    /// content can be omitted, the result is an ordinary bundle.
+    /// Builds the metadata of an incremental bundle, which omits the content of `earlier_files` because previous bundles delivered it. If
+    /// no content can be omitted, the result is an ordinary bundle.
     pub fn finish_since(
         mut self,
         mut earlier_files: BTreeSet<EarlierFile>,

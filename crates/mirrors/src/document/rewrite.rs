@@ -44,7 +44,7 @@ enum Syntax {
 }
 
 impl Rewriter {
-    /// A rewriter for a document of this media type.
+    /// Creates a rewriter for one HTML or JSON document. `map_link` returns the replacement for each link.
     pub fn new(rewrite: Rewrite, content_type: &str, map_link: LinkMap) -> Self {
         let syntax = match rewrite {
             Rewrite::Paths(_) if !content_type.to_ascii_lowercase().contains("json") => {

@@ -169,7 +169,7 @@ impl<'a> ListingScanner<'a> {
         parse_result.map_err(|_| ListError::Malformed)
     }
 
-    /// Whether the answer may depend on the entry with this path.
+    /// Whether the response may need the file listing's entry for `path`.
     pub(crate) fn wants(&self, path: &str) -> bool {
         match &self.request.question {
             HubQuery::File(_) => path == self.path,

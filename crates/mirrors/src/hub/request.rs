@@ -41,7 +41,7 @@ pub enum HubQuery {
         /// Whether the response must include each file's size and digests (`?blobs=true`).
         has_blobs: bool,
     },
-    /// The branches.
+    /// The list of the repository's branches.
     Refs,
     /// The entries of a folder.
     Tree {
@@ -50,7 +50,7 @@ pub enum HubQuery {
         /// Whether the contents of subfolders are listed too.
         is_recursive: bool,
     },
-    /// The entries with these paths.
+    /// The file listing's entries for these paths, as requested through `paths-info`.
     Paths(BTreeSet<String>),
 }
 
@@ -134,7 +134,7 @@ impl HubRequest {
         Some(Self { question: HubQuery::Paths(paths), ..self })
     }
 
-    /// The revision, if it is a commit.
+    /// Returns the requested revision if it is a full commit hash, and `None` for a branch or tag.
     pub fn commit(&self) -> Option<&str> {
         Some(&*self.revision).filter(|revision| is_hex(revision, 40))
     }

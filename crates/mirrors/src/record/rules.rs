@@ -41,8 +41,8 @@ pub trait KindRules: Sync {
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
     /// Builds the records of a cached version by filling in `record`. `files` are the version's files and `pages` are its cached index
-    /// pages, each paired with its path. Details that the pages no longer contain are taken from the version's `earlier_records` records.
-    /// For a package, returns one record for each index that lists any of the files.
+    /// pages, each paired with its path. Details that the pages no longer contain are taken from `earlier_records`. For a package, returns
+    /// one record for each index that lists any of the files.
     fn describe(
         &self,
         record: ArtifactRecord,
@@ -66,7 +66,7 @@ pub enum PageMergeMode {
 
 /// A package's index page, which lists its versions and files: a PyPI project page or an npm package document.
 pub trait PackagePage: Send {
-    /// Whether a record belongs on this page.
+    /// Whether the package version that `record` describes should be listed on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
     /// Merges in an upstream `page` in any supported format. For npm, `base_url` is prepended to relative links. Returns `false` if the

@@ -44,9 +44,10 @@ pub(super) struct VersionFacts {
 }
 
 impl VersionFacts {
-    /// Returns a key that sorts versions from oldest to newest. If all compared versions are imported or kept, the key is the ledger
-    /// sequence number. Other versions may lack that number, so the key is then the wall-clock time. `min_priority`, the lowest
-    /// [`VersionPriority`] among the compared versions, selects the case.
+    /// Returns a key that sorts versions from oldest to newest. `min_priority` is the lowest priority among the versions being compared.
+    ///
+    /// If they are all imported or kept, they sort by their sequence number in the ledger. Otherwise some may have no such number, so they
+    /// sort by wall-clock time.
     fn age_key(&self, min_priority: VersionPriority) -> (u64, usize) {
         let is_in_ledger = min_priority >= VersionPriority::Imported;
         (

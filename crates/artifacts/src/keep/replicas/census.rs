@@ -51,8 +51,9 @@ impl ReplicaListing {
         current_versions.into_values().collect()
     }
 
-    /// Whether `member` can be relied on for slice `part`: it stores the slice, protects it from eviction, and considers itself assigned to
-    /// it. The last condition stops two members that disagree on the assignment from both dropping their copies.
+    /// Whether another member may drop its copy of slice `part` and rely on `member` instead. That requires `member` to store the slice,
+    /// protect it from eviction, and consider itself assigned to it. Without the last condition, two members that disagree on the
+    /// assignment could both drop their copies.
     pub(super) fn is_reliable_holder(
         &self,
         member: u64,

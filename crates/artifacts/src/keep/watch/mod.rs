@@ -31,7 +31,7 @@ use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJo
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
-/// The watch loop's polling interval on a cluster member that is idle or keeps nothing.
+/// How often a cluster member looks for due checks and repairs of kept files while it is idle or keeps nothing.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.

@@ -38,7 +38,7 @@ const MAX_BACKOFF: Duration = Duration::from_hours(1);
 /// The delay between startup and the first scrub round. Also the initial backoff after a failed round.
 const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(15);
 
-/// The state of the node that the watch loop can read without I/O.
+/// The node's current state, from which the background checks and repairs of kept files are scheduled. Collecting it needs no I/O.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WatchInputs {
     pub(super) conditions: SiteConditions,

@@ -36,7 +36,7 @@ pub(in crate::ledger) struct LegacyKeepRecord {
     pub(super) pointers: BTreeMap<String, ShelfPointer>,
 }
 
-/// The record of one version at one mirror.
+/// One artifact version at one mirror, in the storage format that predates the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShelfRecord {
     /// The description of the artifact version. Its tags and signatures are stored separately, in the `tags` field.
@@ -50,7 +50,7 @@ pub(super) struct ShelfRecord {
     pub(super) tags: BTreeMap<String, TagTarget>,
 }
 
-/// A branch or a tag at one mirror.
+/// A branch or tag with the cache key prefix of its mirror, in the storage format that predates the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShelfPointer {
     pub(super) root: String,

@@ -92,8 +92,8 @@ impl WarmRun<'_> {
         dependencies
     }
 
-    /// Returns the index of the target that satisfies the dependency `dependency`. A target named by commit does not satisfy a dependency
-    /// on a branch, because clients will request the branch.
+    /// Returns the index of the `warm` target that satisfies `dependency`. A target named by commit does not satisfy a dependency on a
+    /// branch, because clients will request the branch.
     fn target_for(&self, dependency: &ModelDependency) -> Option<usize> {
         let dependency_name = dependency.name.as_ref()?;
         let is_needed = |name: &ArtifactName| {
