@@ -11,9 +11,9 @@ use crate::stats::ZeroCopyStats;
 /// A byte range of the cache file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileRange {
-    /// First byte.
+    /// The file offset of the range's first byte.
     pub offset: u64,
-    /// Number of bytes.
+    /// The range's length in bytes.
     pub len: u64,
 }
 

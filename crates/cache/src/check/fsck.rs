@@ -16,7 +16,7 @@ use crate::format::superblock::Superblock;
 use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES};
 use crate::format::{BLOCK_BYTES as BLOCK_LEN, FormatError, crc32c, part};
 
-/// The result of a check.
+/// The result of checking a cache file for damage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FsckReport {
@@ -56,7 +56,7 @@ pub struct FsckDamage {
     pub what: String,
 }
 
-/// The progress of a check.
+/// The progress of checking a cache file for damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FsckProgress {

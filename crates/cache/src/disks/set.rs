@@ -340,7 +340,7 @@ impl DiskSlot {
             .unwrap_or(0)
     }
 
-    /// Whether an object was opened on this disk.
+    /// Whether `object` was opened from this disk rather than from another disk of the cache.
     pub(super) fn has_opened(&self, object: &Object) -> bool {
         Arc::ptr_eq(object.reads(), &self.cache.engine().reads)
     }

@@ -23,9 +23,9 @@ impl RosterEvidence<'_> {
         self.merged_roster.departed.contains(&disk.slot.id)
     }
 
-    /// Whether the disks in `found_disks` belong to the same cache as the previous run's disks. True if a found disk was used in that run.
-    /// Also true if a found disk is up to date and its membership list names a disk of that run. The second case covers a disk that got a
-    /// new ID while the node used another data directory.
+    /// Whether `found_disks` continue the cache of the previous run. That requires one disk that was used in that run, or one up-to-date
+    /// disk whose membership list names a disk of that run. The second case arises if a disk got a new ID while the node used another data
+    /// directory.
     pub(super) fn has_successor(&self, found_disks: &[FoundDisk]) -> bool {
         let is_successor = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
@@ -111,9 +111,9 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether `disk` has every change that is on `departed_disk`, a disk that has left the cache. This requires that `disk` lists
-/// `departed_disk` as a current or former member. If `departed_disk` records the departure of another disk that `disk` still lists as a
-/// member, then `departed_disk` and `disk` were used separately, and the result is `false`.
+/// Whether `disk` has every change that is on `departed_disk`, judging by their membership lists. `disk` must list `departed_disk` as a
+/// current or former member. The result is `false` if the two were used separately, which shows when `departed_disk` has recorded the loss
+/// of another disk that `disk` still lists as a member.
 fn has_all_changes_of(disk: &FoundDisk, departed_disk: &FoundDisk) -> bool {
     let mut departed_ids = departed_disk.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

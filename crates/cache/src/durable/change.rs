@@ -19,7 +19,7 @@ pub(crate) enum ExpectedExtent {
     Is(Option<Location>),
 }
 
-/// The outcome of a change.
+/// The result of committing an index change.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommitOutcome {
     /// Whether the change took effect.
@@ -30,7 +30,7 @@ pub(crate) struct CommitOutcome {
     pub(crate) version: Option<Version>,
 }
 
-/// The sending end for the outcome of a change.
+/// The channel on which the commit thread sends the result of an index change to its caller.
 pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>;
 
 /// A change to the index.

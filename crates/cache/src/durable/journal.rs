@@ -76,7 +76,7 @@ impl Journal {
         self.head.load(Ordering::Acquire)
     }
 
-    /// Notes that every block below `head` is applied to the index.
+    /// Advances the journal's write position to block `head`. All earlier blocks must have been applied to the index.
     pub(crate) fn mark_applied_below(&self, head: u64) {
         self.head.store(head, Ordering::Release);
     }

@@ -9,7 +9,7 @@ use crate::error::CacheError;
 use crate::queue::{self, Receiver, Sender};
 use crate::segment::reserve::PinnedReservation;
 
-/// A queued change.
+/// An index change that waits for the commit thread.
 pub(crate) struct QueuedChange {
     pub(super) change: IndexChange,
     pub(super) reply: CommitReply,

@@ -25,14 +25,14 @@ pub(super) struct KeptSegments<'a> {
     /// The keeps (eviction exemptions) as of the last [`Self::reload_keeps`] call, or `None` if there were no keeps.
     table: Option<Arc<KeepTable>>,
     by_first_region: HashMap<u32, KeptContent>,
-    /// The space that each protected key prefix uses in the segments that eviction skips. Keyed by the prefix's hash, and measured by
-    /// [`Self::weight`].
+    /// Maps the hash of each protected key prefix to the space that its objects use in the segments that eviction skips. The unit is that
+    /// of [`Self::weight`].
     stem_weights: HashMap<u64, u64>,
     /// The total space by which protected key prefixes exceed their allowances (about 125 % of their declared sizes). This is the sum of
     /// [`Self::excess_of`].
     total_excess: u64,
-    /// Each protected key prefix may exceed its declared size by a margin of about 25 %. This is the total space used within those margins.
-    /// It stays zero until the cache runs out of space and [`Self::lower_excess_tolerance`] computes it.
+    /// The total space that protected key prefixes use above their declared sizes, but within the permitted margin of about 25 %. Zero
+    /// until the cache runs out of space and [`Self::lower_excess_tolerance`] computes it.
     used_margins: u64,
 }
 
@@ -271,8 +271,8 @@ impl<'a> KeptSegments<'a> {
         self.weight(self.catalog.keeps.limits.footprint(declared_size.unwrap_or(0)))
     }
 
-    /// Returns how far the used space `weight` exceeds the allowance of the kept key prefix with the hash `stem`. The allowance is 125 % of
-    /// the declared size, plus room for four small objects.
+    /// Returns by how much a protected key prefix exceeds its allowance, which is 125 % of its declared size plus room for four small
+    /// objects. `stem` is the prefix's hash, and `weight` is the space that its objects use.
     fn excess_of(&self, stem: u64, weight: u64) -> u64 {
         let small_object = self.weight(self.catalog.keeps.limits.footprint(0));
         weight.saturating_sub(self.declared_weight(stem) / 4 * 5 + 4 * small_object)

@@ -11,7 +11,8 @@ use crate::state::orphans::{Orphan, OrphanSearch};
 /// Maximum number of body parts in one index change.
 const MAX_PARTS_PER_CHANGE: usize = 128;
 
-/// The thread that removes orphaned parts. Returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
+/// Runs the thread that removes body parts whose object no longer exists. Returns after
+/// [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     while let Some(orphan) = eviction.catalog.orphans.next() {
         match orphan {

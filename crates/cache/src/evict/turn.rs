@@ -41,8 +41,8 @@ pub(super) struct SegmentEviction<'a> {
     owners: HashMap<u64, PartOwner>,
     /// Parts of large bodies whose headers have not been read yet, so that their owning objects are unknown.
     unread_parts: Vec<IndexEntry>,
-    /// The cache's counter of failed disk reads, as it was when this eviction began. If the counter has risen since, the scan of the
-    /// segment may have missed a protected object. The counter excludes failures caused by bad sectors.
+    /// The cache's count of failed disk reads (excluding bad sectors) when this eviction began. A higher count later means that the scan of
+    /// the segment may have missed an object that is protected from eviction.
     inconclusive_reads: u64,
     /// Whether a disk read failed during the scan, which may therefore have missed an object protected from eviction. If so, the segment is
     /// not freed.
@@ -242,7 +242,7 @@ impl<'a> SegmentEviction<'a> {
         self.required_extents.iter().any(|extent| self.is_still_in_place(extent))
     }
 
-    /// The objects that must be evicted, because one of their parts was not copied.
+    /// Returns the large objects that must be evicted, because a part of their body was not copied out of this segment.
     pub(super) fn victims(&self) -> Vec<VictimObject> {
         let has_uncopied_part =
             |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_still_in_place(part));

@@ -10,9 +10,9 @@ use crate::format::units::UNIT_BYTES;
 use crate::state::claim::{NewPart, PARTS_PER_BATCH, PartsGuard, PinnedRun};
 
 impl EvictionContext {
-    /// Unpins segments held by unfinished uploads, so that eviction can free them. An upload pins a whole segment even if it uses little of
-    /// it, which wastes the rest. Normally, the waste may reach an eighth of the space that remains after uploads and protected objects. If
-    /// `is_stuck` is true, eviction is stuck, and no waste is allowed.
+    /// Releases pins of unfinished uploads, so that eviction can free their segments. An upload pins a whole segment even if it uses little
+    /// of it. Such wasted space is tolerated up to `(capacity - max(uploaded bytes, protected bytes)) / 8`. None is tolerated if eviction
+    /// makes no progress (`is_stuck`).
     pub(crate) fn unpin_unfinished(&self, is_stuck: bool) {
         let shared_claims = self.catalog.claims.all();
         // Skip uploads whose state is locked by their writer. A later call handles them.

@@ -113,7 +113,7 @@ impl BlockBuilder {
         true
     }
 
-    /// Writes the finished block.
+    /// Adds the journal block's header and checksum, and copies the block to `out`.
     pub(crate) fn finish(mut self, out: &mut [u8; BLOCK]) {
         let mut w = FieldWriter::new(&mut self.block[..]);
         w.put(&MAGIC);

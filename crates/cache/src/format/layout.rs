@@ -238,12 +238,12 @@ impl FileLayout {
         self.rule_blocks as usize * 2000
     }
 
-    /// Alignment of large extents.
+    /// The alignment of large objects and body parts in the cache file, in bytes.
     pub(crate) fn alignment(&self) -> u64 {
         BLOCK.max(u64::from(self.block_size))
     }
 
-    /// Bytes of the data area.
+    /// The size in bytes of the file's data area, where objects are stored.
     pub(crate) fn capacity(&self) -> u64 {
         u64::from(self.regions).saturating_mul(self.region_size)
     }

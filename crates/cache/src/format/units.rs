@@ -1,6 +1,6 @@
 //! The units in which the cache file is addressed, written and verified.
 
-/// Extents are addressed in units of this many bytes.
+/// Stored objects and body parts are addressed in units of this many bytes.
 pub(crate) const UNIT_BYTES: u64 = 64;
 /// The alignment required for `O_DIRECT`, as a `u64` for file offsets.
 pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;

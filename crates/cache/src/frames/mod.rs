@@ -180,8 +180,8 @@ impl FrameCache {
         self.arena().is_some_and(|arena| arena.contains(slice))
     }
 
-    /// Whether another frame (2 MiB of cache memory) may be lent to a client. A lent frame cannot be evicted, even if its client stalls.
-    /// Lending therefore stops once half of the memory limit is in use, so that the other half stays evictable.
+    /// Whether a client may get a zero-copy reference to another frame (2 MiB of cache memory). A referenced frame cannot be evicted, even
+    /// if its client stalls. So this returns `false` once half of the memory limit is in use.
     pub(crate) fn may_lend(&self) -> bool {
         self.bytes_in_use() < self.limit() / 2
     }

@@ -216,7 +216,7 @@ impl FrameTable {
         self.queues[queue as usize].len()
     }
 
-    /// Moves a frame to the end of a queue.
+    /// Moves the frame `index` to the back of the eviction queue `queue`.
     fn enqueue(&mut self, index: usize, queue: FrameQueue) {
         let Some(resident) = self.frames.get_mut(&index) else { return };
         self.queues[resident.queue as usize].remove(&resident.turn);

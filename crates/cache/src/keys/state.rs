@@ -12,9 +12,8 @@ use super::run::{SortedRun, blob_of};
 /// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
 const MAX_FULL_MEMTABLES: usize = 2;
-/// The number of run IDs to probe at startup for sorted runs that the manifest does not list. A run is written before it is added to the
-/// manifest, so a crash can leave unlisted runs after the last listed ID. There can be one from a merge, and one per memtable flushed at
-/// shutdown.
+/// How many run IDs after the last listed one are checked at startup for leftover sorted runs. A crash can leave such runs, because a run
+/// is written before the manifest lists it. There can be one from a merge, and one per memtable flushed at shutdown.
 const MAX_UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
@@ -30,8 +29,7 @@ pub(super) struct KeyIndexState {
     /// The output of the merge in progress, if any. The manifest lists it as obsolete, so that it is deleted after a crash.
     pub(super) merge_output: Option<RetiredRun>,
     next_run_id: u32,
-    /// The point from which stored objects may be missing from the key index, both on disk and in the memtables. `None` if the key index is
-    /// complete.
+    /// The first stored object whose key may be missing from the key index. `None` if the key index is complete.
     pub(super) missing_since: Option<MissingSince>,
     /// Number of times that index entries were lost. If this changes during a rebuild, the rebuild is incomplete.
     pub(super) losses: u64,

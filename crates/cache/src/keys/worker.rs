@@ -66,8 +66,8 @@ pub(super) struct KeyIndexWorker<'a> {
     /// Whether a merge has dropped the keys of removed objects. If so, those removals must be made durable before the key index's manifest
     /// is written. Otherwise a crash could undo a removal, and the restored object would be missing from the key index.
     has_unsynced_removals: bool,
-    /// The number of entries left after the last merge of all sorted runs, if that merge was not worthwhile, and 0 otherwise. A merge is
-    /// worthwhile if it removes at least a quarter of the entries. [`next_merge`] uses this value to avoid repeating a useless merge.
+    /// The number of entries left by the last merge of all sorted runs, if that merge removed less than a quarter of them. Otherwise 0.
+    /// [`next_merge`] uses it to avoid repeating a useless merge.
     futile_merge_names: u64,
 }
 

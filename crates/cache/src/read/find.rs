@@ -37,8 +37,8 @@ impl Object {
         }
     }
 
-    /// Treats a damaged small body as a miss, as `open` does. If the body is within the `verify_ahead` size limit, a corruption or I/O
-    /// error in `result` becomes `Ok(None)`. For a larger body, the error is returned.
+    /// Turns a corruption or I/O error in `result` into a cache miss (`Ok(None)`), if the body is short enough to be verified when it is
+    /// opened (the `verify_ahead` limit). For a longer body, the error is returned.
     pub(crate) fn damage_to_miss<T>(
         &self,
         result: Result<T, CacheError>,

@@ -170,8 +170,8 @@ impl Object {
         }
     }
 
-    /// A large body is stored in separate parts, which must be pinned before they are read. Returns a handle that also pins these parts.
-    /// Returns `self` if there are no parts or pinning fails.
+    /// Returns a handle that also pins the separately stored parts of a large body, which is required before reading them. Returns `self`
+    /// if there are no parts or pinning fails.
     pub(crate) fn with_pinned_parts(self) -> Self {
         let reads = self.reads();
         let description = self.description().clone();

@@ -19,7 +19,7 @@ use crate::state::description::ExtentDescription;
 use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
-/// The number of a part, and a range of its bytes.
+/// The number of one part of a large body, and a byte range within that part.
 type PartRange = (u64, Range<u64>);
 
 impl Object {
@@ -109,7 +109,7 @@ impl Object {
         self.pin_part(description, location)
     }
 
-    /// Whether a range is known to have been verified since the cache was opened.
+    /// Whether `range` of a multi-part body is known to have passed its checksums since the cache was opened.
     pub(crate) fn are_parts_verified(&self, layout: DividedBody, range: &Range<u64>) -> bool {
         self.part_ranges(layout, range).all(|(part, range_in_part)| {
             self.is_part_verified(part)

@@ -28,13 +28,13 @@ struct WindowPiece {
 }
 
 impl WindowPiece {
-    /// The length of the body part that this piece belongs to, rounded down to whole disk blocks. The part's remaining bytes are stored in
-    /// the block where its checksums begin.
+    /// The length of the whole body part, rounded down to a multiple of the disk block size. The remaining bytes share a block with the
+    /// part's checksums.
     fn aligned_len(&self) -> usize {
         self.part_len / BLOCK * BLOCK
     }
 
-    /// The file offset of a byte of the part's body.
+    /// Converts an offset in this body part to an offset in the cache file.
     fn offset(&self, offset_in_part: usize) -> u64 {
         self.version.unit * UNIT_BYTES + BLOCK_BYTES + offset_in_part as u64
     }

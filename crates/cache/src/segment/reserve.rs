@@ -26,7 +26,7 @@ pub(crate) struct SegmentAllocator {
     /// The number of unfinished write reservations in each segment. The index is the segment's position in the file (the number of its
     /// first region). Incremented only while `space` is locked.
     writer_counts: Box<[AtomicU32]>,
-    /// Regions in the data area.
+    /// The number of regions (fixed-size allocation units) in the cache file.
     region_count: u32,
 }
 
@@ -240,7 +240,7 @@ impl SegmentAllocator {
         self.space.lock().map.mark_newest(first_region);
     }
 
-    /// Whether free regions run low.
+    /// Whether free space has fallen below the level at which background eviction starts.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.space.lock().map.free_regions() < low_watermark(self.region_count)
     }

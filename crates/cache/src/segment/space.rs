@@ -137,17 +137,16 @@ pub(crate) struct SpaceMap {
     ended_lanes: Vec<u32>,
     next_seq: u64,
     next_eviction_order: u64,
-    /// While eviction is copying surviving objects, the value that `next_seq` had when the copying began. Segments with this sequence
-    /// number or a higher one were opened since then. `None` at other times.
+    /// The first segment sequence number assigned since eviction began to copy surviving objects. It tells newly opened segments from older
+    /// ones. `None` while eviction is not copying.
     copy_start_seq: Option<u64>,
 }
 
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
 /// whole, so they should stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// Decides what happens when a write does not fit into a segment's remaining space. If that space exceeds `1 / MAX_WASTE_DIVISOR` of the
-/// segment, the segment may be extended. Otherwise the space is left unused, because longer segments make eviction coarser and mix hot and
-/// cold objects.
+/// A segment may be extended for a write that does not fit only if more than `1 / MAX_WASTE_DIVISOR` of the segment is still free. A
+/// smaller remainder is left unused, because longer segments make eviction coarser and mix hot and cold objects.
 const MAX_WASTE_DIVISOR: u64 = 16;
 
 impl SpaceMap {
@@ -307,7 +306,7 @@ impl SpaceMap {
         self.live_bytes -= segment.live_bytes;
     }
 
-    /// Stops filling a segment.
+    /// Closes the segment that starts at `first_region`, so that no more space is allocated in it.
     pub(crate) fn close(&mut self, first_region: u32) {
         if let Some(segment) = self.segments.get_mut(&first_region) {
             segment.is_open = false;
@@ -352,7 +351,7 @@ impl SpaceMap {
         }
     }
 
-    /// Sets the lowest sequence number that may be used from now on.
+    /// Makes all segments opened from now on get a sequence number of at least `seq`.
     pub(crate) fn skip_seq_to(&mut self, seq: u64) {
         self.next_seq = self.next_seq.max(seq);
     }

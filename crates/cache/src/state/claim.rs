@@ -50,9 +50,9 @@ pub(crate) struct PartsGuard {
     is_committed: bool,
 }
 
-/// An upload's [`PartsGuard`], shared by the writer and the eviction thread. A large body is stored in parts, which must be committed before
-/// the object itself. The lock enforces that order. The eviction thread holds the lock while it commits parts early, and the writer must
-/// take the claim out to commit the object.
+/// An upload's [`PartsGuard`], shared by the writer and the eviction thread. The lock ensures that a large body's parts are committed
+/// before the object itself: the eviction thread holds it while committing parts early, and the writer must take the guard out of the mutex
+/// to commit the object.
 pub(crate) type SharedPartsGuard = tokio::sync::Mutex<Option<PartsGuard>>;
 
 /// The registry of the [`PartsGuard`] guards of all running uploads.

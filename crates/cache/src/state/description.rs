@@ -43,9 +43,9 @@ pub(crate) struct ExtentDescription {
     verified_windows: Box<[AtomicU64]>,
     /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
     unverified_count: AtomicU64,
-    /// Distinguishes the cache's own page evictions from memory pressure. Appending a small object to a disk block evicts that block from
-    /// the page cache. If the body ended in the block being appended to when it was last verified, this is the [write
-    /// counter](super::pack_tail::PackTail::write_counter_at) at that time. Otherwise it is zero.
+    /// The [counter of small-object writes](super::pack_tail::PackTail::write_counter_at) when the body was last verified, if such writes
+    /// were appending to the body's last disk block. Otherwise zero. An append drops that block from the page cache, and the counter lets
+    /// readers tell that from memory pressure.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the body's parts, if the body is stored in parts.
     pub(crate) part_locations: Mutex<Option<Arc<PartLocations>>>,
@@ -160,7 +160,7 @@ impl ExtentDescription {
         window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.meta.len)
     }
 
-    /// The number of checksums in this extent.
+    /// The number of 64 KiB chunks stored after this header. Each chunk has one checksum.
     pub(crate) fn chunk_count(&self) -> usize {
         let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         usize::try_from(inline_len.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)

@@ -90,12 +90,12 @@ impl Disk {
         self.memory.spare.acquire(len)
     }
 
-    /// A buffer of one journal block.
+    /// Acquires a pooled buffer with room for one journal block.
     pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
         self.aligned_buffer(BLOCK)
     }
 
-    /// An aligned buffer from the pool.
+    /// Acquires a pooled buffer with room for `len` bytes, aligned for direct I/O.
     pub(crate) fn aligned_buffer(&self, len: usize) -> io::Result<PooledBuffer> {
         self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }

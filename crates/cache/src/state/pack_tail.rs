@@ -23,8 +23,8 @@ impl PackTail {
         result
     }
 
-    /// Small objects are appended by rewriting one disk block. If the file offset `end` is in that block, returns the current write
-    /// counter. Pass the counter to [`Self::is_written_since`] to detect later rewrites of the block.
+    /// Returns the write counter if the file offset `end` is in the disk block to which small objects are being appended. Pass the result
+    /// to [`Self::is_written_since`] to detect later rewrites of that block.
     pub(crate) fn write_counter_at(&self, end: u64) -> Option<NonZeroU64> {
         let write_counter = self.write_counter.load(Ordering::SeqCst);
         NonZeroU64::new(write_counter)

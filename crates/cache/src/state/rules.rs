@@ -24,9 +24,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct PurgeRules {
     generation: AtomicU64,
-    /// The threshold for skipping the purge check. Each object remembers the generation (purge counter) at which it was last checked. It is
-    /// checked again only if that value is below this threshold. The threshold normally equals `generation`. While failed purges await a
-    /// retry, it is [`u64::MAX`], so that every object is checked. Written only while `overdue` is locked.
+    /// A lookup checks an object against the purges only if the object was last checked at a generation (purge counter) below this value.
+    /// Normally equal to `generation`. It is [`u64::MAX`] while failed purges await a retry, so that every object is checked. Written only
+    /// while `overdue` is locked.
     recheck_threshold: AtomicU64,
     change_count: AtomicU64,
     overdue: RwLock<OverduePurges>,
@@ -40,14 +40,14 @@ pub(crate) struct PurgeRules {
     slot_freed: tokio::sync::Notify,
 }
 
-/// Uploads under way.
+/// Counts the uploads in progress, by key hash and by the generation (purge counter) at which they began.
 #[derive(Debug, Default)]
 struct RunningUploads {
     by_generation: BTreeMap<u64, usize>,
     by_key: HashMap<u64, KeyUploads>,
 }
 
-/// Uploads of one key.
+/// Counts one key's uploads in progress, and the purges of that key while they run.
 #[derive(Debug, Default)]
 struct KeyUploads {
     running_count: usize,
@@ -166,8 +166,8 @@ impl PurgeRules {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Registers a new upload of the key with this hash, so that later purges also apply to it. Dropping the returned ticket unregisters
-    /// the upload.
+    /// Registers a new upload of the key with this hash, so that later purges also apply to it. Dropping the returned guard unregisters the
+    /// upload.
     pub(crate) fn begin_upload(self: &Arc<Self>, hash: u64) -> UploadPurgeGuard {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();

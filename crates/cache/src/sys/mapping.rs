@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use memmap2::{Mmap, MmapOptions};
 
-/// The mapped file.
+/// A memory mapping of the cache file.
 #[derive(Debug)]
 pub(crate) struct Mapping {
     pub(super) map: Mmap,

@@ -5,7 +5,7 @@ use memmap2::{MmapMut, MmapOptions};
 
 use crate::sync::AtomicU64;
 
-/// A fixed number of words, all zero at first, beginning at a page boundary.
+/// A page-aligned array of 64-bit words with a fixed length, initially all zero.
 #[derive(Debug)]
 pub(crate) struct ZeroedWords {
     memory: MmapMut,

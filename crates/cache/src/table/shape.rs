@@ -144,9 +144,9 @@ impl ShardSection {
         self.shape.bucket_at(start)..=self.shape.bucket_at(end - 1)
     }
 
-    /// Whether the scan of this table section should list the entry `hash`, which was found in `bucket`. The entry must belong to the shard
-    /// being listed. One of the hash's two positions must also lie in this section and map to `bucket`. Without that check, two adjacent
-    /// sections that share a bucket would both list the entry.
+    /// Whether a scan of this section should list the entry `hash`, which it found in `bucket`. True if the entry belongs to the shard
+    /// being listed, and hashes to `bucket` through this section. Adjacent sections can share a bucket, and would otherwise both list the
+    /// entry.
     pub(super) fn owns_entry(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
@@ -156,7 +156,7 @@ impl ShardSection {
     }
 }
 
-/// The shard of a hash.
+/// Returns the shard (range of hashes) that contains `hash`.
 pub(super) fn shard_of(hash: u64) -> u32 {
     u32::try_from(hash >> (u64::BITS - SHARD_BITS)).unwrap_or(0)
 }

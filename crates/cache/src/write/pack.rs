@@ -174,7 +174,7 @@ pub(crate) struct PackBuffer {
     buffer: PooledBuffer,
     /// File offset of the buffer's first byte. Always a multiple of the block size.
     base_offset: u64,
-    /// Bytes in use.
+    /// The number of bytes of the buffer that are in use.
     len: usize,
     /// Number of leading buffer bytes already written to disk, rounded down to whole blocks. The next write starts here.
     written_bytes: usize,

@@ -54,8 +54,8 @@ pub(crate) struct PartWriter {
     announced: Option<u64>,
     /// Number of parts for which disk space has been reserved.
     parts: u64,
-    /// The value of the shared counter [`WriteContext::parts_placed`] after this body's latest part. If the counter has moved on, another
-    /// upload has allocated a part since.
+    /// The number of parts allocated by all uploads ([`WriteContext::parts_placed`]), as of this body's latest part. A higher number later
+    /// shows that another upload is writing at the same time.
     placed: u64,
     claim: Arc<SharedPartsGuard>,
     /// This upload's share of the space budget for uploads in progress. `None` for a single-part body, which pins its space only during the
@@ -66,8 +66,7 @@ pub(crate) struct PartWriter {
     windows: WindowInserter,
 }
 
-/// Large bodies are written in parts. A body needs at least this many parts to get its own segments. Shorter bodies share segments with
-/// concurrent uploads.
+/// The minimum number of parts for which a large body gets segments of its own. Shorter bodies share segments with concurrent uploads.
 const MIN_LANE_PARTS: u64 = 8;
 /// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
 /// negligible.
@@ -210,7 +209,7 @@ impl PartWriter {
         Ok((self.finish_parts_guard().await?, Some(part)))
     }
 
-    /// The bytes of the collected chunks, plus `extra_bytes`.
+    /// Returns the number of body bytes buffered for the next part, plus `extra_bytes`.
     fn buffered_bytes_plus(&self, extra_bytes: usize) -> u64 {
         (self.chunks.len() * CHUNK_BYTES + extra_bytes) as u64
     }

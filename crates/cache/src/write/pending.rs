@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::device::Device;
 use crate::state::progress::{WriteProgress, WrittenPart};
 
-/// A part that is ready to be written.
+/// One part of a large body, ready to be written to disk.
 #[derive(Debug)]
 pub(crate) struct PendingPart {
     /// The part's header, body and checksums, padded to whole blocks.
@@ -19,7 +19,7 @@ pub(crate) struct PendingPart {
 }
 
 impl PendingPart {
-    /// Bytes to write.
+    /// The number of bytes to write for this part, including its header, checksums and padding.
     pub(crate) fn len(&self) -> usize {
         self.buffers.iter().map(Bytes::len).sum()
     }

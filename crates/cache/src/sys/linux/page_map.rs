@@ -44,7 +44,7 @@ thread_local! {
     pub(crate) static IS_MISSING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// The page map of this process.
+/// The open file `/proc/self/pagemap`, which tells which pages are in this process's page tables.
 #[derive(Debug)]
 pub(crate) struct PageMap(File);
 

@@ -68,6 +68,8 @@ pub(crate) fn commit(map: &ReservedAddresses, offset: usize, len: usize) -> bool
     !committed.is_null()
 }
 
+/// Gives the pages of a reserved range back to the system. The addresses stay reserved.
+///
 /// # Safety
 /// The range lies in the reservation, and nothing refers to it. It is committed again before its next use.
 pub(crate) unsafe fn discard(map: &ReservedAddresses, offset: usize, len: usize) -> io::Result<()> {
