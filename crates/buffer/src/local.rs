@@ -21,7 +21,7 @@ thread_local! {
 /// Empties a thread's caches when the thread ends.
 struct CacheExitGuard;
 
-/// This thread's cache of the pool is unavailable, or does not hold the size class.
+/// The error returned if this thread's cache of the pool is unavailable, or does not hold the size class.
 pub(crate) struct NoCache;
 
 /// One thread's cache for one pool. It keeps the pool's store alive.
@@ -32,7 +32,7 @@ struct Cache {
 }
 
 struct Magazine {
-    /// Buffer size of the class.
+    /// The size in bytes of each buffer in this size class.
     size: usize,
     blocks: Vec<IdleBlock>,
     room: usize,

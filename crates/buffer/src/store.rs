@@ -15,9 +15,9 @@ use crate::watch::LeakTracker;
 
 /// A block of a pool that no buffer uses.
 pub(crate) type IdleBlock = block::RawIdleBlock<BlockStore>;
-/// A block with one owner, which may write.
+/// A writable memory block of a pool, with a single owner.
 pub(crate) type UniqueBlock = block::RawUniqueBlock<BlockStore>;
-/// A block with any number of readers.
+/// A read-only, reference-counted memory block of a pool.
 pub(crate) type SharedBlock = block::RawSharedBlock<BlockStore>;
 
 /// Maximum idle bytes per size class in one thread's cache.
