@@ -30,7 +30,7 @@ impl Checksum {
         Self { sum: 0, odd: false }
     }
 
-    /// Adds bytes.
+    /// Adds `bytes` to the running checksum.
     #[inline]
     pub fn add(&mut self, bytes: &[u8]) {
         let sum = sum(bytes);

@@ -53,7 +53,7 @@ pub struct BatchReceiver {
     many: Option<ReceiveMany>,
 }
 
-/// A datagram.
+/// A received UDP datagram, borrowed from the receiver's buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Datagram<'a> {
     /// The datagram's payload.
@@ -242,7 +242,7 @@ impl BatchReceiver {
         &self.pool
     }
 
-    /// The socket.
+    /// The UDP socket that this receiver reads from.
     pub fn socket(&self) -> &Arc<UdpSocket> {
         &self.socket
     }

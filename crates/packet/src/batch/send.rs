@@ -87,7 +87,7 @@ pub struct Sent {
 pub struct Refused<P = Bytes> {
     /// The datagram's destination.
     pub to: SocketAddr,
-    /// The packet.
+    /// The payload that could not be sent.
     pub packet: P,
     /// The reason. `EMSGSIZE` means that the datagram is longer than the path allows.
     pub error: io::Error,
@@ -211,7 +211,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.stats
     }
 
-    /// The socket.
+    /// The UDP socket that this sender writes to.
     pub fn socket(&self) -> &Arc<UdpSocket> {
         &self.socket
     }

@@ -102,7 +102,7 @@ pub struct CaptureStats {
 }
 
 impl CaptureRing {
-    /// Starts to capture.
+    /// Starts to capture the packets of a network interface.
     ///
     /// # Errors
     /// [`PacketError::Io`]: without permission, when there is no such interface, or when the ring is larger than the

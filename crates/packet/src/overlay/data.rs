@@ -18,7 +18,7 @@ pub enum Data<'a> {
 pub struct ToUpstream<'a> {
     /// The original sender.
     pub origin: MacAddr,
-    /// The frame.
+    /// The bytes of the forwarded frame.
     pub payload: &'a [u8],
 }
 
@@ -27,9 +27,9 @@ pub struct ToUpstream<'a> {
 pub struct ToDownstream<'a> {
     /// The original sender.
     pub origin: MacAddr,
-    /// The receiver.
+    /// The node that the frame is addressed to.
     pub destination: MacAddr,
-    /// The frame.
+    /// The bytes of the forwarded frame.
     pub payload: &'a [u8],
 }
 

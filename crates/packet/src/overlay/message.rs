@@ -36,7 +36,7 @@ pub struct Message<'a> {
     pub from: MacAddr,
     /// The receiver on this hop.
     pub to: MacAddr,
-    /// The contents.
+    /// The control message or forwarded frame that this message carries.
     pub packet: PacketType<'a>,
 }
 

@@ -42,12 +42,12 @@ impl<'a> Arp<'a> {
         be16(self.0, 6)
     }
 
-    /// The sender's addresses.
+    /// The sender's MAC and IPv4 addresses.
     pub fn sender(&self) -> (MacAddr, Ipv4Addr) {
         (MacAddr(field(self.0, 8)), Ipv4Addr::from(field(self.0, 14)))
     }
 
-    /// The target's addresses.
+    /// The target's MAC and IPv4 addresses.
     pub fn target(&self) -> (MacAddr, Ipv4Addr) {
         (MacAddr(field(self.0, 18)), Ipv4Addr::from(field(self.0, 24)))
     }

@@ -45,7 +45,7 @@ pub enum Network<'a> {
     Ipv6(Ipv6<'a>),
     /// ARP.
     Arp(Arp<'a>),
-    /// Something else: see [`Ethernet::ether_type`].
+    /// The payload of any other protocol, which [`Ethernet::ether_type`] identifies.
     Other(&'a [u8]),
 }
 

@@ -57,7 +57,7 @@ impl<'a> Icmp<'a> {
         self.header[0]
     }
 
-    /// Code within the type.
+    /// The ICMP code, which refines the message type.
     pub fn code(&self) -> u8 {
         self.header[1]
     }

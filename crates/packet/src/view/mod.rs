@@ -42,16 +42,16 @@ pub mod protocol {
 pub enum Addresses {
     /// IPv4.
     V4 {
-        /// Source.
+        /// The source address.
         from: Ipv4Addr,
-        /// Destination.
+        /// The destination address.
         to: Ipv4Addr,
     },
     /// IPv6.
     V6 {
-        /// Source.
+        /// The source address.
         from: Ipv6Addr,
-        /// Destination.
+        /// The destination address.
         to: Ipv6Addr,
     },
 }

@@ -105,7 +105,7 @@ impl<'a> Tcp<'a> {
         be32(self.fixed, 8)
     }
 
-    /// The flags.
+    /// The segment's control flags, such as SYN and ACK.
     pub fn flags(&self) -> TcpFlags {
         TcpFlags(self.fixed[13])
     }
@@ -159,7 +159,7 @@ pub enum TcpOption<'a> {
     Sack(&'a [u8]),
     /// The sender's timestamp (`TSval`) and the echoed timestamp (`TSecr`) of RFC 7323.
     Timestamps(u32, u32),
-    /// Any other: kind and data.
+    /// An option that is not decoded, as `(kind, data)`.
     Other(u8, &'a [u8]),
 }
 
