@@ -13,9 +13,9 @@ use crate::{RequestHead, Stored, Timestamp, date};
 /// The kind of response to send for a cached response, given the request's preconditions and ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// 304 with the fields of [`Stored::not_modified_headers_at`].
+    /// Respond with 304 and the headers from [`Stored::not_modified_headers_at`].
     NotModified,
-    /// The stored status and all of the body.
+    /// Respond with the stored status and the whole body.
     Whole,
     /// 206 with these bytes of the body.
     Part(Range<u64>),

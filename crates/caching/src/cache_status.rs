@@ -28,7 +28,7 @@ pub enum Forward {
 }
 
 impl Forward {
-    /// The value of the parameter `fwd`.
+    /// Returns this reason as the value of the `fwd` parameter of `Cache-Status`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Bypass => "bypass",

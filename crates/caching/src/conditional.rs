@@ -10,7 +10,7 @@ use crate::etag::{self, Comparison, EntityTag};
 use crate::freshness::date_of;
 use crate::{Timestamp, date};
 
-/// The kind of request that the conditions belong to.
+/// Whether a conditional request reads or changes the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// GET or HEAD.

@@ -70,7 +70,7 @@ impl<'a> RequestHead<'a> {
         self.sent
     }
 
-    /// The method.
+    /// The request's HTTP method.
     pub fn method(&self) -> &'a Method {
         self.method
     }

@@ -68,7 +68,7 @@ impl ContentRange {
     }
 }
 
-/// The value of the `Content-Range` field.
+/// Formats the range as a `Content-Range` header value.
 impl fmt::Display for ContentRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "bytes {}-{}/{}", self.start, self.end - 1, self.complete_len)

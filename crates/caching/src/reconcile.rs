@@ -11,7 +11,7 @@ use crate::{
     Timestamp,
 };
 
-/// The action to take for a response of the origin.
+/// What the cache must do with a response that has arrived from the origin.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<'a, V = Stored> {
     /// The origin confirmed this stored response. Refresh its headers with [`Stored::updated`], and send it. The response may be another

@@ -95,7 +95,7 @@ impl RequestHead<'_> {
             && self.headers().get_all(name) == self.sent().get_all(name)
     }
 
-    /// The names of the fields with [credentials](Self::has_credentials).
+    /// Returns the names of the request headers that forward client [credentials](Self::has_credentials) to the origin.
     #[doc(hidden)]
     pub fn credentials(&self) -> impl Iterator<Item = &HeaderName> {
         self.headers().keys().filter(|name| is_credential(name) && self.forwards_header(name))

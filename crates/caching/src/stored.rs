@@ -123,7 +123,7 @@ impl Stored {
         self.times
     }
 
-    /// The age and lifetime.
+    /// Returns the response's age and freshness lifetime.
     pub fn freshness(&self) -> &Freshness {
         &self.freshness
     }

@@ -52,7 +52,7 @@ pub(crate) fn quoted_len(text: &[u8]) -> Option<usize> {
     Some(end + 2)
 }
 
-/// The value of a dictionary's member, without its parameters.
+/// The value of one member of a structured-field dictionary (RFC 9651), without its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Value<'a> {

@@ -29,7 +29,7 @@ pub enum ClusterError {
         path.display()
     )]
     Corrupt {
-        /// The file.
+        /// The path of the damaged file.
         path: PathBuf,
         /// Byte offset of the damage.
         offset: u64,
@@ -71,7 +71,7 @@ pub enum ClusterError {
     Unreachable {
         /// The peer's member ID, or 0 if the peer is known only from a join ticket.
         peer: RaftId,
-        /// The reason.
+        /// Why the connection failed.
         reason: String,
     },
     /// A peer refused the request.
@@ -105,7 +105,7 @@ pub enum ClusterError {
     /// The node is being stopped, or has been removed from the cluster.
     #[error("this node {reason}")]
     Stopped {
-        /// The reason.
+        /// Why the node has stopped.
         reason: String,
     },
     /// A setting cannot be used.

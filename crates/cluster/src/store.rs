@@ -42,10 +42,10 @@ pub struct ObjectInfo {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// No room; try again later or elsewhere.
+    /// The store has no space for the object. Retry later or on another member.
     #[error("no room to store {len:?} bytes")]
     Full {
-        /// Bytes wanted, if known.
+        /// The number of bytes that were to be stored, if known.
         len: Option<u64>,
     },
     /// The body does not match its expected digest or length.

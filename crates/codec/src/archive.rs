@@ -73,7 +73,7 @@ impl RkyvCodec {
     }
 }
 
-/// Writes the archive of a value.
+/// Serialises `value` with rkyv into `sink`, using `arena` as scratch memory.
 #[inline]
 pub(crate) fn write_archive<T>(
     value: &T,

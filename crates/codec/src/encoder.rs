@@ -39,7 +39,7 @@ pub struct Stamp {
     pub time_us: u64,
 }
 
-/// Encodes messages, on one or many threads.
+/// Encodes messages into pooled buffers. Several threads can share one encoder.
 #[derive(Debug)]
 pub struct Encoder {
     /// The pool that keeps buffers for reuse.

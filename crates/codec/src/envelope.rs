@@ -56,7 +56,7 @@ pub struct Envelope<T> {
     pub id: String,
     /// When the envelope was created, in milliseconds since the Unix epoch.
     pub timestamp: u64,
-    /// The value.
+    /// The value that the message carries.
     pub payload: T,
     /// The message's metadata.
     #[serde(default)]
@@ -75,7 +75,7 @@ pub struct Received<'a, T: WireType> {
     pub source: Option<&'a str>,
     /// The receiver.
     pub destination: Option<&'a str>,
-    /// The value.
+    /// The archived value, borrowed from the received bytes.
     pub payload: &'a Archived<T>,
 }
 
@@ -275,7 +275,7 @@ impl<T: WireType> Envelope<T> {
     }
 }
 
-/// The metadata that a header holds.
+/// Builds a message's metadata from the priority and TTL in `header`. The other fields get their defaults.
 fn header_metadata(header: &Header) -> MessageMetadata {
     let ttl = (header.ttl_ms != 0).then(|| u64::from(header.ttl_ms / 1000));
     MessageMetadata { priority: header.priority, ttl, ..MessageMetadata::default() }

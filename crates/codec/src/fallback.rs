@@ -13,7 +13,7 @@ pub const RKYV_ZSTD_SUBPROTOCOL: &str = "straightway.v1.rkyv+zstd";
 /// Subprotocol of the JSON feed.
 pub const JSON_SUBPROTOCOL: &str = "straightway.v1.json";
 
-/// Why JSON was used.
+/// Why a peer is sent JSON instead of rkyv archives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FallbackReason {
     /// The peer offered no encoding.
@@ -24,14 +24,14 @@ pub enum FallbackReason {
     InvalidPayload,
 }
 
-/// Number of uses of JSON, by reason.
+/// The number of fallbacks from rkyv to JSON, by reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FallbackStats {
-    /// Uses of JSON because of [`FallbackReason::NoOffer`].
+    /// Number of fallbacks to JSON because the peer offered no encoding.
     pub no_offer: u64,
-    /// Uses of JSON because of [`FallbackReason::PeerLacksRkyv`].
+    /// Number of fallbacks to JSON because the peer does not offer rkyv.
     pub peer_lacks_rkyv: u64,
-    /// Uses of JSON because of [`FallbackReason::InvalidPayload`].
+    /// Number of fallbacks to JSON because an archive was invalid, or had an unknown type or version.
     pub invalid_payload: u64,
     /// Number of times that a peer switched back to rkyv after a fallback to JSON.
     pub recovered: u64,
@@ -67,7 +67,7 @@ impl Default for FallbackManager {
 pub struct Agreed {
     /// The subprotocol to name in the answer. `None` if the peer offered none.
     pub subprotocol: Option<&'static str>,
-    /// The encoding.
+    /// The payload encoding that the subprotocol selects.
     pub encoding: Encoding,
     /// Whether messages may be compressed with the bundled dictionary.
     pub zstd: bool,
@@ -143,7 +143,7 @@ impl FallbackManager {
         self.reasons[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Number of uses of JSON, by reason.
+    /// Returns the number of fallbacks from rkyv to JSON, by reason.
     pub fn stats(&self) -> FallbackStats {
         let [no_offer, peer_lacks_rkyv, invalid_payload] =
             self.reasons.each_ref().map(|count| count.load(Ordering::Relaxed));

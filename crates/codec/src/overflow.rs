@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use straightway_buffer::{PooledBuffer, Reason, count_copied};
 
-/// A buffer for a whole message, which does not grow.
+/// A buffer of fixed capacity that is reserved for one whole message.
 pub(crate) trait ReservedBuffer: Deref<Target = [u8]> {
     /// Appends all of the bytes or none, and returns whether they fitted.
     fn try_append(&mut self, bytes: &[u8]) -> bool;
@@ -112,7 +112,7 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
         Self { reserve, state: State::Undecided, backlog }
     }
 
-    /// Appends the contents of a full buffer, and the write that did not fit into it.
+    /// Appends the next bytes of the message: `buffered` from the writer's full buffer, then `pending`, which did not fit into that buffer.
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
         let SpillBuffer { bytes: backlog, forecast } = &mut *self.backlog;
         if matches!(self.state, State::Undecided)

@@ -5,7 +5,7 @@ use straightway_buffer::{BufferPool, PooledBuffer};
 use crate::compress::{EVENTS, plain_len};
 use crate::error::CodecError;
 
-/// Appends the compressed form if it is smaller, and returns whether it did.
+/// Compresses `plain` and appends the result to `into`. Returns `false` and appends nothing if the result is not smaller or does not fit.
 #[cfg(feature = "zstd")]
 pub(crate) fn pack(plain: &[u8], into: &mut PooledBuffer) -> Result<bool, CodecError> {
     Ok(EVENTS.compress(plain, into)?.is_some())

@@ -18,14 +18,14 @@ type ValidateFn = fn(&[u8]) -> Result<(), CodecError>;
 type TranscodeFn = fn(&[u8], &mut PooledBuffer) -> Result<(), CodecError>;
 type ConvertFn = fn(&[u8], &BufferPool) -> Result<PooledBuffer, CodecError>;
 
-/// One version of a type.
+/// The description of one version of a registered message type.
 #[derive(Debug, Clone, Copy)]
 pub struct TypeInfo {
     /// The type's name.
     pub name: &'static str,
     /// The type's id in headers.
     pub id: u32,
-    /// The version.
+    /// The type's version number.
     pub version: u16,
     /// Encoded length of the type's example in bytes, as a first guess for buffers.
     pub size_hint: usize,
@@ -93,16 +93,16 @@ pub struct RegistryBuilder {
 pub struct Checked<'a> {
     /// The message's type and version.
     pub info: TypeInfo,
-    /// The valid bytes.
+    /// The message's validated payload.
     pub payload: &'a [u8],
 }
 
 /// A message that has been read. It is either borrowed from the received bytes without copying, or converted from another version of its
 /// type.
 pub enum Read<'a, T: WireType> {
-    /// Read in place.
+    /// The archived value, borrowed from the received bytes.
     InPlace(&'a Archived<T>),
-    /// Converted from the version that was received.
+    /// An owned value, converted from the version that was received.
     Converted(T),
 }
 
@@ -293,7 +293,7 @@ impl TypeRegistry {
         deserialize_archived::<T>(view::<T>(&converted)?).map(Read::Converted)
     }
 
-    /// Turns a valid payload of one version into another.
+    /// Converts a valid payload of the message type `id` from version `from` to version `to`.
     ///
     /// # Errors
     /// [`CodecError::UnknownVersion`] when no chain of conversions connects the two.

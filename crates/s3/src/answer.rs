@@ -18,11 +18,11 @@ const EPOCH: &str = "1970-01-01T00:00:00.000Z";
 pub enum BucketProbe {
     /// The S3 `HeadBucket` operation, which checks that the bucket exists.
     Exists,
-    /// GetBucketLocation.
+    /// The S3 `GetBucketLocation` operation, which asks for the bucket's region.
     Location,
-    /// GetBucketVersioning.
+    /// The S3 `GetBucketVersioning` operation, which asks whether the bucket keeps old versions of objects.
     Versioning,
-    /// GetObjectLockConfiguration.
+    /// The S3 `GetObjectLockConfiguration` operation, which asks for the bucket's retention rules.
     ObjectLock,
 }
 

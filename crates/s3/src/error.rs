@@ -9,7 +9,7 @@ use crate::xml::XmlDocument;
 /// The response to a request that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Error {
-    /// The code, by which clients decide whether to try again.
+    /// The S3 error code, by which clients decide whether to retry.
     pub code: ErrorCode,
     message: Cow<'static, str>,
     object_bytes: Option<u64>,

@@ -6,7 +6,7 @@ use percent_encoding::utf8_percent_encode;
 
 use crate::query::{PATH_ENCODE_SET, SEGMENT_ENCODE_SET, decode};
 
-/// The kinds of repositories besides models.
+/// The key prefixes of Hugging Face repositories that are not models.
 const REPOSITORY_KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
 /// The key prefix for one model revision: `[datasets/]ORG/MODEL[@REVISION]/`. Folders sort in S3 key order.
@@ -17,7 +17,7 @@ pub struct ModelFolder {
     revision: String,
 }
 
-/// The key of a file.
+/// A parsed S3 object key: a model's folder, and the path of a file in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectKey {
     folder: ModelFolder,

@@ -37,7 +37,7 @@ const OVERRIDABLE_HEADERS: [&str; 6] = [
 /// A read-only S3 operation. The `String` in a variant is the bucket name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// ListBuckets.
+    /// The S3 `ListBuckets` operation, which lists the names of the buckets.
     ListBuckets,
     /// A request about a bucket's existence or settings.
     Probe(String, BucketProbe),

@@ -38,7 +38,7 @@ impl GatherBuffer {
         self.total - self.bytes.len()
     }
 
-    /// The received bytes from `from` on.
+    /// Returns the bytes received so far, starting at offset `from`.
     pub(crate) fn bytes_from(&self, from: usize) -> &[u8] {
         self.bytes.get(from..).unwrap_or_default()
     }

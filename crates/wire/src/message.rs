@@ -1,10 +1,10 @@
 //! Payloads to be written, borrowed or shared.
 use bytes::Bytes;
 
-/// A payload to be written. Making one copies nothing.
+/// The payload of an outgoing message, either borrowed or shared. Creating it copies no bytes.
 #[derive(Debug, Clone)]
 pub enum Payload<'a> {
-    /// Borrowed, so it is copied when it is encoded.
+    /// Borrowed bytes, which are copied when the message is encoded.
     Borrowed(&'a [u8]),
     /// Reference-counted bytes, which can be written without a copy.
     Shared(Bytes),

@@ -92,7 +92,7 @@ impl RpcRequestView {
         validated_str(&self.raw[self.service_end..self.method_end])
     }
 
-    /// The arguments, a slice of the frame.
+    /// Returns the call's encoded arguments, without copying them out of the frame.
     pub fn payload(&self) -> Bytes {
         self.raw.slice(self.method_end..)
     }
@@ -130,7 +130,7 @@ impl RpcResponseView {
         self.flags & SUCCESS != 0
     }
 
-    /// The result, a slice of the frame.
+    /// Returns the call's encoded result, if any, without copying it out of the frame.
     pub fn payload(&self) -> Option<Bytes> {
         (self.flags & HAS_PAYLOAD != 0).then(|| self.raw.slice(self.error_end..))
     }

@@ -56,7 +56,7 @@ where
     access::<A, Failure>(bytes).ok()
 }
 
-/// How an [`ObjectId`] is archived.
+/// A copy of the definition of [`ObjectId`], from which rkyv derives its serialization.
 #[derive(Debug, Archive, Serialize, Deserialize)]
 #[rkyv(remote = ObjectId, archived = ArchivedObjectId)]
 #[rkyv(derive(Debug, Clone, Copy))]
@@ -80,7 +80,7 @@ impl ArchivedObjectId {
     }
 }
 
-/// How a [`NodeKey`] is archived.
+/// A copy of the definition of [`NodeKey`], from which rkyv derives its serialization.
 #[derive(Debug, Archive, Serialize, Deserialize)]
 #[rkyv(remote = NodeKey, archived = ArchivedNodeKey)]
 #[rkyv(derive(Debug))]
@@ -99,7 +99,7 @@ impl From<NodeKeyDef> for NodeKey {
     }
 }
 
-/// How a [`StorageId`] is archived.
+/// A copy of the definition of [`StorageId`], from which rkyv derives its serialization.
 #[derive(Debug, Archive, Serialize, Deserialize)]
 #[rkyv(remote = StorageId, archived = ArchivedStorageId)]
 #[rkyv(derive(Debug))]

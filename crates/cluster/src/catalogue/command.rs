@@ -33,7 +33,7 @@ const ATTACHMENT_MARKER: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
 
-/// Why bytes are not a command.
+/// Why bytes could not be decoded as a catalogue command.
 #[derive(Debug)]
 pub(super) enum CommandDecodeError {
     /// The bytes are invalid for every build of this command version, so all members reject them alike.

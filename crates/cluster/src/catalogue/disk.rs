@@ -157,7 +157,7 @@ impl GuardedDatabase {
         Self(Some(db))
     }
 
-    /// The database, unless it is being closed.
+    /// Returns the database, or an error if it is being closed.
     pub(super) fn get(&self) -> Result<&Database, ClusterError> {
         let closed_error = || ClusterError::Stopped { reason: "has closed its catalogue".into() };
         self.0.as_ref().ok_or_else(closed_error)
@@ -185,7 +185,7 @@ pub(super) struct CatalogueDisk {
 }
 
 impl CatalogueDisk {
-    /// Opens or makes the database, and reads the state.
+    /// Opens or creates the database, and loads the catalogue's state from it.
     pub(super) fn open(location: DatabaseLocation) -> Result<(Self, CatalogueState), ClusterError> {
         if let DatabaseLocation::Folder(folder) = &location {
             fs::create_dir_all(folder).map_err(ClusterError::file("create", folder))?;

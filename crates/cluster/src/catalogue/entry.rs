@@ -10,7 +10,7 @@ use crate::store::ObjectInfo;
 /// The catalogue's metadata for the object under one key. Entries are immutable and shared, so a change creates a new entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectEntry {
-    /// The key.
+    /// The key by which clients request the object.
     pub key: Arc<str>,
     /// The ID under which the body is stored.
     pub object: ObjectId,

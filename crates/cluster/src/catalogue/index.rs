@@ -33,7 +33,7 @@ pub(super) struct EntryIndex {
     by_key_hashed: HashMap<Arc<str>, Arc<ObjectEntry>>,
     /// The tag index, as `(tag, key)` pairs. A separate key set per tag would cost 200 more bytes for each tag that is used only once.
     by_tag: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// The objects by the log index of the command that put them.
+    /// The object IDs, oldest first, keyed by the log index of the command that stored each object.
     by_age: BTreeMap<u64, ObjectId>,
     /// Maps each object ID to its key. Never iterated over, because hash order differs between members and commands must be deterministic.
     by_object: HashMap<ObjectId, Arc<str>>,

@@ -342,7 +342,7 @@ impl Catalogue {
         snapshot::mark_of(self.shared.state.read().meta.clone())
     }
 
-    /// A snapshot of the present state.
+    /// Takes a snapshot of the catalogue's current state, and returns a writer that serializes it in chunks.
     ///
     /// # Errors
     /// [`ClusterError::Catalogue`].
@@ -352,7 +352,7 @@ impl Catalogue {
         SnapshotWriter::new(disk.database())
     }
 
-    /// Begins to receive a snapshot.
+    /// Returns a reader for a snapshot that another member sends.
     ///
     /// # Errors
     /// [`ClusterError::Busy`], if one is being received; [`ClusterError::File`] and [`ClusterError::Catalogue`].

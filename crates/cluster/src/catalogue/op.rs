@@ -52,7 +52,7 @@ impl ArchivedRequestId {
 pub struct Command {
     /// The id of the command's request.
     pub request: RequestId,
-    /// The change.
+    /// The change to make to the catalogue.
     pub op: Op,
 }
 
@@ -133,7 +133,7 @@ pub enum PurgeScope {
     Prefix,
     /// All objects with this tag.
     Tag,
-    /// Everything.
+    /// All objects.
     All,
 }
 
@@ -172,7 +172,7 @@ impl From<&ArchivedRole> for Role {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Put {
-    /// The key.
+    /// The key under which the object is stored.
     pub key: String,
     /// The ID of the stored body. Each request needs a new ID, because the body is deleted if the request fails.
     #[rkyv(with = ObjectIdDef)]
@@ -193,7 +193,7 @@ pub struct Put {
     pub last_modified_ms: u64,
     /// The proposer's current time, in milliseconds since the Unix epoch. Used to decide whether the key's existing object has expired.
     pub now_ms: u64,
-    /// The precondition.
+    /// The precondition that the key's current object must meet.
     pub condition: Condition,
     /// The members that store a copy of the body.
     pub holders: Vec<RaftId>,
@@ -207,9 +207,9 @@ pub struct Put {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Remove {
-    /// The key.
+    /// The key of the object to remove.
     pub key: String,
-    /// The precondition.
+    /// The precondition that the key's current object must meet.
     pub condition: Condition,
     /// The proposer's current time, in milliseconds since the Unix epoch. Decides whether the existing object has expired.
     pub now_ms: u64,
@@ -299,7 +299,7 @@ pub struct Join {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct MemberChanged {
-    /// The member.
+    /// The ID of the member to update.
     pub id: RaftId,
     /// The member's name.
     pub name: String,
@@ -315,7 +315,7 @@ pub struct MemberChanged {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Forget {
-    /// The member.
+    /// The ID of the member to remove.
     pub id: RaftId,
 }
 

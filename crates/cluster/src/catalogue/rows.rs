@@ -26,7 +26,7 @@ pub(super) const STATE_KEY: &[u8] = b"state";
 pub(super) const MAX_VALUE_BYTES: usize = 256 * 1024;
 const SUM_BYTES: usize = 4;
 
-/// The tables, in the order in which their rows are read and sent.
+/// The tables of the catalogue's database, in the order in which they are loaded and sent in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum CatalogueTable {
@@ -243,7 +243,7 @@ pub(super) fn verify_row<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
 /// A message that explains why the stored rows could not be loaded.
 pub(super) type RowError = String;
 
-/// Builds the state from its rows, which come table by table.
+/// Rebuilds the catalogue's in-memory state from database rows, which arrive table by table.
 #[derive(Debug, Default)]
 pub(super) struct StateLoader {
     state: CatalogueState,

@@ -45,10 +45,10 @@ const MAX_COMMITTED_BYTES: u64 = 4 << 20;
 /// The role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Role {
-    /// Follows a leader, or waits for one.
+    /// The member follows a leader, or waits for one.
     #[default]
     Follower,
-    /// Stands for election.
+    /// The member is a candidate in a Raft election.
     Candidate,
     /// The member is the Raft leader.
     Leader,
@@ -113,7 +113,7 @@ pub enum Committed {
         index: u64,
         /// The entry's term.
         term: u64,
-        /// The command.
+        /// The encoded command.
         data: Bytes,
     },
     /// A change of members, and the configuration after it.
@@ -218,7 +218,7 @@ impl Core {
         &self.raw_node.raft.raft_log
     }
 
-    /// The last committed index that is known here.
+    /// The highest log index that this member knows to be committed.
     pub fn commit_index(&self) -> u64 {
         self.raft_log().committed
     }

@@ -30,7 +30,7 @@ pub(super) trait LogFolder: Send + Sync + Debug {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A file of fixed length.
+/// An open file of fixed length that holds one segment of the Raft log.
 pub(super) trait SegmentFile: Send + Debug {
     /// Performs one vectored write at `offset`. Returns the number of bytes written, which may be fewer than `parts` holds.
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;

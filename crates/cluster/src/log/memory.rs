@@ -20,7 +20,7 @@ impl UnflushedBatch {
     }
 }
 
-/// A log in memory that knows which batches would survive a crash.
+/// An in-memory Raft log for simulations. It tracks which batches were flushed and would survive a crash.
 ///
 /// A written batch that was not flushed survives a crash completely or not at all, as with [`super::SegmentLog`], and only if the batches
 /// before it survive.
@@ -52,7 +52,7 @@ impl MemoryLog {
         (Self { durable_content: image, outline, ..Self::default() }, recovered)
     }
 
-    /// Writes without flushing.
+    /// Writes `batch` without flushing it, so a simulated crash may lose it.
     pub fn write(&mut self, batch: Batch<'_>) -> Result<(), ClusterError> {
         self.check_usable()?;
         self.outline.check(&batch)?;

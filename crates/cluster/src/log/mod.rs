@@ -133,7 +133,7 @@ impl LogOptions {
 /// The content of a log when it was opened.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Recovered {
-    /// Term, vote and commit; all 0 if none was written.
+    /// Raft's term, vote and commit index. All are 0 if they were never written.
     pub hard_state: HardState,
     /// The latest compaction point, if there is one.
     pub snapshot: Option<LogMark>,
@@ -144,7 +144,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// Applies `batch` to this content.
+    /// Updates the entries, hard state and compaction point as if `batch` had been appended to the log.
     pub fn apply(&mut self, batch: &Batch<'_>) {
         if let Some(mark) = batch.snapshot {
             let has_same_term = self.term(mark.index) == Some(mark.term);

@@ -15,7 +15,7 @@ pub(super) const ALIGN: usize = 8;
 /// The size of the payload prefix that stores the length of a Raft entry's `context`. Entries with an empty `context` have no prefix.
 const CONTEXT_PREFIX_BYTES: usize = 8;
 
-/// Flag of the last record of a batch. A batch without it is incomplete.
+/// The flag that marks the last record of a batch. A batch without such a record is incomplete.
 pub(super) const FLAG_LAST: u8 = 0x80;
 /// Flag on a compaction record that discards all entries written before it.
 pub(super) const FLAG_REPLACES: u8 = 0x10;
@@ -29,9 +29,9 @@ const TYPE_MASK: u8 = 0x0c;
 pub(super) enum RecordKind {
     /// The first record of a segment. It holds the index and term at which the log ended when the segment was started.
     Start = 1,
-    /// An entry of Raft.
+    /// A Raft log entry.
     Entry = 2,
-    /// Term, vote and commit.
+    /// Raft's current term, vote and commit index.
     HardState = 3,
     /// A compaction point: the state machine has durably stored all entries up to and including the record's index.
     Mark = 4,
@@ -196,7 +196,7 @@ impl EncodedBatch {
         self.last_checksum = last_checksum;
     }
 
-    /// Bytes of the batch so far.
+    /// Returns the encoded size of the batch so far, in bytes.
     pub(super) fn len(&self) -> usize {
         self.headers.len() + self.entry_bytes
     }
@@ -246,7 +246,7 @@ impl EncodedBatch {
         self.pad();
     }
 
-    /// Adds a hard state.
+    /// Appends a record with Raft's term, vote and commit index.
     pub(super) fn push_hard_state(&mut self, flags: u8, state: &HardState) {
         self.push_metadata(
             RecordKind::HardState,

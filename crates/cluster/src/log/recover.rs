@@ -18,7 +18,7 @@ use crate::error::ClusterError;
 /// A page of zeros, used to recognise unwritten parts of a segment.
 const ZERO_PAGE: [u8; 4096] = [0; 4096];
 
-/// A segment with records.
+/// A log segment that contains at least one record.
 #[derive(Debug)]
 pub(super) struct UsedSegment {
     pub(super) header: SegmentHeader,
@@ -45,7 +45,7 @@ pub(super) struct ScannedLog {
 }
 
 impl ScannedLog {
-    /// An empty log.
+    /// Returns the scan result of a log that has no segments yet.
     pub(super) fn empty() -> Self {
         Self {
             recovered: Recovered::default(),

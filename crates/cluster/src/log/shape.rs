@@ -96,7 +96,7 @@ impl LogOutline {
         self.mark = Some(mark.clone());
     }
 
-    /// Applies a written batch.
+    /// Updates the index range, terms and hard state after `batch` was written to the log.
     pub(super) fn apply_batch(&mut self, batch: &Batch<'_>) {
         if let Some(mark) = batch.snapshot {
             let replaces_log = self.is_replaced_by(mark);

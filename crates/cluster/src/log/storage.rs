@@ -181,7 +181,7 @@ impl RaftStorage {
         self.0.read().memory_bytes
     }
 
-    /// Term, vote and commit.
+    /// Returns Raft's current term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         self.0.read().hard_state.clone()
     }
@@ -216,7 +216,7 @@ impl Tail {
         self.base + self.entries.len() as u64
     }
 
-    /// Position of an entry in the queue.
+    /// Converts a log index to a position in the in-memory entries. Returns `None` for a compacted index.
     fn position_of(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.base)?.checked_sub(1)?).ok()
     }

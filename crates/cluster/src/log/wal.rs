@@ -19,7 +19,7 @@ use crate::error::{ClusterError, is_disk_full};
 const PAGE: usize = 4096;
 static ZEROS: [u8; PAGE] = [0; PAGE];
 
-/// A Raft log in a folder of its own.
+/// The on-disk Raft log, stored as a sequence of segment files in one folder.
 ///
 /// One thread owns it. Every write blocks until it is on the disk. After a failed write or flush, all calls return
 /// [`ClusterError::Poisoned`], because it is not known what is on the disk.

@@ -265,7 +265,7 @@ impl MeshHandle {
         self.shared.lock().mesh.status(id)
     }
 
-    /// The states of all peers.
+    /// Returns the reachability and heartbeat statistics of every peer.
     pub fn statuses(&self) -> Vec<(RaftId, PeerStatus)> {
         self.shared.lock().mesh.statuses()
     }

@@ -67,19 +67,19 @@ impl MeshConfig {
 pub enum Event {
     /// A peer is suspected to be down, because no heartbeat reply arrived in time, either directly or through another member.
     Suspected {
-        /// The peer.
+        /// The ID of the peer that does not answer.
         peer: RaftId,
     },
     /// A peer answers only heartbeats that another member relays.
     Relayed {
-        /// The peer.
+        /// The ID of the peer that is reachable only through a relay.
         peer: RaftId,
-        /// The member that forwards.
+        /// The member that relays the heartbeats.
         via: RaftId,
     },
     /// A peer answers directly again.
     Recovered {
-        /// The peer.
+        /// The ID of the peer that is directly reachable again.
         peer: RaftId,
     },
 }
@@ -87,7 +87,7 @@ pub enum Event {
 /// An authenticated heartbeat or reply. It is built on the stack and queued without allocating.
 pub type Datagram = StackBuffer<MAX_DATAGRAM>;
 
-/// Receives the output of a [`Mesh`].
+/// Receives the datagrams to send and the reachability events that the heartbeat protocol ([`Mesh`]) produces.
 pub trait Out {
     /// Sends a datagram.
     fn datagram(&mut self, to: SocketAddr, datagram: Datagram);

@@ -17,14 +17,14 @@ const MAX_PENDING_PROBES: usize = 32;
 /// How a peer is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Reach {
-    /// Not measured yet.
+    /// The peer's reachability has not been measured yet.
     #[default]
     Unknown,
-    /// The peer answers.
+    /// The peer answers heartbeats without a relay.
     Direct,
     /// The peer answers heartbeats that another member forwards.
     Relayed {
-        /// The member that forwards.
+        /// The member that relays the heartbeats.
         via: RaftId,
         /// Number of times that the heartbeat and its reply were relayed, in total.
         hops: u32,
@@ -33,14 +33,14 @@ pub enum Reach {
     Suspect,
 }
 
-/// The state of a peer.
+/// A peer's reachability and heartbeat statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PeerStatus {
     /// How the peer is reached.
     pub reach: Reach,
     /// Smoothed round-trip time on the path by which the peer is reached.
     pub rtt: Option<Duration>,
-    /// The shortest direct round trip.
+    /// The shortest round-trip time of a heartbeat that was not relayed.
     pub min_rtt: Option<Duration>,
     /// Share of unanswered heartbeats among the last 64 direct ones, in thousandths.
     pub loss_permille: u16,
@@ -276,7 +276,7 @@ impl MeshPeer {
     }
 }
 
-/// Round trips, smoothed as TCP smooths them (RFC 6298).
+/// An estimate of the round-trip time, smoothed as in TCP (RFC 6298).
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Rtt {
     pub(super) smoothed: Option<Duration>,

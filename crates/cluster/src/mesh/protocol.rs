@@ -41,7 +41,7 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// A node without peers.
+    /// Creates the heartbeat protocol's state, with no peers yet.
     pub fn new(config: MeshConfig) -> Self {
         Self {
             config,
@@ -99,7 +99,7 @@ impl Mesh {
         self.peers.retain(|peer| peer.id != id);
     }
 
-    /// Sends heartbeats and finds silent peers. Call it every period.
+    /// Sends the heartbeats that are due and detects unresponsive peers. Call it once per heartbeat period.
     pub fn tick(&mut self, now: BootTime, out: &mut impl Out) {
         self.tick_in_period(self.period_number + 1, now, out);
     }
@@ -187,12 +187,12 @@ impl Mesh {
         });
     }
 
-    /// The state of a peer.
+    /// Returns a peer's reachability and heartbeat statistics, or `None` if the peer is unknown.
     pub fn status(&self, id: RaftId) -> Option<PeerStatus> {
         self.peers.iter().find(|peer| peer.id == id).map(MeshPeer::status)
     }
 
-    /// The states of all peers.
+    /// Returns the reachability and heartbeat statistics of every peer.
     pub fn statuses(&self) -> Vec<(RaftId, PeerStatus)> {
         self.peers.iter().map(|peer| (peer.id, peer.status())).collect()
     }

@@ -30,7 +30,7 @@ pub enum Reject {
 }
 
 impl Reject {
-    /// All reasons.
+    /// All reasons for rejecting a datagram.
     pub const ALL: [Self; 12] = [
         Self::Length,
         Self::Version,
@@ -74,12 +74,12 @@ impl Rejected {
         self.0[reason as usize] += 1;
     }
 
-    /// The count for one reason.
+    /// Returns the number of datagrams that were rejected for `reason`.
     pub fn of(&self, reason: Reject) -> u64 {
         self.0[reason as usize]
     }
 
-    /// The count for all reasons.
+    /// Returns the total number of rejected datagrams.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }

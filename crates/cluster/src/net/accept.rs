@@ -104,7 +104,7 @@ async fn handle_incoming(
 enum HandshakeFailure {
     /// The `MembersOnly` hook rejected the connection and has already counted the refusal.
     NotMember,
-    /// A refusal that is still to be counted, with its cause.
+    /// The connection was refused, and the caller must still add it to the refusal counters. The string describes the cause.
     Refused(Refusal, String),
 }
 

@@ -17,12 +17,12 @@ macro_rules! codes {
         #[non_exhaustive]
         pub enum CloseCode {
             $($(#[$doc])* $name,)*
-            /// A number that this version does not know.
+            /// A close code that this version does not know.
             Other(u32),
         }
 
         impl CloseCode {
-            /// The number on the wire.
+            /// Returns the number that represents this close code on the wire.
             pub fn number(self) -> u32 {
                 match self {
                     $(Self::$name => $code,)*

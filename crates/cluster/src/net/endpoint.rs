@@ -121,7 +121,7 @@ pub(crate) fn node_key(key: PublicKey) -> NodeKey {
     NodeKey(*key.as_bytes())
 }
 
-/// Opens the endpoint of a member.
+/// Binds a member's QUIC endpoint, which accepts connections from members and from nodes that ask to join.
 pub(crate) async fn bind(
     address: SocketAddr,
     secret: &SecretKey,
@@ -139,7 +139,7 @@ pub(crate) async fn bind(
     bind_to(builder, address).await
 }
 
-/// Opens an endpoint that only dials.
+/// Binds a QUIC endpoint for outbound connections only.
 pub(crate) async fn bind_client(
     address: SocketAddr,
     secret: &SecretKey,
@@ -265,7 +265,7 @@ pub(crate) fn export_key(
     Some(key)
 }
 
-/// Round-trip time of the path in use.
+/// Returns the round-trip time of the network path that the QUIC connection currently uses.
 pub(crate) fn round_trip(connection: &Connection) -> Option<Duration> {
     let paths = connection.paths();
     let selected = paths.iter().find(iroh::endpoint::Path::is_selected);

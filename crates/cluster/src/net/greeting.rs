@@ -96,7 +96,7 @@ pub(crate) async fn accept_greeting<T: Serialize + DeserializeOwned>(
 
 type Nonce = [u8; 32];
 
-/// The MAC keys of one connection, by sender.
+/// The keys that authenticate one discovery handshake: one for the client's messages, and one for the server's.
 struct GreetingKeys {
     client: [u8; 32],
     server: [u8; 32],
@@ -112,7 +112,7 @@ impl GreetingKeys {
     }
 }
 
-/// Returns this side's nonce and the other's.
+/// Exchanges the protocol name and a random nonce with the peer. Returns `(local nonce, peer's nonce)`.
 async fn exchange_nonces(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<(Nonce, Nonce)> {

@@ -32,7 +32,7 @@ pub struct NodeRecord {
     pub storage: Option<StorageId>,
     /// The member list from the join response. Used until the node has received its first snapshot.
     pub members: Vec<MemberAddress>,
-    /// How often the node was started, this start included.
+    /// Number of times that the node has started, including the current start.
     pub boot: u64,
     /// The address that the node last listened on.
     pub listen: Option<SocketAddr>,

@@ -108,6 +108,6 @@ pub trait JoinService: fmt::Debug + Send + Sync + 'static {
     /// Admits a node that has proved that it holds a ticket. Whether the ticket has a use left is checked when the join's log entry is
     /// applied.
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>>;
-    /// Milliseconds since the Unix epoch.
+    /// Returns the current time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 }

@@ -30,7 +30,7 @@ pub struct LaneStats {
     pub replaced: u64,
     /// Number of messages dropped because the queue was full, the connection was down, or encoding failed.
     pub dropped: u64,
-    /// Connections made.
+    /// Number of outbound connections that were established.
     pub connections: u64,
     /// Messages received.
     pub received: u64,

@@ -26,13 +26,13 @@ pub struct NetLimits {
     pub idle: Duration,
     /// The approximate interval between pings or echoes on an idle connection.
     pub keep_alive: Duration,
-    /// How long dialling may take.
+    /// The timeout for connecting to a peer.
     pub dial: Duration,
     /// The timeout for a connection's handshake. The same timeout then applies to its first frame (`Hello`).
     pub hello: Duration,
     /// The initial delay before reconnecting. It doubles after each failure, up to `redial_most`.
     pub redial_first: Duration,
-    /// The longest wait before dialling again.
+    /// The maximum delay before reconnecting.
     pub redial_most: Duration,
     /// The send queue limits of the control connection, which carries votes, heartbeats and RPCs.
     pub control_queue: QueueLimits,

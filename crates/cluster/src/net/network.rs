@@ -235,7 +235,7 @@ impl Network {
         }
     }
 
-    /// The state of each peer.
+    /// Returns the connection statistics of each peer.
     pub fn peer_stats(&self) -> Vec<PeerStats> {
         self.shared.peers.read().values().map(|peer| peer.stats()).collect()
     }

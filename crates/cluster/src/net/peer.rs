@@ -32,7 +32,7 @@ pub enum TransferSort {
     Snapshot,
 }
 
-/// The state of a peer.
+/// Statistics of this node's connections to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStats {
     /// The peer's ID.
@@ -73,7 +73,7 @@ struct Addresses {
     last_hint_dial: Option<Instant>,
 }
 
-/// Another member, with its addresses, connections and permits.
+/// This node's state for one other member: its addresses, connections and concurrency limits.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: RaftId,
@@ -91,7 +91,7 @@ pub(crate) struct Peer {
     pub(crate) inbound_call_permits: Arc<Semaphore>,
     /// Limits the concurrent transfers that this node starts, indexed by [`TransferSort`].
     outbound_transfers: [Arc<Semaphore>; 3],
-    /// Permits for transfers that the peer began.
+    /// Limits the concurrent object and snapshot transfers that the peer starts.
     pub(crate) inbound_transfers: Arc<Semaphore>,
     /// Calls that wait for the peer's answer.
     pub(crate) pending_calls: Pending,
@@ -334,7 +334,7 @@ impl Peer {
         }
     }
 
-    /// Ends the peer's tasks and closes everything that connects to it.
+    /// Closes all connections with the peer, stops their tasks, and fails the pending RPCs.
     pub(crate) fn close(&self, code: CloseCode) {
         self.disconnect(code, &code.to_string());
         self.stop.send_replace(true);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft::prelude::{Message, MessageType};
 use straightway_wire::{RequestId, RpcReply};
 
-/// Limits of a queue.
+/// The capacity of a connection's send queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
     /// Maximum number of queued Raft messages. The same limit applies separately to RPC messages.

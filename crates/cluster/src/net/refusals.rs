@@ -91,7 +91,7 @@ impl RefusalCounters {
         Some(unlogged_count)
     }
 
-    /// All counts with their reasons.
+    /// Returns the number of refusals for each reason.
     pub(crate) fn all(&self) -> Vec<(Refusal, u64)> {
         let read = |(reason, _): (Refusal, _)| {
             (reason, self.counts[reason as usize].load(Ordering::Relaxed))

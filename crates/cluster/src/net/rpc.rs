@@ -21,7 +21,7 @@ const MAX_HANDLER_TIMEOUT: Duration = Duration::from_mins(1);
 /// The error message for an RPC that exceeds the concurrency limit ([`super::NetLimits::calls_answered`]).
 const BUSY_MESSAGE: &str = "busy: too many calls at once";
 
-/// Calls `method` of a peer.
+/// Sends an RPC for `method` to a peer, and waits for the response.
 pub(crate) async fn call(
     network: &NetworkState,
     peer: RaftId,

@@ -44,17 +44,17 @@ pub enum Inbound {
     /// Messages to a peer were lost because its send queue is full or the connection is down. Further losses are reported only after the
     /// queue has drained.
     Unreachable {
-        /// The peer.
+        /// The peer to which the lost messages were addressed.
         peer: RaftId,
     },
     /// The outbound control connection to a peer was established.
     Reachable {
-        /// The peer.
+        /// The peer that is now connected.
         peer: RaftId,
     },
     /// A peer refused the connection.
     Refused {
-        /// The peer.
+        /// The peer that refused the connection.
         peer: RaftId,
         /// The close code.
         code: CloseCode,

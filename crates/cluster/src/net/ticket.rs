@@ -27,7 +27,7 @@ const MAX_TEXT_BYTES: usize = 1024;
 /// The role of a node that joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum JoinRole {
-    /// Receives all entries, but does not vote.
+    /// The node receives all log entries, but does not vote.
     Learner,
     /// A learner that is made a voter once it has caught up.
     Voter,

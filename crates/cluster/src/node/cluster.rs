@@ -131,7 +131,7 @@ impl Cluster {
     }
 }
 
-/// Changes of objects.
+/// Methods that store, remove and purge objects.
 impl Cluster {
     /// Allocates an ID for an object that is about to be stored on this node.
     pub fn new_object(&self) -> NewObject {
@@ -187,7 +187,7 @@ impl Cluster {
     }
 }
 
-/// Reads.
+/// Methods that look up and fetch objects.
 impl Cluster {
     /// Looks up `key` in this member's copy of the catalogue. The member catches up with a majority before it answers in three cases: the
     /// read is linearizable, the member has no lease to serve locally, or the key is missing or expired locally. Fails if no majority
@@ -234,7 +234,7 @@ impl Cluster {
     }
 }
 
-/// This member's own copies.
+/// Methods that report lost or damaged local copies of objects, and find abandoned ones.
 impl Cluster {
     /// Reports that this node has no copy of the object any more, because it was evicted or has expired.
     pub fn lost(&self, object: ObjectId) {

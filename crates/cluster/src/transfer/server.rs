@@ -83,7 +83,7 @@ pub struct TransferServer {
 }
 
 impl TransferServer {
-    /// A server for these stores.
+    /// Creates a server that transfers the objects in `store` and the snapshots from `snapshots`.
     pub fn new(store: Arc<dyn ObjectStore>, snapshots: Arc<dyn SnapshotStore>) -> Self {
         let pool = MemoryPool::new(CHUNK_BYTES);
         Self {

@@ -8,7 +8,7 @@ use straightway_wire::CHUNK_BYTES;
 use crate::ids::ObjectId;
 use crate::store::{BoxFuture, ObjectReader, ObjectStore, StoreError};
 
-/// Bytes to be sent, in order.
+/// A stream of chunks that supplies the body of an outgoing transfer.
 pub trait ChunkSource: Send {
     /// Returns the next non-empty chunk, or `None` at the end.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>>;

@@ -83,7 +83,7 @@ impl TransferReceiver {
     }
 }
 
-/// Reads a body: chunks, the end, and the trailer.
+/// Reads a transfer's body chunk by chunk, followed by the trailer with its length and digest.
 #[derive(Debug)]
 pub(crate) struct BodyReader {
     receiver: TransferReceiver,
@@ -96,7 +96,7 @@ impl BodyReader {
         Self { receiver, received_len: 0, is_finished: false }
     }
 
-    /// Bytes that were received.
+    /// Returns the number of body bytes received so far.
     pub(crate) fn len(&self) -> u64 {
         self.received_len
     }
@@ -137,7 +137,7 @@ impl BodyReader {
     }
 }
 
-/// A piece of a body.
+/// The next item of a received body: a chunk of its bytes, or the trailer that ends it.
 #[derive(Debug)]
 pub(crate) enum BodyPiece {
     Chunk(Bytes),

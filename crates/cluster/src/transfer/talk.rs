@@ -45,10 +45,10 @@ pub(crate) enum TransferAnswer {
     Failed { words: String },
 }
 
-/// The frame after the end of a body.
+/// The frame that follows a transfer's body, with the length and digest that the receiver checks.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Trailer {
-    /// Bytes that were sent.
+    /// The length of the sent body in bytes.
     pub(crate) len: u64,
     /// The SHA-256 of the sent bytes; `None` for a part of an object.
     pub(crate) digest: Option<[u8; 32]>,

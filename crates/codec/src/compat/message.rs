@@ -33,7 +33,7 @@ pub struct ZeroCopyMessage<T> {
     pub id: String,
     /// When the message was created, in seconds since the Unix epoch.
     pub timestamp: u64,
-    /// The value.
+    /// The value that the message carries.
     pub payload: T,
     /// The message's metadata.
     pub metadata: MessageMetadata,

@@ -15,7 +15,7 @@ const CACHE_TTL: Duration = Duration::from_mins(1);
 /// Another name for `SerializationOptimizer`, used by [`ZeroCopySystem`](super::ZeroCopySystem).
 pub type PerformanceOptimizer = SerializationOptimizer;
 
-/// Statistics of a type.
+/// The encoding statistics of one message type.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct TypeStats {
     /// Number of recorded messages.

@@ -70,7 +70,7 @@ impl MemoryPool {
         }
     }
 
-    /// Takes an empty vector with this capacity.
+    /// Returns an empty vector with this capacity, reusing an idle one if possible.
     pub(super) fn take(&mut self, capacity: usize) -> Vec<u8> {
         if let Some(buffer) = self.idle.get_mut(&capacity).and_then(Vec::pop) {
             self.idle_bytes -= capacity;

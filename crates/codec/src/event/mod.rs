@@ -131,7 +131,7 @@ pub enum PurgeScope {
     Prefix,
     /// All objects that bear the tag.
     Tag,
-    /// Everything; `key` is empty.
+    /// All objects. The event's `key` is empty.
     All,
 }
 
@@ -372,7 +372,7 @@ numbers! {
         pool_hits,
         /// Buffers that had to be allocated.
         pool_misses,
-        /// Stored bytes that failed their checksum.
+        /// Number of times that stored data failed its checksum.
         checksum_failures,
     }
 }

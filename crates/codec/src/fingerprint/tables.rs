@@ -15,7 +15,7 @@ pub(super) struct ArchivedTable<'a> {
     controls: &'a [u8],
 }
 
-/// Finds the tables of an archive that have at least two entries.
+/// Finds the hash tables with at least two entries in an rkyv archive.
 pub(super) fn find(archive: &[u8]) -> Vec<ArchivedTable<'_>> {
     (0..archive.len()).filter_map(|root| ArchivedTable::parse_at(archive, root)).collect()
 }

@@ -24,7 +24,7 @@ pub enum OptimizerMode {
     Off,
     /// The optimizer measures messages and reports the settings that it would choose, but the encoder does not use them.
     Observe,
-    /// The optimizer measures, and the encoder follows its plans.
+    /// The optimizer measures messages, and the encoder uses the settings that it chooses.
     #[default]
     On,
 }
@@ -32,7 +32,7 @@ pub enum OptimizerMode {
 /// Encoding statistics of one message type. Only a sample of the messages is measured for time and size.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct TypeStats {
-    /// Messages written.
+    /// Number of encoded messages.
     pub serialization_count: u64,
     /// Number of messages that were sampled for their size and encoding time.
     pub measured: u64,
@@ -64,7 +64,7 @@ pub struct SerializationOptimizer {
     slots: RwLock<Vec<Arc<TypeProfile>>>,
 }
 
-/// Statistics and plan of one type.
+/// The statistics and the current encoding settings of one message type.
 #[derive(Debug)]
 pub(crate) struct TypeProfile {
     name: &'static str,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{Plan, PlanOverrides, SerializationOptimizer};
 
-/// A way to write a type that saves time or memory.
+/// An encoding setting for one message type that saves time or memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OptimizationStrategy {
     /// Allocate a buffer of this size up front.

@@ -10,7 +10,7 @@ use super::validity::Validity;
 use crate::error::{ErrorCode, S3Error};
 use crate::query::Query;
 
-/// The parameter with the signature.
+/// The query parameter that holds the signature of a presigned URL.
 pub(super) const SIGNATURE_PARAMETER: &str = "Signature";
 /// The supported query parameters that a version 2 signature covers, in addition to `response-*`. As in S3, a listing's `prefix` is not
 /// signed.

@@ -16,7 +16,7 @@ use super::validity::Validity;
 use crate::error::{ErrorCode, S3Error};
 use crate::query::Query;
 
-/// The parameter with the signature of a URL.
+/// The query parameter that holds the signature of a presigned URL.
 pub(super) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SCOPE_END: &str = "/s3/aws4_request";

@@ -13,7 +13,7 @@ pub struct RpcRequest {
     pub service: String,
     /// The name of the method.
     pub method: String,
-    /// The arguments.
+    /// The encoded arguments of the call.
     pub payload: Vec<u8>,
 }
 
@@ -47,7 +47,7 @@ impl RpcRequest {
 pub struct RpcResponse {
     /// Whether the call succeeded.
     pub success: bool,
-    /// The result.
+    /// The encoded result of the call, if any.
     pub payload: Option<Vec<u8>>,
     /// The error message.
     pub error: Option<String>,

@@ -122,7 +122,7 @@ pub struct Refusal {
     pub severity: Severity,
     /// The type of the message.
     pub msg_type: MessageType,
-    /// The value that was found.
+    /// The value that breaks the rule.
     pub found: u64,
     /// The expected value, or the limit.
     pub expected: u64,

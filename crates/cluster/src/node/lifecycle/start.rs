@@ -63,7 +63,7 @@ use crate::node::threads::{inbox, installing};
 use crate::store::{BoxFuture, ObjectStore};
 use crate::transfer::{TransferServer, Transfers};
 
-/// Maximum number of messages of peers that may wait between the network and Raft's thread.
+/// Capacity of the queue that passes received messages from the network to the Raft thread.
 const INBOUND_QUEUE_CAPACITY: usize = 256;
 /// Capacity of the task queue of the thread that applies committed entries. Batches of entries normally occupy at most `MAX_QUEUED_BATCHES`
 /// slots, which leaves the rest for other tasks, such as snapshots.

@@ -38,7 +38,7 @@ struct JoinerDetails {
     http: String,
 }
 
-/// Issues tickets and admits nodes that bring one.
+/// Issues join tickets, and admits the nodes that present a valid one.
 pub(crate) struct Admission {
     pub(crate) peers: Arc<Peers>,
     pub(crate) cluster: ClusterId,
@@ -186,7 +186,7 @@ impl Admission {
         Some(TicketGrant { verifier: ticket.hash, role, expires_ms: ticket.expires_ms })
     }
 
-    /// Puts the join into the log, then has the leader make the node a learner.
+    /// Commits the node's join to the Raft log, then asks the leader to add the node as a learner. Returns its member ID.
     async fn join(&self, joiner: JoinerDetails) -> Result<RaftId, JoinRefusal> {
         let JoinerDetails { ticket_verifier: ticket, key, storage, name, addresses, mesh, http } =
             joiner;

@@ -22,7 +22,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the leader checks for learners to promote.
 const PROMOTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A learner has caught up when no more than this many entries are missing.
+/// Maximum number of log entries that a learner may lack and still be promoted to voter.
 const MAX_PROMOTION_LAG: u64 = 1000;
 /// Maximum number of voters for automatic promotion. More would slow every change down without making the cluster safer.
 const MAX_VOTERS: usize = 5;

@@ -84,7 +84,7 @@ impl PutReplication {
         replication
     }
 
-    /// The members that have the bytes, this node first.
+    /// Returns the members that have stored a copy of the object so far, starting with this node.
     pub(crate) fn holders(&self) -> &[RaftId] {
         &self.holders
     }
@@ -168,7 +168,7 @@ impl PutReplication {
         }
     }
 
-    /// Records the end of a copy. Returns whether it succeeded.
+    /// Records the result of sending the object to one member. Returns whether that member stored it.
     fn record_copy_result(
         &mut self,
         copy_result: Result<(RaftId, Result<(), ClusterError>), JoinError>,
@@ -201,7 +201,7 @@ impl PutReplication {
     }
 }
 
-/// Why copies failed.
+/// The errors from sending an object's copies to other members.
 #[derive(Default)]
 struct CopyFailures {
     store_full: Option<ClusterError>,

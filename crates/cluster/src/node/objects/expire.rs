@@ -8,7 +8,7 @@ use crate::timer::sleep_until_next_period;
 
 /// How often a leader checks for expired objects. Expired objects are not served meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of objects removed together.
+/// Maximum number of expired objects that one Raft command removes.
 const MAX_BATCH: usize = 1024;
 
 /// Periodically removes expired objects whenever this node is the leader. Runs until the node is dropped.

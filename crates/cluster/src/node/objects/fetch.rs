@@ -44,7 +44,7 @@ const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// The result of asking for an object that another member holds.
 #[derive(Debug)]
 pub enum Fetched {
-    /// The object is arriving.
+    /// The object is being transferred from another member, and its bytes can be read from this stream.
     Arriving(Arriving),
     /// The object was fetched for another reader, and is stored here by now.
     Here,
@@ -406,7 +406,7 @@ impl Sink for LocalCopyWriter<'_> {
     }
 }
 
-/// Why an object was not stored here.
+/// Why an object could not be fetched into the local store.
 enum DownloadError {
     /// This node's store refused the object.
     NoSpace,

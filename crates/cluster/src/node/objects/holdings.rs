@@ -29,7 +29,7 @@ enum CopyChange {
     Damaged,
 }
 
-/// The report of a gained or lost copy.
+/// A report that a member has gained or lost its copy of an object.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CopyReport {
     node: RaftId,

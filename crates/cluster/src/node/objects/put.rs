@@ -205,7 +205,7 @@ impl ObjectWriter {
         Ok(replication)
     }
 
-    /// Proposes the put. After an error, it may or may not have taken effect.
+    /// Commits `put` through Raft, which makes the object visible under its key. After an error, the put may or may not have taken effect.
     async fn announce(&self, put: Put) -> Result<PutOutcome, ClusterError> {
         match self.leader.propose(Op::Put(put)).await?.outcome {
             Outcome::Put { replaced: true } => Ok(PutOutcome::Replaced),

@@ -18,11 +18,11 @@ pub enum Consistency {
     /// object.
     #[default]
     Local,
-    /// The latest state of the cluster. Asks a majority.
+    /// Reads the cluster's latest state, which requires confirmation by a majority.
     Linearizable,
 }
 
-/// Looks a key up; see [`crate::Cluster::read`].
+/// Looks up `key` in the local catalogue, after catching up with a majority if necessary. See [`crate::Cluster::read`].
 pub(crate) async fn read(
     leader: &LeaderClient,
     gate: &LeaseGate,

@@ -27,7 +27,7 @@ use crate::node::peers::directory::Peers;
 use crate::node::threads::run_state::MemberRunState;
 use crate::store::ObjectInfo;
 
-/// Maximum number of objects that are checked without a pause.
+/// Maximum number of catalogue entries that the repair task reads at a time.
 const MAX_BATCH: usize = 256;
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// How often the reachability of the members is checked.
@@ -44,7 +44,7 @@ const REPAIR_DELAY_DIVISOR: u32 = 10;
 /// The minimum delay before newly missing copies are repaired.
 const MIN_REPAIR_DELAY: Duration = Duration::from_secs(1);
 
-/// Makes missing copies.
+/// Copies under-replicated objects to other members.
 pub(crate) struct Repairer {
     pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RepairProgress>,
@@ -110,7 +110,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, repair_after: Duration) {
     }
 }
 
-/// The repairer, unless the node is stopping.
+/// Upgrades the weak reference. Returns `None` if the node is stopping or was dropped.
 fn upgrade_if_running(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.run_state.is_stopping())
 }

@@ -10,7 +10,7 @@ use crate::node::peers::directory::Peers;
 use crate::store::{ObjectInfo, ObjectStore};
 use crate::transfer::{StoredSource, Transfers};
 
-/// Access to the copies of objects, here and at other members.
+/// The local store and the transfer client, through which this node reads, sends and deletes copies of objects.
 pub(crate) struct Replicas {
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<dyn ObjectStore>,

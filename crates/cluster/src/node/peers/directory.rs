@@ -71,7 +71,7 @@ impl Peers {
         self.catalogue.member(id).is_some_and(|member| member.role == Role::Learner)
     }
 
-    /// The other members that may have the bytes of `entry`, the nearest first.
+    /// Returns the other members that `entry` lists as storing a copy of the object, nearest first.
     pub(crate) fn holders(&self, entry: &ObjectEntry) -> Vec<RaftId> {
         let others: Vec<_> = entry.holders.iter().copied().filter(|id| *id != self.id).collect();
         self.mesh.sort_by_distance(&others)
@@ -86,7 +86,7 @@ impl Peers {
         }
     }
 
-    /// Applies a change of members to the connections.
+    /// Updates the connections and the heartbeat peers after the catalogue's member list has changed.
     pub(crate) fn members_changed(&self) {
         let fetched_list_index = self.fetched_list_index.lock();
         if self.catalogue.applied().index >= *fetched_list_index {

@@ -21,7 +21,7 @@ pub struct Metrics {
     pub term: u64,
     /// The last index known to be committed.
     pub commit_index: u64,
-    /// The last index applied here.
+    /// The index of the last log entry that this member has applied.
     pub applied_index: u64,
     /// The last index whose effects are on this member's disk.
     pub durable_index: u64,

@@ -25,7 +25,7 @@ pub struct Status {
     pub term: u64,
     /// The last index known to be committed.
     pub commit_index: u64,
-    /// The last index applied here.
+    /// The index of the last log entry that this node has applied.
     pub applied_index: u64,
     /// The index of the first entry in this node's Raft log. A member that lacks earlier entries needs a snapshot.
     pub log_first: u64,

@@ -43,7 +43,7 @@ pub(crate) enum ApplierTask {
     Stop,
 }
 
-/// The progress of the applying thread, readable without waiting for it.
+/// How far the Raft log has been applied to the catalogue. Other threads can read it without locking.
 #[derive(Debug, Default)]
 pub(crate) struct ApplierProgress {
     /// The last applied index.
@@ -61,7 +61,7 @@ impl ApplierProgress {
     }
 }
 
-/// The state of the applying thread.
+/// The state of the thread that applies committed log entries to the catalogue.
 pub(crate) struct Applier {
     pub(crate) data_dir: PathBuf,
     pub(crate) catalogue: Catalogue,

@@ -42,7 +42,7 @@ const MIN_COMPACTION_BYTES: u64 = 16 << 20;
 /// The upper bound for the log size that triggers compaction.
 const MAX_COMPACTION_BYTES: u64 = 64 << 20;
 
-/// Starts to fetch the snapshot that a message announces. The result arrives as [`DriverInput::Snapshot`].
+/// A callback that starts downloading the snapshot that a Raft message offers. The result arrives as [`DriverInput::Snapshot`].
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
 
 /// Runs Raft on a dedicated thread: feeds it requests, messages and ticks, and passes its output to the network and the other threads.

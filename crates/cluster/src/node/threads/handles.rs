@@ -17,7 +17,7 @@ pub(crate) struct MemberThreads {
     pub(crate) handles: Vec<JoinHandle<()>>,
 }
 
-/// Starts a thread of a member. If the thread fails, the member ends.
+/// Spawns a thread that calls `run`. If `run` fails or panics, the whole member is stopped.
 pub(crate) fn start(
     name: &str,
     run_state: Weak<MemberRunState>,

@@ -30,7 +30,7 @@ pub(crate) enum DriverInput {
     Applied(RaftId, u64),
     /// Wait for the removal at this log index to take effect everywhere. The reply is sent once no member can serve the removed objects.
     Release(u64, ReplySender<()>),
-    /// Change the members.
+    /// Propose this change of the Raft configuration.
     ChangeMembers(Box<ConfChangeV2>, ReplySender<()>),
     /// Hand over leadership.
     TransferLeadership(RaftId, ReplySender<()>),
@@ -57,7 +57,7 @@ pub(crate) enum PeerInput {
     Raft {
         /// The kind of connection on which the message arrived.
         lane: Lane,
-        /// The message.
+        /// The decoded Raft message.
         message: Box<Message>,
         /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
@@ -76,7 +76,8 @@ pub(crate) struct Inbox {
 #[derive(Clone)]
 pub(crate) struct InboxSender {
     inputs: Sender<DriverInput>,
-    /// Weak, so that the queue ends with the Raft thread instead of staying full forever.
+    /// The queue of inputs from the network. The reference is weak, so that the queue is dropped with the Raft thread instead of staying
+    /// full forever.
     peer_inputs: Weak<Ring<PeerInput>>,
 }
 

@@ -18,7 +18,7 @@ const MAX_BATCH: usize = 4096;
 /// The size in bytes at which a write batch stops accepting more entries.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
-/// A job of the log's thread. Jobs are done in order.
+/// A job for the thread that writes the Raft log. Jobs run in order.
 pub(crate) enum LogJob {
     /// Write and flush log entries and Raft state, then send the messages that had to wait until they were durable.
     Persist(Persist),
@@ -38,7 +38,7 @@ pub(crate) trait Outbox: Send {
     fn refused(&self, peer: RaftId, lane: Lane, reason: &dyn std::fmt::Display);
 }
 
-/// The state of the log's thread.
+/// The state of the thread that writes the Raft log to disk.
 pub(crate) struct LogWriter {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) outbox: Box<dyn Outbox>,
@@ -138,7 +138,7 @@ fn stopped_error() -> ClusterError {
     ClusterError::Stopped { reason: "is being stopped".to_owned() }
 }
 
-/// Passes jobs to the log's thread.
+/// Queues jobs for the thread that writes the Raft log.
 #[derive(Debug, Clone)]
 pub(crate) struct LogJobSender(pub(crate) Sender<LogJob>);
 

@@ -7,7 +7,7 @@ use crate::consensus::Leadership;
 use crate::ids::RaftId;
 use crate::log::LogStats;
 
-/// The state of the Raft thread.
+/// Raft's leadership, replication progress and log statistics, published for other threads to read.
 #[derive(Debug)]
 pub(crate) struct RaftProgress {
     leadership: watch::Sender<Leadership>,
@@ -15,7 +15,7 @@ pub(crate) struct RaftProgress {
     log_stats: Mutex<LogStats>,
 }
 
-/// The values of Raft's state that change often.
+/// A copy of Raft's commit index, log start, replication progress and membership.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,

@@ -34,7 +34,8 @@ impl Backlog {
         self.entries.len() >= MAX_BACKLOG_ENTRIES || self.bytes >= MAX_BACKLOG_BYTES
     }
 
-    /// Takes the next batch: at least one entry, if there is one.
+    /// Removes and returns the oldest entries, up to the limits of one batch. The first entry is included even if it exceeds the size
+    /// limit.
     pub(super) fn take(&mut self) -> Vec<Committed> {
         let mut count = 0;
         let mut bytes = 0;

@@ -15,7 +15,7 @@ const MAX_QUEUED_BATCHES: usize = 8;
 const MAX_DEFERRED_APPENDS: usize = 1024;
 
 impl RaftDriver {
-    /// Passes batches to the applying thread as long as it has room.
+    /// Sends batches of committed entries to the thread that applies them, until none is left or [`MAX_QUEUED_BATCHES`] tasks are queued.
     pub(super) fn feed_applier(&mut self) {
         let backlog = &mut self.state.backlog;
         while !backlog.is_empty() && self.applier_tasks.len() < MAX_QUEUED_BATCHES {

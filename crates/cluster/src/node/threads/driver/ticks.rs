@@ -10,10 +10,11 @@ use crate::timer::{rest_of_period, steady_time};
 
 /// The interval between the heartbeats of an idle leader.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// Heartbeats follow the other timers by this time, so that they confirm the lease requests that those have just sent.
+/// How long the leader's heartbeats are delayed after the members' periodic timers fire. Those timers send lease requests, so the delay
+/// lets the same heartbeat confirm leadership for them.
 const HEARTBEAT_DELAY: Duration = Duration::from_millis(5);
 
-/// When the next ticks are due.
+/// The times at which the next Raft tick and the leader's next heartbeat are due.
 #[derive(Debug)]
 pub(super) struct TickSchedule {
     next_tick: Instant,
@@ -27,7 +28,7 @@ impl TickSchedule {
         Self { next_tick: now + TICK, deferred_ticks: 0, next_heartbeat: now }
     }
 
-    /// Lets the thread sleep through the next `ticks`. Returns when it must wake up.
+    /// Postpones the next `ticks` Raft ticks, so that the idle thread can sleep longer. Returns when the thread must wake up.
     pub(super) fn defer(&mut self, ticks: u32) -> Instant {
         self.deferred_ticks = ticks;
         self.wake_up_time()
@@ -70,7 +71,7 @@ impl TickSchedule {
 }
 
 impl RaftDriver {
-    /// Defers as many ticks as possible. Returns when the thread must wake up.
+    /// Postpones as many Raft ticks as is safe, so that the idle thread can sleep longer. Returns when the thread must wake up.
     pub(super) fn plan_wake_up(&self, ticks: &mut TickSchedule) -> Instant {
         let next_tick = ticks.defer(self.deferrable_ticks());
         if self.core.is_leader() { next_tick.min(ticks.next_heartbeat) } else { next_tick }
