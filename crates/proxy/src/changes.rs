@@ -24,14 +24,14 @@ impl ChangeCounter {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Watches for the next change.
+    /// Takes a snapshot of the count, with which the caller can detect later changes.
     pub fn snapshot(&self) -> ChangeSnapshot {
         ChangeSnapshot { counter: self.clone(), initial_count: self.count() }
     }
 }
 
 impl ChangeSnapshot {
-    /// Whether no change was counted since the watch began. Takes no lock, and writes to no shared memory.
+    /// Whether no change was counted since the snapshot was taken. Takes no lock, and writes to no shared memory.
     pub(crate) fn is_unchanged(&self) -> bool {
         self.counter.count() == self.initial_count
     }

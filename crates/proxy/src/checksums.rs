@@ -79,7 +79,7 @@ impl VerifiedChecksums {
             .then_some(Self { range, slice_len, group_len, sums })
     }
 
-    /// A check that begins with the first byte of the range.
+    /// Creates a verifier that checks bytes against these checksums, starting at the first byte of the range.
     pub(crate) fn into_verifier(self) -> ChecksumVerifier {
         ChecksumVerifier {
             expected: self,

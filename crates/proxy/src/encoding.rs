@@ -5,9 +5,9 @@ use std::fmt;
 /// The position of the first invalid character in a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TextDecodeError {
-    /// Line, from 1.
+    /// The number of the line with the invalid character, counted from 1.
     pub line: usize,
-    /// Character in the line, from 1.
+    /// The invalid character's position in its line, counted from 1.
     pub column: usize,
 }
 

@@ -22,7 +22,7 @@ const HASH_DIGITS: usize = 32;
 /// The number of hexadecimal digits in the digest that replaces the tail of an overlong URL.
 const DIGEST_DIGITS: usize = 64;
 
-/// The parts of a key.
+/// The cache key of an origin's response, split into its URL and suffixes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResponseKey<'a> {

@@ -59,7 +59,7 @@ impl PublicUrl {
         path.strip_prefix(&self.prefix).filter(|rest| rest.starts_with('/'))
     }
 
-    /// `http` or `https`.
+    /// The URL's scheme, `http` or `https`.
     pub fn scheme(&self) -> &'static str {
         if self.is_https { "https" } else { "http" }
     }

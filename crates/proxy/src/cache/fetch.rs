@@ -46,7 +46,7 @@ use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
-/// A request to the origin.
+/// Sends one client's request to the origin, and updates the cache from the response.
 pub(crate) struct OriginFetch {
     cache: Arc<HttpCache>,
     bodies: Arc<BodyService>,
@@ -199,7 +199,7 @@ impl OriginFetch {
         }
     }
 
-    /// Makes the client's response.
+    /// Builds the client's response from `obtained`. Asks the origin again, bypassing the cache, if a cached response turns out unusable.
     async fn finish(&mut self, obtained: ObtainedResponse) -> Result<ProxyResponse, ProxyError> {
         // Leave the in-flight table now. The waiting clients already have the result, and later clients must not wait for this fetch.
         self.guard = None;

@@ -38,7 +38,7 @@ const MAX_COLLAPSE_ATTEMPTS: u32 = 3;
 
 type ResponseResult = Result<ProxyResponse, ProxyError>;
 
-/// A request that the cache cannot answer by itself.
+/// Handles a request that the cache cannot answer by itself, for example by starting an origin fetch or joining a running one.
 struct MissHandler {
     cache: Arc<HttpCache>,
     request: Arc<ProxyRequest>,

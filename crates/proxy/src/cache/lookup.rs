@@ -24,7 +24,7 @@ pub(crate) struct LookupCandidate {
     pub(crate) variants: Option<(Arc<VariantList>, Known)>,
     /// The node's purge counter before the lookup, used to detect later purges.
     pub(crate) purge_count: u64,
-    /// The time after the lookup.
+    /// The time at which the lookup ended. The response's freshness is judged at this time.
     pub(crate) now: Timestamp,
     /// If this member may have missed a purge, the time at which the lookup began. The request must not join a fetch that started earlier,
     /// because it could return purged content. `None` if the member is up to date.

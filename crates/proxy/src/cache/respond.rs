@@ -34,7 +34,7 @@ struct Responder<'a> {
     grant: &'a Grant,
     headers: HeaderMap,
     result: CacheResult,
-    /// Set if the bytes come from several members.
+    /// The body's slice layout if its slices must be read from several cluster members, or `None` if it is served locally.
     stripes: Option<StripeLayout>,
 }
 

@@ -32,7 +32,8 @@ pub(crate) struct HttpCache {
     pub(crate) background: BackgroundTasks,
     pub(super) relay_heat: RelayPopularity,
     pub(super) stripe_checks: StripeChecks,
-    /// The plans of the unverified striped bodies that clients have recently read here, by cache key.
+    /// By cache key, which members pass on slices in place of their busy owners. Has the bodies that are spread across the cluster, and
+    /// that clients have recently read here before their digest was verified.
     pub(super) delegate_plans: BoundedTable<Arc<DelegatePlan>, 256>,
     pub(crate) range_ledgers: RangeTrackers,
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer

@@ -109,8 +109,9 @@ pub(super) async fn find_entry<'a>(
     mirror_request.index_entry.get_or_try_init(search).await
 }
 
-/// Returns the path by which a centre's index links to a file of another host, if the centre has imported that file. The centre serves the
-/// same bytes at both paths, so the link's digest applies to both. The link names no host, so it cannot satisfy `needs_link`.
+/// Returns a second path under which to look for a file of another host in the origin's index. Applies if the origin is another Straightway
+/// mirror, which links to its imported files without their host. It serves the same bytes at both paths, so the link's digest applies to
+/// both. Returns `None` if the file may be fetched only when the index links to its host (`needs_link`).
 fn imported_path(route: &Route, located: &LocatedResource) -> Option<String> {
     (located.external_url.is_some() && !located.needs_link && route.has_centre())
         .then(|| format!("{}{}", route.settings.path, located.place.path))

@@ -40,7 +40,7 @@ pub(super) struct NodePath {
     pub(super) located: Arc<LocatedResource>,
 }
 
-/// Why a body was not read.
+/// Why a mirror could not read a document that it needs itself, such as a file list or a package index.
 #[derive(Debug, Error)]
 pub(super) enum ReadFailure {
     #[error("the body is longer than the limit")]

@@ -31,7 +31,7 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
 const MAX_CONCURRENT_COMPUTES: usize = 4;
-/// The memory limit of each [`ResultCache`] cache.
+/// The memory limit of each [`ResultCache`].
 const MAX_BYTES: u64 = 32 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
 const RESULT_OVERHEAD_BYTES: usize = 1024;

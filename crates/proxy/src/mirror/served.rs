@@ -110,7 +110,8 @@ pub(super) struct ServedIndex {
     /// The hash that locates this index's entry in `IndexVersionTracker::validators`. That table drops unused entries first, so the entry is
     /// marked as used whenever the index is served again.
     validator_entry: u64,
-    /// The hashes that locate this index's entries in `IndexVersionTracker::families`, which are marked as used for the same reason.
+    /// The hashes that locate this index's entries in `IndexVersionTracker::families`. They are marked as used whenever the index is served
+    /// again, so that the table does not drop them.
     family_entries: Box<[u64]>,
 }
 

@@ -11,7 +11,7 @@ use crate::store::held::SliceSet;
 /// Why an inventory query failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InventoryError {
-    /// The disk fails.
+    /// The cache cannot be read, because its disk is failing.
     #[error("the cache file could not be read; try again, and look at the node's log")]
     Unreadable,
     /// The query matches more than this number of keys, so the response would use too much memory.

@@ -82,7 +82,7 @@ pub struct ProxyRequest {
     pub(crate) is_signed: bool,
     /// The `Set-Cookie` and rate-limit headers collected from all origin responses to this request.
     pub(crate) collected_headers: PerClientHeaders,
-    /// Set if a mirror makes the request on behalf of a client.
+    /// The mirrored resource and the kind of cache entry wanted, if a mirror makes this request on behalf of a client.
     pub(crate) mirror_request: Option<Box<MirrorRequest>>,
     /// The request's role in reading a striped body (one spread across cluster members). Ordinary clients cannot set it.
     pub(crate) stripe_role: StripeRole,
@@ -92,7 +92,8 @@ pub struct ProxyRequest {
     /// Whether this range request can skip hashing the body. Set if the request is part of a download during which a cluster member reads
     /// and verifies the whole body anyway.
     pub(crate) can_skip_hashing: bool,
-    /// Whether this request reads a delegate's copy of a slice. It fails instead of bypassing the cache, because the owner has the bytes.
+    /// Whether this request reads a slice that this member copies and passes on for its busy owner. Such a request fails instead of
+    /// bypassing the cache, because the owner has the bytes.
     pub(crate) is_delegated: bool,
     /// The mirror that handles a cache miss for this request. If `None`, a miss goes directly to the route's origins.
     origin: Option<Arc<dyn StepOrigin>>,

@@ -32,7 +32,7 @@ pub struct KeyRouteResolver<'a> {
 pub struct KeyRoute<'a> {
     /// The route's index in the routing table.
     pub place: usize,
-    /// The route itself.
+    /// The route that the key belongs to.
     pub route: &'a Route,
     /// The length of the upstream base URL at the start of the key. The rest of the key starts with the resource's relative path.
     pub base: usize,

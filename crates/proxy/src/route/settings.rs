@@ -191,11 +191,11 @@ pub struct MirrorSettings {
 /// The address of an origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OriginAddress {
-    /// A server.
+    /// An HTTP or HTTPS server.
     Server {
-        /// `http` or `https`.
+        /// The server's scheme, `http` or `https`.
         scheme: Scheme,
-        /// Host and port.
+        /// The server's host and port.
         authority: Authority,
         /// The base path that replaces the route's path prefix in requests to this server. `None` forwards paths unchanged.
         path: Option<String>,

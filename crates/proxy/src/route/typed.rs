@@ -15,7 +15,7 @@ const TARGET_ENCODE_SET: &AsciiSet =
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvedKey {
-    /// The key, as [`Route::key`] gives it.
+    /// The cache key of the request's response. [`Route::key`] computes it.
     pub key: String,
     /// The key without URL normalization, as returned by [`Route::unnormalized_key`].
     pub spelled_key: String,

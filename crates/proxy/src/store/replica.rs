@@ -188,7 +188,7 @@ impl ResponseStore {
         drop(store.flush().await);
     }
 
-    /// Opens a replica's response. `None` if it is gone or was replaced.
+    /// Opens the stored response that `replica` describes. Returns `None` if it was removed or replaced.
     pub(super) async fn open_replica(
         &self,
         replica: &Replica,

@@ -95,7 +95,7 @@ impl SoftPurgeRules {
         }
     }
 
-    /// The time of the newest rule.
+    /// The time of the latest soft purge in Unix milliseconds, or 0 if there is none.
     pub(super) fn newest(&self) -> u64 {
         self.all_rules().map(|(_, time)| *time).fold(self.all, u64::max)
     }

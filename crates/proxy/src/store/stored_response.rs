@@ -15,7 +15,7 @@ use crate::store::tags::tags;
 /// Maximum slice size in bytes. Small caches use smaller slices.
 const MAX_SLICE_BYTES: u64 = 8 << 20;
 
-/// A stored response.
+/// An origin's response in the disk cache: its status and headers, and the location of its body.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredResponse {
     pub(crate) head: Arc<Stored>,

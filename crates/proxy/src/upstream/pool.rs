@@ -111,7 +111,7 @@ pub(super) struct PooledConnection {
 /// Who may use a connection after its response.
 #[derive(Debug)]
 pub(super) enum ReusableBy {
-    /// Any request.
+    /// Any request may reuse the connection.
     Any,
     /// Only the client that is partway through an NTLM or Negotiate handshake on the connection.
     Client(ConnectionAuthHandshake),

@@ -10,12 +10,12 @@ use crate::request::ProxyRequest;
 /// The size of one read, in bytes, for a reader that copies.
 const COPY_CHUNK_BYTES: u64 = 64 * 1024;
 
-/// How an object is read.
+/// How the body of a cached object is read for sending to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BodyReadMode {
-    /// Directly from frames, the in-memory buffers in which the cache holds the body.
+    /// The body is read directly from frames, the in-memory buffers in which the cache holds it.
     Framed,
-    /// As slices of the memory-mapped cache file.
+    /// The body is read by reference from the memory-mapped cache file.
     Mapped,
     /// The body is read in short chunks that are safe to access in user space. Chunks that the cache already holds in memory are shared,
     /// and the others are copied.

@@ -38,7 +38,7 @@ pub(crate) const RANGE_DIGEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// waits for its slice if the download is within this many bytes of the range's end.
 pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
 
-/// An open slice.
+/// A slice of a body that is ready to be read, either from the cache or from its running download.
 pub(crate) enum OpenSlice {
     Stored(Object),
     Arriving(Arc<SharedBody>),
@@ -48,9 +48,9 @@ pub(crate) enum OpenSlice {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceSource {
     Cache,
-    /// From requests to the origin that other clients started.
+    /// The bytes come from origin requests that other clients have started.
     Joined,
-    /// From requests to the origin that this client starts.
+    /// The bytes come from origin requests that this client starts.
     Origin,
     /// The bytes come from a separate origin request for just this range. The whole slice is fetched in the background.
     PassThrough,

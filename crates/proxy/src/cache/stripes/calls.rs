@@ -33,13 +33,14 @@ use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::store::verified::stored_checksum;
 use crate::upstream::OriginError;
 
-/// How long a member may take to answer.
+/// Timeout for a member's reply to a control request about a body's slices, unless [`WARM_TIMEOUT`] applies.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a member's reply to a `warm` or checksum request. It is long because the member has to wait for its disk.
 const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member waits for slices that are being stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a delegate waits for its copies to arrive. It is short because a client's last range waits only briefly for the verdict.
+/// How long a member that is copying slices from their owners waits for them before it reports its checksums. It is short because a
+/// client's last range waits only briefly for the digest check.
 const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
 const MAX_REPLY_BYTES: usize = 1 << 20;

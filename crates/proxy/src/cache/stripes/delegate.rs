@@ -31,20 +31,23 @@ use crate::shared::transfer::delegates::{DelegatePlan, MIN_MEMBERS};
 use crate::store::stored_response::SlicedBody;
 use crate::upstream::{BodyReader, OriginError};
 
-/// The `Cache-Control` value that lets a delegate copy the slice. A member on an older release ignores the last directive, and so answers
-/// only from its cache.
+/// The `Cache-Control` value that lets a delegate (a member that passes on a slice for its busy owner) copy the slice. A member on an older
+/// release ignores the last directive, and so answers only from its cache.
 const COPY_IF_DELEGATE: &str = "only-if-cached, max-stale=2147483647, straightway-delegate";
-/// A body with more slices has no delegates, because hashing spreads it evenly enough. This also bounds the cost of a plan.
+/// Maximum number of slices in a body for which a [`DelegatePlan`] evens out the members' load. Hashing spreads a longer body evenly
+/// enough. The limit also bounds the cost of a plan.
 const MAX_PLANNED_SLICES: u64 = 512;
-/// How often a reader of an unverified body renews the plan, so that it follows changes of the membership.
+/// How often a reader of an unverified body recomputes which members pass on its slices, to follow changes of the membership.
 const PLAN_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a plan lasts without renewal. Readers that lag behind the digest check use the copies for this long.
+/// How long a [`DelegatePlan`] (which members pass on which slices) lasts without renewal. It is not renewed once the body is known as
+/// verified, so later readers use those members' copies for at most this long.
 const PLAN_LIFETIME: Duration = Duration::from_mins(1);
-/// How long a reader waits for a delegate's next bytes before it turns to the owner.
+/// How long a reader waits for the next bytes from a member that passes on a slice, before it asks the slice's owner instead.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl StripeSource {
-    /// Opens `range`, for which `request` asks, at the slice's delegate. Returns `None` if the slice should be read in the usual way.
+    /// Opens `range` at the slice's delegate, a member that passes the slice on for its busy owner. `request` must ask for that range.
+    /// Returns `None` if the slice should be read in the usual way.
     pub(super) async fn open_at_delegate(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -76,7 +79,8 @@ impl StripeSource {
         Some(self.clone().with_owner_fallback(slice, range.clone()))
     }
 
-    /// Returns the body's plan, if it has one. Makes or renews the plan unless the body was known as verified when the read began.
+    /// Returns which members pass on slices of this body for their busy owners, or `None` if there is no such plan. Makes or renews the
+    /// plan unless the body was known as verified when the read began.
     fn delegate_plan(&self, request: &ProxyRequest) -> Option<Arc<DelegatePlan>> {
         let cache = &self.cache;
         if self.is_known_verified.load(Relaxed) {
@@ -145,7 +149,8 @@ impl StripeSource {
         Some((Delivery::from_stream(chunks, Some(len)), is_hit))
     }
 
-    /// Starts or joins this member's copy. Returns the bytes of `range`, and whether they were a hit.
+    /// Starts copying a slice from its owner to this member, or joins a running copy. Returns the bytes of `range`, and whether they were a
+    /// cache hit.
     async fn copy_as_delegate(
         &self,
         plan: &DelegatePlan,
@@ -188,14 +193,15 @@ impl StripeSource {
 }
 
 impl HttpCache {
-    /// Whether another member asks this one as the delegate of a slice.
+    /// Whether `request` asks this member to act as a delegate, which copies a slice from its busy owner and passes it on.
     pub(in crate::cache) fn is_for_delegate(request: &ProxyRequest) -> bool {
         request.stripe_role.is_slice()
             && request.headers.get(CACHE_CONTROL).is_some_and(|value| value == COPY_IF_DELEGATE)
     }
 
-    /// Answers from this member's copy of a slice, and makes that copy if the local plan agrees. The owner gets an ordinary slice request,
-    /// which it never passes on.
+    /// Answers another member's slice request in place of the slice's busy owner. Copies the slice from the owner if this member's
+    /// [`DelegatePlan`] also assigns it here, and otherwise answers only from the cache. The owner gets an ordinary slice request, which it
+    /// never passes on.
     pub(in crate::cache) fn answer_as_delegate<'a>(
         self: &'a Arc<Self>,
         request: &'a ProxyRequest,
@@ -221,8 +227,9 @@ impl HttpCache {
             && self.prepare_copy(&plan, request).await
     }
 
-    /// Returns whether this member has the head of the body, and the body is unverified. Without a head, a slice request would go to the
-    /// origin, so the member first gets the head by prefetching a slice that it owns.
+    /// Returns whether this member can copy a slice from its owner, which requires stored response headers and a body that is still
+    /// unverified. Without the headers, a slice request would go to the origin, so the member first gets them by prefetching a slice that
+    /// it owns.
     async fn prepare_copy(self: &Arc<Self>, plan: &DelegatePlan, request: &ProxyRequest) -> bool {
         if let Some(body) = self.local_sliced_body(request).await {
             return !has_passed_check(&body.head);
@@ -242,7 +249,7 @@ impl HttpCache {
         self.local_sliced_body(request).await.is_some()
     }
 
-    /// Whether this member may be copying slices of the body as a delegate.
+    /// Whether this member was recently assigned slices of the body to pass on for their owners, and so may still be copying them.
     pub(super) fn is_recent_delegate(&self, request: &ProxyRequest) -> bool {
         self.plan_younger_than(request, PLAN_LIFETIME)
             .is_some_and(|plan| plan.delegates.values().any(Option::is_none))
@@ -257,7 +264,7 @@ impl HttpCache {
         (age < max_age).then_some(plan)
     }
 
-    /// The body for `request`, if this member stores its head.
+    /// Returns the sliced body that `request` asks for, if this member stores the response's headers.
     pub(super) async fn local_sliced_body(&self, request: &ProxyRequest) -> Option<SlicedBody> {
         let store = self.store.uncounted();
         self.look_up_in(&store, request, false).await.response?.entry()?.sliced_body()
@@ -268,7 +275,8 @@ pub(super) fn has_passed_check(head: &Stored) -> bool {
     head.headers().contains_key(VERIFIED_HEADER)
 }
 
-/// Returns the request with which this member reads a slice as its delegate, with the same credentials.
+/// Converts a slice request into one that this member handles like a local client's, so that it can copy the slice from its owner. The
+/// credentials stay the same.
 fn as_local_request(request: &ProxyRequest) -> ProxyRequest {
     let mut headers = request.headers.clone();
     headers.insert(CACHE_CONTROL, ACCEPT_ANY_AGE);

@@ -42,7 +42,8 @@ pub(super) struct StripeSource {
     pub(super) takes_mapped: bool,
     /// Whether the body is being read only to verify its digest. Such reads do not count towards a slice's popularity.
     pub(super) is_digest_check: bool,
-    /// Whether the read began after the digest check, as far as this member knows. Such a read plans no delegates.
+    /// Whether the body had passed its digest check when this read began, as far as this member knows. Such a read does not assign slices
+    /// of busy owners to other members.
     pub(super) is_known_verified: AtomicBool,
     /// Whether this read has missed the cache for a slice, so that the body needs a new digest check. A miss that only copies a popular
     /// slice to this member sets `has_copied` instead.

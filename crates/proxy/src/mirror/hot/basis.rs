@@ -40,8 +40,8 @@ struct NameSource(FreshResponseHandle);
 struct ReuseLifetime(Duration);
 
 impl ResponseDependencies {
-    /// Makes the final response reusable for later requests by attaching an [`ResponseDependencies`]. The response must come entirely from fresh
-    /// cache hits, or be marked with [`ReuseLifetime`]. Any other response gets no basis.
+    /// Makes the final response reusable for later requests by attaching its [`ResponseDependencies`]. Does so only if the response comes
+    /// entirely from fresh cache hits, or is marked with [`ReuseLifetime`].
     pub(in crate::mirror) fn attach(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
         let (head, body, lifetime) =

@@ -181,7 +181,7 @@ impl MirrorService {
         })
     }
 
-    /// Adds `response` to this thread's table of recent responses, if an [`ResponseDependencies`] marks it as reusable.
+    /// Adds `response` to this thread's table of recent responses, if attached [`ResponseDependencies`] mark it as reusable.
     pub(super) fn insert_hot(
         &self,
         request: &ProxyRequest,

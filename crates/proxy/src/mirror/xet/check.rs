@@ -76,7 +76,7 @@ pub(super) enum MissingChecksums {
     Unreachable,
 }
 
-/// Why a file's list of checksums has no ID for new download URLs.
+/// Why the node cannot issue the ID by which new Xet download URLs refer to a file's list of checksums.
 #[derive(Debug, Error)]
 pub(super) enum ChecksumListError {
     #[error("the system provides no random ID")]
@@ -136,8 +136,8 @@ impl XetFileVerifier {
         }
     }
 
-    /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. If the download starts at
-    /// the first byte, pass its token as `starting_token`. That token may then request later parts of the file.
+    /// Returns the ID of the file's list of range checksums, to be embedded in new download URLs. If the download starts at the first byte,
+    /// pass its token as `starting_token`. That token may then request later parts of the file.
     pub(super) async fn issue_checksum_list_id(
         self: &Arc<Self>,
         starting_token: Option<TokenId>,
@@ -491,8 +491,7 @@ impl XetVerificationTask {
         ledger.round != self.round || ledger.checksum_count() >= self.check.layout.count()
     }
 
-    /// Applies `change` to the ledger (the file's list of range checksums). Does nothing if a newer verification attempt has replaced this
-    /// task's attempt.
+    /// Applies `change` to the file's list of range checksums. Does nothing if a newer verification attempt has replaced this task's.
     fn update_checksums(&self, change: impl FnOnce(&mut XetChecksumList)) {
         self.check.state.send_modify(|state| {
             if state.ledger.round == self.round {

@@ -1,11 +1,11 @@
 //! [`XetChecksumList`]: the checksums of a file's byte ranges (*terms*) in Xet downloads, and how members merge them. No I/O.
 //!
-//! Each download URL contains a random ledger ID. A ledger adopts another ledger's IDs only together with all of its checksums, so a client
-//! cannot finish under a ledger that is unaware of its earlier terms. Conflicting checksums or a wrong digest start a new round, which
+//! Each download URL contains a random list ID. A list adopts another list's IDs only together with all of its checksums, so a client
+//! cannot finish under a list that is unaware of its earlier terms. Conflicting checksums or a wrong digest start a new round, which
 //! discards all IDs. The later round wins a merge, so a returning member cannot restore discarded IDs.
 //!
-//! A saved ledger may lack the checksums of terms that other members have sent. So after a restart its IDs are inactive (*dormant*) until
-//! another member reports them as active, or all members have merged their saved ledgers.
+//! A saved list may lack the checksums of terms that other members have sent. So after a restart its IDs are inactive (*dormant*) until
+//! another member reports them as active, or all members have merged their saved lists.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -14,25 +14,24 @@ use super::tokens::ResumableTokens;
 
 /// Maximum number of checksums per [`ChecksumSyncPage`], so that its JSON fits into one call between members.
 const MAX_SUMS_PER_PAGE: usize = 2048;
-/// Maximum number of IDs for one ledger (the file's list of range checksums). A ledger has several IDs only if several members created it
-/// concurrently.
+/// Maximum number of IDs for one file's list of range checksums. A list has several IDs only if several members created it concurrently.
 const MAX_CHECKSUM_LIST_IDS: usize = 64;
 
-/// One member's checksums of a file's terms, and the downloads that rely on them. Unrelated to the ledger of artifacts.
+/// One member's checksums of a file's byte ranges (Xet's *terms*), and the downloads that rely on them.
 #[derive(Debug, Default)]
 pub(super) struct XetChecksumList {
     /// Increases each time the checksums are discarded as wrong. In a merge, the higher round replaces the lower one.
     pub(super) round: u64,
-    /// The active ledger IDs. A download may continue only if its URL has one of them.
+    /// The active IDs of this list. A download may continue only if its URL has one of them.
     pub(super) ids: BTreeSet<u64>,
-    /// The tokens whose downloads have been checksummed from the first byte, and may therefore request terms in mid-file.
+    /// The tokens whose downloads have been checksummed from the first byte, and may therefore request ranges in mid-file.
     pub(super) tokens: ResumableTokens,
-    /// The ledger IDs restored from disk. Downloads cannot use them until the other members confirm them, because the saved ledger may lack
-    /// the checksums of ranges that those members sent.
+    /// The IDs of this list that were restored from disk. Downloads cannot use them until the other members confirm them, because the saved
+    /// list may lack the checksums of ranges that those members sent.
     dormant_ids: BTreeSet<u64>,
     /// The download tokens restored from disk. They are accepted once an ID in `dormant_ids` is active again.
     dormant_tokens: ResumableTokens,
-    /// The IDs of the other members when the restored ledger was saved.
+    /// The IDs of the other cluster members at the time when this list was saved. Empty unless it was restored from disk.
     former_members: Vec<u64>,
     /// One checksum per term (a byte range of the file). Each is mixed with the previous entry, so if two chains agree on one entry, they
     /// agree on all earlier entries.
@@ -57,14 +56,15 @@ pub(super) enum ReaderBid {
     Reading,
 }
 
-/// A message for synchronizing a [`XetChecksumList`] between members. It carries the ledger's state and one batch of its checksums.
+/// A message for synchronizing a [`XetChecksumList`] between members. It carries the list's state and one batch of its checksums.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ChecksumSyncPage {
-    /// The sender's round. A receiver in a later round ignores the page.
+    /// The number of the sender's verification attempt. A receiver that is in a later attempt ignores this message.
     round: u64,
-    /// The sender's active ledger IDs. The receiver adopts them only from the last page, when it has all of the sender's checksums.
+    /// The IDs by which download URLs may refer to the sender's checksum list. The receiver adopts them only from the last page, when it
+    /// has all of the sender's checksums.
     numbers: BTreeSet<u64>,
-    /// The ledger IDs that the sender restored from disk. Earlier releases omit this field.
+    /// The checksum list IDs that the sender restored from disk. Earlier releases omit this field.
     #[serde(default)]
     dormant: BTreeSet<u64>,
     /// The download tokens that the sender accepts. They are adopted together with `numbers`.
@@ -72,7 +72,7 @@ pub(super) struct ChecksumSyncPage {
     tokens: ResumableTokens,
     /// The total number of checksums that the sender has.
     known: usize,
-    /// The index of the term with which `chain` begins.
+    /// The index of the file's byte range to which the first checksum in `chain` belongs.
     from: usize,
     /// A run of the sender's chained checksums. Unless `from` is 0, the receiver must already have the first one, to compare the chains.
     chain: Vec<u64>,
@@ -85,16 +85,16 @@ pub(super) struct ChecksumSyncPage {
 /// The on-disk form of a [`XetChecksumList`], which lets downloads continue after a restart.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SavedChecksumList {
-    /// The round to which the saved IDs and checksums belong.
+    /// The number of the verification attempt to which the saved IDs and checksums belong.
     pub(super) round: u64,
-    /// The ledger IDs that were active. They are restored as dormant.
+    /// The IDs by which download URLs could refer to this list. After a restart, they are inactive until the other members confirm them.
     pub(super) numbers: BTreeSet<u64>,
-    /// The download tokens that were accepted. They are restored as dormant.
+    /// The download tokens that were accepted. After a restart, they are accepted again once one of the saved IDs is active.
     #[serde(default)]
     pub(super) tokens: ResumableTokens,
     /// The IDs of the other members that were reachable when this state was saved.
     pub(super) members: Vec<u64>,
-    /// The chained checksums, one per term from the start of the file.
+    /// One checksum for each byte range from the start of the file, each mixed with the previous one.
     chain: Vec<u64>,
 }
 
@@ -127,7 +127,7 @@ impl XetChecksumList {
         }
     }
 
-    /// Lets downloads use the ledger IDs from before a restart again, and returns whether any ID was reactivated. All members from before
+    /// Lets downloads use the list IDs from before a restart again, and returns whether any ID was reactivated. All members from before
     /// the restart must be in `members`. An ID is then reactivated if every other member has also restored it from disk. `replies` holds
     /// each member's final synchronization message, which lists its restored IDs.
     pub(super) fn reactivate_ids(&mut self, members: &[u64], replies: &[ChecksumSyncPage]) -> bool {
@@ -142,7 +142,7 @@ impl XetChecksumList {
         self.ids.len() > previous_count
     }
 
-    /// Accepts the download tokens restored from disk, once a ledger ID that was saved with them is active again.
+    /// Accepts the download tokens restored from disk, once a list ID that was saved with them is active again.
     pub(super) fn reactivate_tokens(&mut self) {
         if !self.ids.is_disjoint(&self.dormant_ids) {
             self.tokens.merge(&std::mem::take(&mut self.dormant_tokens));

@@ -8,25 +8,29 @@ use std::sync::atomic::AtomicBool;
 
 use tokio::sync::OnceCell;
 
-/// With fewer members, a delegate would save its owner at most one transfer.
+/// The minimum number of members at which a busy owner lets another member pass on some of its slices. With fewer members, that would save
+/// the owner at most one transfer.
 pub(crate) const MIN_MEMBERS: usize = 4;
 
-/// One member's plan for a body that its clients have recently read while the body was unverified.
+/// Assigns some slices of a body to *delegates*: members that own few slices, and pass these on for owners that have many. Each member
+/// makes its own plan when its clients read a body whose digest is not verified yet.
 #[derive(Debug)]
 pub(crate) struct DelegatePlan {
-    /// The ID of the delegate, by slice index. `None` stands for this member.
+    /// By slice index, the ID of the member that passes the slice on for its owner. `None` stands for this member.
     pub(crate) delegates: BTreeMap<u64, Option<u64>>,
     /// The index of the first slice that this member owns.
     pub(crate) first_owned_slice: Option<u64>,
-    /// Whether another member has asked this one as a delegate, which shows that a copy would have several readers.
+    /// Whether another member has asked this one to pass on a slice, which shows that a local copy would have several readers.
     pub(crate) has_remote_reader: AtomicBool,
-    /// The one attempt to get the head. A member that cannot store it would otherwise ask the origin for each reader.
+    /// Limits this member to one attempt to fetch the response's headers. If it cannot store them, it would otherwise ask the origin for
+    /// each reader.
     pub(crate) head_fetch: OnceCell<()>,
 }
 
 impl DelegatePlan {
-    /// Plans from the ID of each slice's owner, which is `None` for this member. Ties depend only on the order and size of the shares, so
-    /// all members agree without knowing their own IDs. Only owners become delegates, because a member gets the head with its own slices.
+    /// Assigns the surplus slices of the members that own the most to those that own the fewest. `owners` has the ID of each slice's owner,
+    /// or `None` for this member. Ties depend only on the order and number of each owner's slices, so all members agree without knowing
+    /// their own IDs. Only owners are chosen, because a member gets the response's headers with its own slices.
     pub(crate) fn new(owners: &[Option<u64>]) -> Self {
         let mut shares: Vec<(Option<u64>, Vec<u64>)> = Vec::new();
         for (index, owner) in (0..).zip(owners) {
@@ -64,7 +68,7 @@ impl DelegatePlan {
     }
 }
 
-/// The most slices that one member passes on.
+/// Returns the maximum number of a body's slices that one member should send to the others.
 fn max_share(slice_count: usize, owner_count: usize) -> usize {
     if owner_count < MIN_MEMBERS {
         return slice_count;
