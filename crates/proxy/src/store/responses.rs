@@ -24,13 +24,13 @@ use crate::store::centre_file::CentreFile;
 use crate::store::decode_cache::decode_cached;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
-use crate::store::ledger_files::XetStateFiles;
 use crate::store::marker::{MissedPurgeTracker, PurgeMarker};
 use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
 use crate::store::tags::{OversizeWarnings, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
 use crate::store::transient::TransientBodies;
+use crate::store::xet_state_files::XetStateFiles;
 
 /// Maximum number of slices to look up when removing a body. Bounded because an origin can claim any length.
 const MAX_DISCARDED_SLICES: usize = 64 * 1024;
@@ -53,7 +53,7 @@ pub struct ResponseStore {
     pub(super) secrets: Arc<SharedSecrets>,
     /// The files that persist the state of Xet downloads (Hugging Face's chunked transfers). If this is `None`, such downloads do not
     /// survive a restart.
-    pub(crate) xet_ledgers: Option<Arc<XetStateFiles>>,
+    pub(crate) xet_state_files: Option<Arc<XetStateFiles>>,
     pub(crate) centres: Arc<CentreFile>,
     oversize_warnings: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
@@ -79,7 +79,7 @@ impl ResponseStore {
             purge_marker: None,
             doubt: Arc::default(),
             secrets: Arc::default(),
-            xet_ledgers: None,
+            xet_state_files: None,
             centres: Arc::default(),
             soft_purges: Arc::default(),
             oversize_warnings: Arc::default(),
@@ -110,7 +110,7 @@ impl ResponseStore {
     pub async fn with_xet_state_files(self, folder: PathBuf) -> Self {
         let files = tokio::task::spawn_blocking(move || XetStateFiles::open(folder)).await;
         let files = files.ok_or_log("the saved downloads by Xet cannot be opened");
-        Self { xet_ledgers: files.map(Arc::new), ..self }
+        Self { xet_state_files: files.map(Arc::new), ..self }
     }
 
     /// Loads from `path` the list of origins that are themselves Straightway nodes, and saves later additions there.

@@ -19,7 +19,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ledger::{ChecksumSyncPage, ReaderBid, SavedChecksumList, XetChecksumList};
+use super::checksum_list::{ChecksumSyncPage, ReaderBid, SavedChecksumList, XetChecksumList};
 use super::loss::ChecksumLossTracker;
 use super::saved::{SaveState, SaveStep, WriterState};
 use super::tokens::TokenId;
@@ -36,7 +36,7 @@ use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::shared::background::BackgroundTasks;
-use crate::store::ledger_files::{WRITE_TIMEOUT, XetStateFiles};
+use crate::store::xet_state_files::{WRITE_TIMEOUT, XetStateFiles};
 use crate::upstream::OriginError;
 
 /// How many terms (Xet's byte ranges of a file) the verifier reads ahead of the clients. With more, the data would leave the page cache
@@ -62,7 +62,7 @@ pub(super) struct XetFileVerifier {
     file_id: String,
     layout: XetTermLayout,
     /// The files in which the checksums are saved. `None` if the node does not save them.
-    ledger_files: Option<Arc<XetStateFiles>>,
+    state_files: Option<Arc<XetStateFiles>>,
     background: BackgroundTasks,
     origins: Arc<OriginService>,
     state: watch::Sender<VerifierState>,
@@ -87,7 +87,7 @@ pub(super) enum ChecksumListError {
 
 #[derive(Debug)]
 struct VerifierState {
-    ledger: XetChecksumList,
+    checksum_list: XetChecksumList,
     save_state: SaveState,
     loss: ChecksumLossTracker,
     /// The verification attempt (`XetChecksumList::round`) for which a [`XetVerificationTask`] is running, if any.
@@ -109,19 +109,19 @@ impl XetFileVerifier {
         mirrors: &MirrorService,
         lost_ms: u64,
     ) -> Self {
-        let ledger_files = mirrors.store.xet_ledgers.as_ref();
+        let state_files = mirrors.store.xet_state_files.as_ref();
         let content =
-            ledger_files.and_then(|ledger_files| ledger_files.take(&saved_name(&file_id, layout)));
+            state_files.and_then(|state_files| state_files.take(&saved_name(&file_id, layout)));
         let saved: SavedChecksumList = content
             .and_then(|bytes| {
                 serde_json::from_slice(&bytes).ok_or_log("saved Xet checksums are malformed")
             })
             .unwrap_or_default();
-        let writer = if ledger_files.is_some() { WriterState::Idle } else { WriterState::Off };
-        let ledger = XetChecksumList::restore(&saved);
-        let loss = ChecksumLossTracker::new(lost_ms, &ledger);
+        let writer = if state_files.is_some() { WriterState::Idle } else { WriterState::Off };
+        let checksum_list = XetChecksumList::restore(&saved);
+        let loss = ChecksumLossTracker::new(lost_ms, &checksum_list);
         let state = VerifierState {
-            ledger,
+            checksum_list,
             save_state: SaveState::new(saved, writer),
             loss,
             task_round: None,
@@ -129,7 +129,7 @@ impl XetFileVerifier {
         Self {
             file_id,
             layout,
-            ledger_files: ledger_files.cloned(),
+            state_files: state_files.cloned(),
             background: mirrors.background.clone(),
             origins: mirrors.origins.clone(),
             state: watch::Sender::new(state),
@@ -144,46 +144,45 @@ impl XetFileVerifier {
     ) -> Result<u64, ChecksumListError> {
         self.sync_with_members().await;
         let new_id = getrandom::u64()?;
-        let has_changed = self.state.send_if_modified(|VerifierState { ledger, .. }| {
-            let is_new_token = starting_token.is_some_and(|token| ledger.tokens.insert(token));
-            let is_new_id = ledger.ids.is_empty() && ledger.ids.insert(new_id);
+        let has_changed = self.state.send_if_modified(|VerifierState { checksum_list, .. }| {
+            let is_new_token =
+                starting_token.is_some_and(|token| checksum_list.tokens.insert(token));
+            let is_new_id = checksum_list.ids.is_empty() && checksum_list.ids.insert(new_id);
             is_new_token || is_new_id
         });
         if has_changed {
             self.sync_with_members().await;
         }
-        let first_id = self.state.borrow().ledger.ids.first().copied();
-        let ledger_id = first_id.ok_or(ChecksumListError::Discarded)?;
-        self.save(ledger_id, 0).await;
-        self.has_checksum_list_id(ledger_id)
-            .then_some(ledger_id)
-            .ok_or(ChecksumListError::Discarded)
+        let first_id = self.state.borrow().checksum_list.ids.first().copied();
+        let list_id = first_id.ok_or(ChecksumListError::Discarded)?;
+        self.save(list_id, 0).await;
+        self.has_checksum_list_id(list_id).then_some(list_id).ok_or(ChecksumListError::Discarded)
     }
 
-    /// Whether `ledger_id` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
+    /// Whether `list_id` identifies the file's current list of range checksums. Each download URL carries such an ID. If this returns
     /// `false`, the download must fail.
-    pub(super) fn has_checksum_list_id(&self, ledger_id: u64) -> bool {
-        self.state.borrow().ledger.ids.contains(&ledger_id)
+    pub(super) fn has_checksum_list_id(&self, list_id: u64) -> bool {
+        self.state.borrow().checksum_list.ids.contains(&list_id)
     }
 
-    /// Checks whether `ledger_id` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
+    /// Checks whether `list_id` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
     /// result is unknown because a member does not respond.
-    pub(super) async fn find_checksum_list_id(self: &Arc<Self>, ledger_id: u64) -> Option<bool> {
+    pub(super) async fn find_checksum_list_id(self: &Arc<Self>, list_id: u64) -> Option<bool> {
         let started_at = Instant::now();
-        while !self.has_checksum_list_id(ledger_id)
+        while !self.has_checksum_list_id(list_id)
             && !self.sync_with_members().await
-            && !self.has_checksum_list_id(ledger_id)
+            && !self.has_checksum_list_id(list_id)
         {
             if started_at.elapsed() >= SEARCH_TIMEOUT {
                 return None;
             }
             sleep(SEARCH_RETRY_DELAY).await;
         }
-        Some(self.has_checksum_list_id(ledger_id))
+        Some(self.has_checksum_list_id(list_id))
     }
 
     pub(super) fn round(&self) -> u64 {
-        self.state.borrow().ledger.round
+        self.state.borrow().checksum_list.round
     }
 
     /// Checks that the download with `token` was checksummed from its first byte, and so may continue in mid-file. Returns the number of
@@ -196,9 +195,9 @@ impl XetFileVerifier {
         loop {
             let all_responded = self.sync_with_members().await;
             let mut round = None;
-            self.state.send_modify(|VerifierState { ledger, loss, .. }| {
-                loss.observe(ledger, now_ms());
-                round = ledger.tokens.contains(token).then_some(ledger.round);
+            self.state.send_modify(|VerifierState { checksum_list, loss, .. }| {
+                loss.observe(checksum_list, now_ms());
+                round = checksum_list.tokens.contains(token).then_some(checksum_list.round);
             });
             if let Some(round) = round {
                 return Ok(round);
@@ -214,28 +213,29 @@ impl XetFileVerifier {
         }
     }
 
-    /// Requests verification of the file up to the byte range with the index `term`. `ledger_id` is the ID of the download's checksum list.
+    /// Requests verification of the file up to the byte range with the index `term`. `list_id` is the ID of the download's checksum list.
     ///
     /// `open_file` opens the whole file, and is awaited only if this member does the reading. `is_digest_mismatch` decides whether a read
     /// error was a digest mismatch.
     pub(super) async fn request_verification(
         self: &Arc<Self>,
-        ledger_id: u64,
+        list_id: u64,
         term: u64,
         open_file: BoxFuture<'static, Option<Delivery>>,
         is_digest_mismatch: impl FnOnce(&ProxyError) -> bool + Send + 'static,
     ) {
-        if self.state.borrow().ledger.checksum_count() >= self.layout.count() {
+        if self.state.borrow().checksum_list.checksum_count() >= self.layout.count() {
             return;
         }
         let mut new_round = None;
-        self.state.send_modify(|VerifierState { ledger, task_round: task, .. }| {
+        self.state.send_modify(|VerifierState { checksum_list, task_round: task, .. }| {
             // Ignore a late request from a failed download. It would fetch the wrong bytes again, and so make the next download fail too.
-            if !ledger.ids.contains(&ledger_id) {
+            if !checksum_list.ids.contains(&list_id) {
                 return;
             }
-            ledger.max_requested_term = ledger.max_requested_term.max(term);
-            new_round = (task.replace(ledger.round) != Some(ledger.round)).then_some(ledger.round);
+            checksum_list.max_requested_term = checksum_list.max_requested_term.max(term);
+            new_round = (task.replace(checksum_list.round) != Some(checksum_list.round))
+                .then_some(checksum_list.round);
         });
         if let Some(round) = new_round {
             let task = XetVerificationTask { check: self.clone(), round };
@@ -244,43 +244,44 @@ impl XetFileVerifier {
         self.sync_with_members().await;
     }
 
-    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `ledger_id` is the ID of
+    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. `list_id` is the ID of
     /// the download's checksum list. The origin timeouts bound the wait. Returns `None` if verification has failed.
     pub(super) async fn wait_for_checksum(
         self: &Arc<Self>,
-        ledger_id: u64,
+        list_id: u64,
         term: u64,
     ) -> Option<u64> {
-        let is_decided = |VerifierState { ledger, task_round: task, .. }: &VerifierState| {
-            term < ledger.checksum_count()
-                || *task != Some(ledger.round)
-                || !ledger.ids.contains(&ledger_id)
+        let is_decided = |VerifierState { checksum_list, task_round: task, .. }: &VerifierState| {
+            term < checksum_list.checksum_count()
+                || *task != Some(checksum_list.round)
+                || !checksum_list.ids.contains(&list_id)
         };
         let checksum =
-            self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.checksum(term);
+            self.state.subscribe().wait_for(is_decided).await.ok()?.checksum_list.checksum(term);
         if checksum.is_some() {
-            self.save(ledger_id, term + 1).await;
+            self.save(list_id, term + 1).await;
         }
         self.sync_with_members().await;
-        checksum.filter(|_| self.has_checksum_list_id(ledger_id))
+        checksum.filter(|_| self.has_checksum_list_id(list_id))
     }
 
     /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
     /// from corrupt data, which only the final digest check can reveal. Without that check, every later download would fail too.
     pub(super) fn verify_to_end(&self) {
-        self.state.send_modify(|state| state.ledger.max_requested_term = self.layout.count() - 1);
+        self.state
+            .send_modify(|state| state.checksum_list.max_requested_term = self.layout.count() - 1);
     }
 
     /// Merges the checksums that another member has sent, and returns this member's reply.
     pub(super) fn merge_and_reply(self: &Arc<Self>, page: &ChecksumSyncPage) -> ChecksumSyncPage {
-        self.state.send_modify(|state| state.ledger.merge(page));
+        self.state.send_modify(|state| state.checksum_list.merge(page));
         self.on_checksums_change();
-        self.state.borrow().ledger.next_page(Some(page))
+        self.state.borrow().checksum_list.next_page(Some(page))
     }
 
     /// Synchronizes the file's checksums with all other members. Returns whether every member responded.
     async fn sync_with_members(self: &Arc<Self>) -> bool {
-        self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
+        self.state.send_modify(|state| state.loss.observe(&mut state.checksum_list, now_ms()));
         let has_unreachable =
             self.origins.members.as_ref().is_some_and(Peers::has_unreachable_member);
         let other_members = self.other_members();
@@ -292,8 +293,9 @@ impl XetFileVerifier {
             .collect();
         let all_responded = !has_unreachable && replies.len() == other_members.len();
         if all_responded {
-            self.state
-                .send_if_modified(|state| state.ledger.reactivate_ids(&other_members, &replies));
+            self.state.send_if_modified(|state| {
+                state.checksum_list.reactivate_ids(&other_members, &replies)
+            });
         }
         self.on_checksums_change();
         all_responded
@@ -304,7 +306,7 @@ impl XetFileVerifier {
         let members = self.origins.members.as_ref().ok_or(MemberError::NoMember)?;
         let mut last_reply = None;
         for _ in 0..MAX_SYNC_CALLS {
-            let sent_page = self.state.borrow().ledger.next_page(last_reply.as_ref());
+            let sent_page = self.state.borrow().checksum_list.next_page(last_reply.as_ref());
             let payload =
                 serde_json::to_value((&self.file_id, self.layout.file_bytes(), &sent_page))?;
             let reply = members
@@ -312,8 +314,8 @@ impl XetFileVerifier {
                 .await
                 .ok_or(MemberError::Unanswered)?;
             let reply: ChecksumSyncPage = serde_json::from_value(reply)?;
-            self.state.send_modify(|state| state.ledger.merge(&reply));
-            if self.state.borrow().ledger.is_synced(&sent_page, &reply) {
+            self.state.send_modify(|state| state.checksum_list.merge(&reply));
+            if self.state.borrow().checksum_list.is_synced(&sent_page, &reply) {
                 return Ok(reply);
             }
             last_reply = Some(reply);
@@ -325,14 +327,14 @@ impl XetFileVerifier {
         self.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `ledger_id` is the ID of the
+    /// Waits until the checksums of the first `term_count` byte ranges are on disk, or cannot be saved. `list_id` is the ID of the
     /// checksum list. Concurrent callers share disk writes, so each caller waits for at most two writes.
-    async fn save(self: &Arc<Self>, ledger_id: u64, term_count: u64) {
+    async fn save(self: &Arc<Self>, list_id: u64, term_count: u64) {
         let mut state_rx = self.state.subscribe();
         loop {
             let mut step = SaveStep::Done;
             self.state.send_modify(|state| {
-                step = state.save_state.next_step(&mut state.ledger, ledger_id, term_count);
+                step = state.save_state.next_step(&mut state.checksum_list, list_id, term_count);
             });
             match step {
                 SaveStep::Done => return,
@@ -344,14 +346,14 @@ impl XetFileVerifier {
     }
 
     fn on_checksums_change(self: &Arc<Self>) {
-        self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
+        self.state.send_modify(|state| state.loss.observe(&mut state.checksum_list, now_ms()));
         self.write_if_due();
     }
 
     fn write_if_due(self: &Arc<Self>) {
         let members = self.other_members();
         let state = self.state.borrow();
-        let is_due = state.save_state.is_due(&state.ledger, &members, Instant::now());
+        let is_due = state.save_state.is_due(&state.checksum_list, &members, Instant::now());
         drop(state);
         if is_due {
             self.write();
@@ -361,11 +363,11 @@ impl XetFileVerifier {
     /// Starts writing the checksums to disk, unless a write is running. The write is a separate task, so that a client disconnect cannot
     /// reorder two writes.
     fn write(self: &Arc<Self>) {
-        let Some(ledger_files) = self.ledger_files.clone() else { return };
+        let Some(state_files) = self.state_files.clone() else { return };
         let members = self.other_members();
         let mut content = None;
         self.state.send_if_modified(|state| {
-            content = state.save_state.begin_write(&state.ledger, members);
+            content = state.save_state.begin_write(&state.checksum_list, members);
             content.is_some()
         });
         let Some(content) = content else { return };
@@ -373,7 +375,7 @@ impl XetFileVerifier {
         boxed::spawn(async move {
             let bytes = serde_json::to_vec(&content).unwrap_or_default();
             let file_name = saved_name(&check.file_id, check.layout);
-            let mut write_future = pin!(ledger_files.write(&file_name, bytes));
+            let mut write_future = pin!(state_files.write(&file_name, bytes));
             let outcome = if let Ok(outcome) = timeout(WRITE_TIMEOUT, &mut write_future).await {
                 outcome
             } else {
@@ -416,12 +418,16 @@ impl XetVerificationTask {
     async fn wait_for_turn(&self) -> bool {
         let mut takeover_timeout = Duration::ZERO;
         while self
-            .wait_until(IDLE_TIMEOUT, |ledger| ledger.checksum_count() <= ledger.max_requested_term)
+            .wait_until(IDLE_TIMEOUT, |checksum_list| {
+                checksum_list.checksum_count() <= checksum_list.max_requested_term
+            })
             .await
         {
-            let checksum_count = self.check.state.borrow().ledger.checksum_count();
+            let checksum_count = self.check.state.borrow().checksum_list.checksum_count();
             if !self
-                .wait_until(takeover_timeout, |ledger| ledger.checksum_count() > checksum_count)
+                .wait_until(takeover_timeout, |checksum_list| {
+                    checksum_list.checksum_count() > checksum_count
+                })
                 .await
                 && self.claim().await
             {
@@ -435,12 +441,12 @@ impl XetVerificationTask {
     /// Tries to become the one member that reads and verifies the file. Returns `true` on success.
     async fn claim(&self) -> bool {
         let claim = ReaderBid::Candidate(getrandom::u64().unwrap_or_default());
-        self.update_checksums(|ledger| ledger.claim = claim);
+        self.update_checksums(|checksum_list| checksum_list.claim = claim);
         self.check.sync_with_members().await;
         let mut has_won = false;
-        self.update_checksums(|ledger| {
-            has_won = ledger.claim == claim && !self.is_over(ledger);
-            ledger.claim = if has_won { ReaderBid::Reading } else { ReaderBid::None };
+        self.update_checksums(|checksum_list| {
+            has_won = checksum_list.claim == claim && !self.is_over(checksum_list);
+            checksum_list.claim = if has_won { ReaderBid::Reading } else { ReaderBid::None };
         });
         has_won
     }
@@ -450,8 +456,8 @@ impl XetVerificationTask {
         let mut buffer = Bytes::new();
         for term in 0..layout.count() {
             if !self
-                .wait_until(IDLE_TIMEOUT, |ledger| {
-                    term.saturating_sub(TERMS_AHEAD) <= ledger.max_requested_term
+                .wait_until(IDLE_TIMEOUT, |checksum_list| {
+                    term.saturating_sub(TERMS_AHEAD) <= checksum_list.max_requested_term
                 })
                 .await
             {
@@ -469,7 +475,9 @@ impl XetVerificationTask {
             if is_last && (!buffer.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.update_checksums(|ledger| ledger.record_checksum(term, checksum.finalize()));
+            self.update_checksums(|checksum_list| {
+                checksum_list.record_checksum(term, checksum.finalize());
+            });
             self.check.sync_with_members().await;
         }
         Ok(())
@@ -482,20 +490,22 @@ impl XetVerificationTask {
         condition: impl Fn(&XetChecksumList) -> bool,
     ) -> bool {
         let mut state_rx = self.check.state.subscribe();
-        let wait_future =
-            state_rx.wait_for(|state| self.is_over(&state.ledger) || condition(&state.ledger));
-        matches!(timeout(max_wait, wait_future).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
+        let wait_future = state_rx.wait_for(|state| {
+            self.is_over(&state.checksum_list) || condition(&state.checksum_list)
+        });
+        matches!(timeout(max_wait, wait_future).await, Ok(Ok(state)) if !self.is_over(&state.checksum_list))
     }
 
-    fn is_over(&self, ledger: &XetChecksumList) -> bool {
-        ledger.round != self.round || ledger.checksum_count() >= self.check.layout.count()
+    fn is_over(&self, checksum_list: &XetChecksumList) -> bool {
+        checksum_list.round != self.round
+            || checksum_list.checksum_count() >= self.check.layout.count()
     }
 
     /// Applies `change` to the file's list of range checksums. Does nothing if a newer verification attempt has replaced this task's.
     fn update_checksums(&self, change: impl FnOnce(&mut XetChecksumList)) {
         self.check.state.send_modify(|state| {
-            if state.ledger.round == self.round {
-                change(&mut state.ledger);
+            if state.checksum_list.round == self.round {
+                change(&mut state.checksum_list);
             }
         });
     }

@@ -2,7 +2,7 @@
 //! downloads. No I/O.
 //!
 //! Times are in milliseconds since the Unix epoch.
-use super::ledger::XetChecksumList;
+use super::checksum_list::XetChecksumList;
 use super::tokens::ResumableTokens;
 
 /// The length of the ban on resuming Xet downloads after a file fails verification. A token issued during the ban cannot resume in
@@ -26,18 +26,18 @@ pub(super) struct SeenFiles {
 }
 
 impl ChecksumLossTracker {
-    pub(super) fn new(lost_ms: u64, ledger: &XetChecksumList) -> Self {
-        Self { lost_ms, round: ledger.round }
+    pub(super) fn new(lost_ms: u64, checksum_list: &XetChecksumList) -> Self {
+        Self { lost_ms, round: checksum_list.round }
     }
 
-    /// Updates the set of Xet tokens that may resume a download in mid-file. Call this after every change to `ledger`, which holds the
-    /// file's checksums. A failed verification discards these checksums, so tokens issued before the failure may no longer resume.
-    pub(super) fn observe(&mut self, ledger: &mut XetChecksumList, now_ms: u64) {
-        if self.round != ledger.round {
-            *self = Self::new(now_ms + RESUME_BAN_MS, ledger);
+    /// Updates the set of Xet tokens that may resume a download in mid-file. Call this after every change to `checksum_list`, which holds
+    /// the file's checksums. A failed verification discards these checksums, so tokens issued before the failure may no longer resume.
+    pub(super) fn observe(&mut self, checksum_list: &mut XetChecksumList, now_ms: u64) {
+        if self.round != checksum_list.round {
+            *self = Self::new(now_ms + RESUME_BAN_MS, checksum_list);
         }
-        ledger.tokens.merge(&ResumableTokens::after(self.lost_ms));
-        ledger.reactivate_tokens();
+        checksum_list.tokens.merge(&ResumableTokens::after(self.lost_ms));
+        checksum_list.reactivate_tokens();
     }
 }
 
@@ -65,15 +65,18 @@ mod tests {
 
     #[test]
     fn after_wrong_bytes_an_old_or_renewed_token_has_to_begin_again() {
-        let mut ledger = XetChecksumList::default();
-        let mut loss = ChecksumLossTracker::new(10, &ledger);
-        loss.observe(&mut ledger, 20);
-        assert!(!ledger.tokens.contains(token(9)) && ledger.tokens.contains(token(11)));
-        ledger.invalidate();
-        loss.observe(&mut ledger, 30);
-        ledger.tokens.insert(token(11));
-        loss.observe(&mut ledger, 9 * RESUME_BAN_MS);
-        let covered = [11, 12, 31, 31 + RESUME_BAN_MS].map(|ms| ledger.tokens.contains(token(ms)));
+        let mut checksum_list = XetChecksumList::default();
+        let mut loss = ChecksumLossTracker::new(10, &checksum_list);
+        loss.observe(&mut checksum_list, 20);
+        assert!(
+            !checksum_list.tokens.contains(token(9)) && checksum_list.tokens.contains(token(11))
+        );
+        checksum_list.invalidate();
+        loss.observe(&mut checksum_list, 30);
+        checksum_list.tokens.insert(token(11));
+        loss.observe(&mut checksum_list, 9 * RESUME_BAN_MS);
+        let covered =
+            [11, 12, 31, 31 + RESUME_BAN_MS].map(|ms| checksum_list.tokens.contains(token(ms)));
         assert_eq!(covered, [true, false, false, true]);
     }
 
@@ -83,17 +86,17 @@ mod tests {
         before.ids.insert(1);
         before.tokens.insert(token(5));
         for number in [1, 2] {
-            let mut ledger = XetChecksumList::restore(&before.to_saved(Vec::new()));
-            ledger.ids.insert(number);
-            ChecksumLossTracker::new(10, &ledger).observe(&mut ledger, 20);
+            let mut checksum_list = XetChecksumList::restore(&before.to_saved(Vec::new()));
+            checksum_list.ids.insert(number);
+            ChecksumLossTracker::new(10, &checksum_list).observe(&mut checksum_list, 20);
             let mut other = XetChecksumList::default();
-            other.merge(&ledger.next_page(None));
+            other.merge(&checksum_list.next_page(None));
             assert_eq!(other.tokens.contains(token(5)), number == 1);
         }
     }
 
     #[test]
-    fn a_second_ledger_of_a_file_follows_a_loss() {
+    fn a_second_checksum_list_of_a_file_follows_a_loss() {
         let mut seen = SeenFiles::new(10);
         assert_eq!([1, 2, 1].map(|hash| seen.record_new_checksum_list(hash, 20)), [10, 10, 20]);
     }

@@ -1,14 +1,14 @@
-//! [`SaveState`]: decides when a ledger (the file's list of range checksums) is written to disk, and whether a response must wait for the
+//! [`SaveState`]: decides when a file's list of range checksums is written to disk, and whether a response must wait for the
 //! write. No I/O.
 //!
-//! Invariant: if the saved state has a ledger ID, it also has the checksum of every term (byte range) that this node has fully sent under
+//! Invariant: if the saved state has a list ID, it also has the checksum of every term (byte range) that this node has fully sent under
 //! that ID. Other members save the terms that they sent, so continuing a download requires the saved state of all members.
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ledger::{SavedChecksumList, XetChecksumList};
-use crate::store::ledger_files::WriteOutcome;
+use super::checksum_list::{SavedChecksumList, XetChecksumList};
+use crate::store::xet_state_files::WriteOutcome;
 
 /// How often a checksum file that is in use is rewritten, so that the cleanup of old files does not remove it.
 const REWRITE_AFTER: Duration = Duration::from_mins(10);
@@ -51,16 +51,16 @@ impl SaveState {
         Self { saved, written_at: None, failed_at: None, writer }
     }
 
-    /// Returns the next action needed to save at least `term_count` checksums. `ledger` is the file's list of range checksums, and
-    /// `ledger_id` is the ID by which a download refers to that list. If the disk may hold outdated checksums that cannot be replaced or
-    /// removed, resets `ledger`. Downloads that depend on it then fail.
+    /// Returns the next action needed to save at least `term_count` checksums. `list_id` is the ID by which a download refers to
+    /// `checksum_list`. If the disk may hold outdated checksums that cannot be replaced or
+    /// removed, resets `checksum_list`. Downloads that depend on it then fail.
     pub(super) fn next_step(
         &mut self,
-        ledger: &mut XetChecksumList,
-        ledger_id: u64,
+        checksum_list: &mut XetChecksumList,
+        list_id: u64,
         term_count: u64,
     ) -> SaveStep {
-        if !ledger.ids.contains(&ledger_id) || self.saved.covers(ledger_id, term_count) {
+        if !checksum_list.ids.contains(&list_id) || self.saved.covers(list_id, term_count) {
             return SaveStep::Done;
         }
         match self.writer {
@@ -68,7 +68,7 @@ impl SaveState {
             WriterState::Writing => SaveStep::Wait,
             WriterState::Off => SaveStep::Done,
             WriterState::Stuck => {
-                ledger.invalidate();
+                checksum_list.invalidate();
                 self.writer = WriterState::Off;
                 SaveStep::Done
             }
@@ -77,17 +77,22 @@ impl SaveState {
 
     /// Whether the checksum file should be written even though no response is waiting for it. `members` holds the IDs of the other
     /// reachable members.
-    pub(super) fn is_due(&self, ledger: &XetChecksumList, members: &[u64], now: Instant) -> bool {
+    pub(super) fn is_due(
+        &self,
+        checksum_list: &XetChecksumList,
+        members: &[u64],
+        now: Instant,
+    ) -> bool {
         if let Some(failed_at) = self.failed_at {
             return now.duration_since(failed_at) >= RETRY_DELAY;
         }
-        // If no ledger ID is active, write only after verification has restarted. A write would drop the restored IDs that still await
+        // If no list ID is active, write only after verification has restarted. A write would drop the restored IDs that still await
         // confirmation from the other members.
-        if ledger.ids.is_empty() {
-            return ledger.round != self.saved.round;
+        if checksum_list.ids.is_empty() {
+            return checksum_list.round != self.saved.round;
         }
-        ledger.ids != self.saved.numbers
-            || ledger.tokens != self.saved.tokens
+        checksum_list.ids != self.saved.numbers
+            || checksum_list.tokens != self.saved.tokens
             || members != self.saved.members
             || self
                 .written_at
@@ -97,15 +102,15 @@ impl SaveState {
     /// Starts a write of the checksum file, and returns the content to write. Returns `None` if a write is running or saving is disabled.
     pub(super) fn begin_write(
         &mut self,
-        ledger: &XetChecksumList,
+        checksum_list: &XetChecksumList,
         members: Vec<u64>,
     ) -> Option<SavedChecksumList> {
-        let mut content = ledger.to_saved(members);
+        let mut content = checksum_list.to_saved(members);
         if self.writer == WriterState::Idle {
             self.writer = WriterState::Writing;
         } else {
             self.failed_at.take()?;
-            // Save no ledger IDs. This retry only tests the disk and responses do not wait for it, so the saved checksums may be
+            // Save no list IDs. This retry only tests the disk and responses do not wait for it, so the saved checksums may be
             // incomplete.
             content.numbers.clear();
         }
@@ -141,32 +146,32 @@ impl SaveState {
 mod tests {
     use super::*;
 
-    /// A ledger with the number 1 and two checksums, of which the first one is saved.
+    /// A list with the number 1 and two checksums, of which the first one is saved.
     fn half_saved(now: Instant) -> (XetChecksumList, SaveState) {
-        let mut ledger = XetChecksumList::default();
+        let mut checksum_list = XetChecksumList::default();
         let mut state = SaveState::default();
-        ledger.ids.insert(1);
-        ledger.record_checksum(0, 7);
-        state.finish_write(ledger.to_saved(vec![2]), WriteOutcome::Written, now);
-        ledger.record_checksum(1, 8);
-        (ledger, state)
+        checksum_list.ids.insert(1);
+        checksum_list.record_checksum(0, 7);
+        state.finish_write(checksum_list.to_saved(vec![2]), WriteOutcome::Written, now);
+        checksum_list.record_checksum(1, 8);
+        (checksum_list, state)
     }
 
     #[test]
     fn a_term_does_not_end_while_a_file_may_have_its_number_without_it() {
         for outcome in [WriteOutcome::Written, WriteOutcome::Absent, WriteOutcome::Unknown] {
-            let (mut ledger, mut state) = half_saved(Instant::now());
-            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Write);
+            let (mut checksum_list, mut state) = half_saved(Instant::now());
+            assert_eq!(state.next_step(&mut checksum_list, 1, 2), SaveStep::Write);
             state.writer = WriterState::Writing;
-            assert_eq!(state.next_step(&mut ledger, 1, 1), SaveStep::Done);
-            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Wait);
-            state.finish_write(ledger.to_saved(vec![2]), outcome, Instant::now());
-            assert_eq!(state.next_step(&mut ledger, 1, 2), SaveStep::Done);
-            assert_eq!(ledger.ids.is_empty(), outcome == WriteOutcome::Unknown);
+            assert_eq!(state.next_step(&mut checksum_list, 1, 1), SaveStep::Done);
+            assert_eq!(state.next_step(&mut checksum_list, 1, 2), SaveStep::Wait);
+            state.finish_write(checksum_list.to_saved(vec![2]), outcome, Instant::now());
+            assert_eq!(state.next_step(&mut checksum_list, 1, 2), SaveStep::Done);
+            assert_eq!(checksum_list.ids.is_empty(), outcome == WriteOutcome::Unknown);
 
-            ledger.ids.insert(5);
-            state.next_step(&mut ledger, 5, 0);
-            assert!(ledger.ids.contains(&5), "the next download goes on");
+            checksum_list.ids.insert(5);
+            state.next_step(&mut checksum_list, 5, 0);
+            assert!(checksum_list.ids.contains(&5), "the next download goes on");
         }
     }
 
@@ -174,35 +179,36 @@ mod tests {
     fn saving_resumes_after_failures_that_end_no_further_download() {
         for failure in [WriteOutcome::Absent, WriteOutcome::Unknown] {
             let mut now = Instant::now();
-            let (mut ledger, mut state) = half_saved(now);
-            let content = state.begin_write(&ledger, vec![2]).unwrap();
+            let (mut checksum_list, mut state) = half_saved(now);
+            let content = state.begin_write(&checksum_list, vec![2]).unwrap();
             state.finish_write(content, failure, now);
-            state.next_step(&mut ledger, 1, 2);
-            ledger.ids.insert(5);
+            state.next_step(&mut checksum_list, 1, 2);
+            checksum_list.ids.insert(5);
             for outcome in [failure, WriteOutcome::Written] {
-                assert!(!state.is_due(&ledger, &[2], now));
+                assert!(!state.is_due(&checksum_list, &[2], now));
                 now += RETRY_DELAY;
-                assert!(state.is_due(&ledger, &[2], now));
-                let content = state.begin_write(&ledger, vec![2]).unwrap();
+                assert!(state.is_due(&checksum_list, &[2], now));
+                let content = state.begin_write(&checksum_list, vec![2]).unwrap();
                 assert!(
-                    content.numbers.is_empty() && state.begin_write(&ledger, vec![2]).is_none()
+                    content.numbers.is_empty()
+                        && state.begin_write(&checksum_list, vec![2]).is_none()
                 );
-                assert_eq!(state.next_step(&mut ledger, 5, 0), SaveStep::Done);
+                assert_eq!(state.next_step(&mut checksum_list, 5, 0), SaveStep::Done);
                 state.finish_write(content, outcome, now);
             }
-            assert_eq!(state.next_step(&mut ledger, 5, 0), SaveStep::Write);
+            assert_eq!(state.next_step(&mut checksum_list, 5, 0), SaveStep::Write);
         }
     }
 
     #[test]
     fn a_file_follows_the_members_and_the_round_and_stays_young() {
         let now = Instant::now();
-        let (mut ledger, state) = half_saved(now);
-        assert!(!state.is_due(&ledger, &[2], now));
+        let (mut checksum_list, state) = half_saved(now);
+        assert!(!state.is_due(&checksum_list, &[2], now));
         assert!(!state.is_due(&XetChecksumList::restore(&state.saved), &[], now));
-        assert!(state.is_due(&ledger, &[], now));
-        assert!(state.is_due(&ledger, &[2], now + REWRITE_AFTER));
-        ledger.invalidate();
-        assert!(state.is_due(&ledger, &[2], now));
+        assert!(state.is_due(&checksum_list, &[], now));
+        assert!(state.is_due(&checksum_list, &[2], now + REWRITE_AFTER));
+        checksum_list.invalidate();
+        assert!(state.is_due(&checksum_list, &[2], now));
     }
 }

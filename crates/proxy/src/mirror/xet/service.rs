@@ -216,18 +216,18 @@ impl XetService {
             }
         };
         let check = self.get_or_create_verifier(file_id(&request.route, &file.tag), file.layout);
-        let ledger_id = match id.filter(|_| range.start > 0) {
+        let list_id = match id.filter(|_| range.start > 0) {
             Some(id) => {
                 let round = check.round_for(id).await.map_err(|reason| match reason {
                     MissingChecksums::Lost => UNVERIFIED,
                     MissingChecksums::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
-                let ledger_id = check.issue_checksum_list_id(None).await;
-                if check.round() == round { ledger_id } else { Err(ChecksumListError::Discarded) }
+                let list_id = check.issue_checksum_list_id(None).await;
+                if check.round() == round { list_id } else { Err(ChecksumListError::Discarded) }
             }
             None => check.issue_checksum_list_id(id).await,
         };
-        let check = ledger_id.ok_or_log("Xet URLs cannot be issued").ok_or(INTERRUPTED)?;
+        let check = list_id.ok_or_log("Xet URLs cannot be issued").ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
         let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
         let base_url = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
@@ -243,15 +243,15 @@ impl XetService {
         term: u64,
     ) -> XetResult {
         let ticket = ticket.ok_or(UNKNOWN_URL)?;
-        let TicketScope::Terms { tag, len, check: ledger_id } = &ticket.scope else {
+        let TicketScope::Terms { tag, len, check: list_id } = &ticket.scope else {
             return Err(UNKNOWN_URL);
         };
         let layout =
             XetTermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
         let check = self.get_or_create_verifier(file_id(&request.route, tag), layout);
-        // Check the ledger ID before the expiry. An expiry error makes the client request new URLs, with which it could finish the download
+        // Check the list ID before the expiry. An expiry error makes the client request new URLs, with which it could finish the download
         // against different checksums.
-        if !check.find_checksum_list_id(*ledger_id).await.ok_or(UNKNOWN_DOWNLOAD)? {
+        if !check.find_checksum_list_id(*list_id).await.ok_or(UNKNOWN_DOWNLOAD)? {
             return Err(UNVERIFIED);
         }
         if ticket.has_expired() {
@@ -284,15 +284,10 @@ impl XetService {
             }
         };
         check
-            .request_verification(
-                *ledger_id,
-                term,
-                Box::pin(open_file),
-                self.mismatch_detector(tag),
-            )
+            .request_verification(*list_id, term, Box::pin(open_file), self.mismatch_detector(tag))
             .await;
-        if term + 1 == layout.count() && check.wait_for_checksum(*ledger_id, term).await.is_none() {
-            return Err(if check.has_checksum_list_id(*ledger_id) {
+        if term + 1 == layout.count() && check.wait_for_checksum(*list_id, term).await.is_none() {
+            return Err(if check.has_checksum_list_id(*list_id) {
                 INTERRUPTED
             } else {
                 UNVERIFIED
@@ -300,7 +295,7 @@ impl XetService {
         }
         let result = part.result;
         let len = layout.framed_bytes(term);
-        let body = stream_term(part, layout, term, check, *ledger_id);
+        let body = stream_term(part, layout, term, check, *list_id);
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients always request a whole term, so ignore any other `Range`.
         if evaluate_range(request, len) == Decision::Single(0..len) {

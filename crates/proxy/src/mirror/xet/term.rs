@@ -23,18 +23,18 @@ struct TermReader {
     chunk_end: u64,
     checksum: Digest,
     check: Arc<XetFileVerifier>,
-    ledger_id: u64,
+    list_id: u64,
     term: u64,
 }
 
 /// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
-/// instead of sending its last bytes. `ledger_id` is the ID of the download's checksum list.
+/// instead of sending its last bytes. `list_id` is the ID of the download's checksum list.
 pub(super) fn stream_term(
     part: FilePart,
     layout: XetTermLayout,
     term: u64,
     check: Arc<XetFileVerifier>,
-    ledger_id: u64,
+    list_id: u64,
 ) -> Delivery {
     let remaining = layout.bytes(term);
     let checksum = new_checksum();
@@ -45,7 +45,7 @@ pub(super) fn stream_term(
         remaining,
         checksum,
         check,
-        ledger_id,
+        list_id,
         term,
     };
     let chunks = stream::try_unfold(Box::new(reader), |mut reader| async move {
@@ -75,7 +75,7 @@ impl TermReader {
         remaining.start += bytes.len() as u64;
         part.start = remaining.start;
         if remaining.is_empty() {
-            let expected = self.check.wait_for_checksum(self.ledger_id, self.term).await;
+            let expected = self.check.wait_for_checksum(self.list_id, self.term).await;
             if expected.ok_or(OriginError::WrongDigest)? != self.checksum.finalize() {
                 self.check.verify_to_end();
                 return Err(OriginError::WrongDigest.into());

@@ -99,9 +99,9 @@ pub(super) struct SavedChecksumList {
 }
 
 impl SavedChecksumList {
-    /// Whether the saved state includes `ledger_id` and at least `term_count` checksums.
-    pub(super) fn covers(&self, ledger_id: u64, term_count: u64) -> bool {
-        self.numbers.contains(&ledger_id) && term_count <= self.chain.len() as u64
+    /// Whether the saved state includes `list_id` and at least `term_count` checksums.
+    pub(super) fn covers(&self, list_id: u64, term_count: u64) -> bool {
+        self.numbers.contains(&list_id) && term_count <= self.chain.len() as u64
     }
 }
 
@@ -135,8 +135,7 @@ impl XetChecksumList {
             return false;
         }
         let previous_count = self.ids.len();
-        let is_common =
-            |ledger_id: &u64| replies.iter().all(|page| page.dormant.contains(ledger_id));
+        let is_common = |list_id: &u64| replies.iter().all(|page| page.dormant.contains(list_id));
         let common_ids = self.dormant_ids.iter().copied().filter(is_common);
         self.ids.extend(common_ids.take(MAX_CHECKSUM_LIST_IDS.saturating_sub(previous_count)));
         self.ids.len() > previous_count
@@ -249,11 +248,13 @@ mod tests {
     use super::*;
 
     /// Only its first checksum depends on `first`.
-    fn ledger(number: u64, first: u64, terms: u64) -> XetChecksumList {
-        let mut ledger = XetChecksumList { ids: [number].into(), ..XetChecksumList::default() };
-        (0..terms)
-            .for_each(|term| ledger.record_checksum(term, if term == 0 { first } else { !term }));
-        ledger
+    fn checksum_list(number: u64, first: u64, terms: u64) -> XetChecksumList {
+        let mut checksum_list =
+            XetChecksumList { ids: [number].into(), ..XetChecksumList::default() };
+        (0..terms).for_each(|term| {
+            checksum_list.record_checksum(term, if term == 0 { first } else { !term });
+        });
+        checksum_list
     }
 
     /// Returns the number of calls.
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn ledgers_of_the_same_bytes_become_one() {
+    fn checksum_lists_of_the_same_bytes_become_one() {
         for (here, there, calls) in [
             (0, 0, 1),
             (1, 0, 1),
@@ -281,11 +282,11 @@ mod tests {
             (0, 5000, 3),
             (5000, 0, 4),
         ] {
-            let mut local = ledger(1, 7, here);
-            let mut other = ledger(2, 7, there);
+            let mut local = checksum_list(1, 7, here);
+            let mut other = checksum_list(2, 7, there);
             assert_eq!(exchange(&mut local, &mut other), calls, "{here} {there}");
             for merged in [local, other] {
-                assert_eq!(merged.chain, ledger(0, 7, here.max(there)).chain);
+                assert_eq!(merged.chain, checksum_list(0, 7, here.max(there)).chain);
                 assert_eq!(merged.ids, [1, 2].into());
             }
         }
@@ -294,10 +295,10 @@ mod tests {
     #[test]
     fn other_bytes_end_the_numbers_for_good() {
         for (here, there) in [(1, 1), (9, 9), (9, 8), (1, 5000), (5000, 1)] {
-            let mut local = ledger(1, 7, here);
-            let mut other = ledger(2, 8, there);
+            let mut local = checksum_list(1, 7, here);
+            let mut other = checksum_list(2, 8, there);
             exchange(&mut local, &mut other);
-            let mut returned = ledger(1, 7, 0);
+            let mut returned = checksum_list(1, 7, 0);
             exchange(&mut returned, &mut local);
             assert!([local, other, returned].iter().all(|merged| merged.ids.is_empty()));
         }
@@ -306,7 +307,7 @@ mod tests {
     #[test]
     fn a_number_is_not_learned_without_all_its_checksums() {
         let mut local = XetChecksumList::default();
-        let other = ledger(1, 7, 5000);
+        let other = checksum_list(1, 7, 5000);
         for last in [None, Some(local.next_page(None))] {
             local.merge(&other.next_page(last.as_ref()));
             assert!(local.ids.is_empty());
@@ -316,7 +317,7 @@ mod tests {
     #[test]
     fn a_second_reading_confirms_only_the_same_bytes() {
         for (sum, expected) in [(!1, Some(7)), (1, None)] {
-            let mut local = ledger(1, 7, 2);
+            let mut local = checksum_list(1, 7, 2);
             local.record_checksum(1, sum);
             assert_eq!(local.checksum(0), expected);
         }
@@ -324,11 +325,12 @@ mod tests {
 
     #[test]
     fn a_saved_number_wakes_only_with_the_saved_checksums_of_all_members() {
-        let restored =
-            |first, terms| XetChecksumList::restore(&ledger(1, first, terms).to_saved(vec![2]));
+        let restored = |first, terms| {
+            XetChecksumList::restore(&checksum_list(1, first, terms).to_saved(vec![2]))
+        };
         for (mut other, member, wakes) in [
             (restored(7, 9), 2, true),
-            (ledger(1, 7, 9), 3, true),
+            (checksum_list(1, 7, 9), 3, true),
             (restored(7, 9), 3, false),
             (restored(8, 9), 2, false),
             (XetChecksumList::default(), 2, false),
@@ -357,7 +359,7 @@ mod tests {
             ([Candidate(2), Reading], [None, Reading]),
         ] {
             let [mut local, mut other] =
-                claims.map(|claim| XetChecksumList { claim, ..ledger(1, 7, 0) });
+                claims.map(|claim| XetChecksumList { claim, ..checksum_list(1, 7, 0) });
             exchange(&mut local, &mut other);
             assert_eq!([local.claim, other.claim], expected);
         }
