@@ -102,7 +102,7 @@ impl LocalMember {
 
     /// Handles another member's report that the response for `key` is outdated. Prevents running fetches of `key` from being stored,
     /// and returns whether this member may have the response or be fetching it.
-    pub fn may_have_cached(&self, key: &str) -> bool {
+    pub fn invalidate_fetches_and_check_cached(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // Record a purge even if no request is in flight. A request relayed to another member counts as in flight only once its
             // response arrives, and that response must not be stored.

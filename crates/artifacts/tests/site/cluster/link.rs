@@ -350,7 +350,8 @@ impl ClusterLink for SimulatedLink {
         let others = self.members().into_iter().filter(|member| *member != self.id);
         let answers: Vec<_> = others
             .map(|member| {
-                self.process_of(member).is_none_or(|(_, other)| other.may_have_cached(key))
+                self.process_of(member)
+                    .is_none_or(|(_, other)| other.invalidate_fetches_and_check_cached(key))
             })
             .collect();
         Box::pin(std::future::ready(answers.contains(&true)))

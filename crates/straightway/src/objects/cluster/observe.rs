@@ -171,7 +171,7 @@ impl Observer for ClusterObserver {
     }
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move { self.member.may_have_cached(key) })
+        Box::pin(async move { self.member.invalidate_fetches_and_check_cached(key) })
     }
 
     fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
