@@ -67,13 +67,13 @@ fn next_step(
     was_current: bool,
     peers: &[(u64, PeerLedgerStatus)],
 ) -> CatchUpStep {
-    let standing_of = |peer: &PeerLedgerStatus| match peer {
+    let sync_state_of = |peer: &PeerLedgerStatus| match peer {
         PeerLedgerStatus::Reported(status) => Some(status.standing),
         PeerLedgerStatus::OlderRelease => Some(LedgerSyncState::Unswitched),
         PeerLedgerStatus::Unreachable(_) => None,
     };
     if let Some((current_member, _)) =
-        peers.iter().find(|(_, peer)| standing_of(peer) == Some(LedgerSyncState::Current))
+        peers.iter().find(|(_, peer)| sync_state_of(peer) == Some(LedgerSyncState::Current))
     {
         return CatchUpStep::CopyFrom(*current_member);
     }
@@ -84,13 +84,13 @@ fn next_step(
         PeerLedgerStatus::OlderRelease => false,
         PeerLedgerStatus::Unreachable(is_voter) => !is_voter,
     };
-    let is_unswitched = |standing| standing == Some(LedgerSyncState::Unswitched);
+    let is_unswitched = |sync_state| sync_state == Some(LedgerSyncState::Unswitched);
     if status.rank > 0 && peers.iter().all(is_outranked) {
         CatchUpStep::Bootstrap
     } else if is_unswitched(Some(status.standing))
         || status.standing == LedgerSyncState::Behind
             && !was_current
-            && peers.iter().any(|(_, peer)| is_unswitched(standing_of(peer)))
+            && peers.iter().any(|(_, peer)| is_unswitched(sync_state_of(peer)))
     {
         CatchUpStep::ServeLegacy
     } else {
@@ -131,14 +131,14 @@ impl MemberLedger<'_> {
     }
 
     /// If the cache may have missed purges, drops all responses that the ledger does not list, and lets the cache serve again. This is safe
-    /// only while the ledger includes every purge, so it does nothing unless the member is still in the sync state `standing`.
-    async fn resolve_doubt(self, standing: LedgerSyncState) -> Result<(), KeepError> {
+    /// only while the ledger includes every purge, so it does nothing unless the member is still in the sync state `expected_state`.
+    async fn resolve_doubt(self, expected_state: LedgerSyncState) -> Result<(), KeepError> {
         let responses = self.responses;
-        // Read `doubt` before the sync state. A member that misses a purge is marked as behind before `doubt` is set, so this order cannot
-        // pair a new `doubt` with an old sync state.
+        // Read `doubt_marker` before the sync state. A member that misses a purge is marked as behind before the marker changes, so this
+        // order cannot pair a new marker with an old sync state.
         let Some(doubt_marker) = responses.missed_purge_count() else { return Ok(()) };
         let _state = self.follower.state.lock().await;
-        if self.follower.sync_state() == standing {
+        if self.follower.sync_state() == expected_state {
             let spared_files = spared::all_files_of(&self.copy.read());
             responses.purge_all_except(spared_files).await?;
             responses.clear_missed_purges(doubt_marker).await;
@@ -151,7 +151,7 @@ impl MemberLedger<'_> {
         let applied_index = self.cluster.applied();
         let state = self.follower.state.lock().await;
         (self.follower.sync_state() == LedgerSyncState::Current).then(|| LedgerTransfer {
-            index: applied_index.max(state.age.place.index),
+            index: applied_index.max(state.watermark.place.index),
             snapshot: self.copy.read().snapshot().clone(),
         })
     }
@@ -202,13 +202,13 @@ impl MemberLedger<'_> {
             }
             legacy.clear();
         }
-        let age = self.follower.state.lock().await.age;
+        let watermark = self.follower.state.lock().await.watermark;
         let was_current = self
             .copy
             .write_lock()
             .await
             .stored_log_position()
-            .is_some_and(|position| position.folder == age.place.folder);
+            .is_some_and(|position| position.folder == watermark.place.folder);
         let status = status(self.copy, self.follower);
         match next_step(self.cluster.id(), status, was_current, &self.peer_statuses().await) {
             CatchUpStep::CopyFrom(member) => self.copy_from(member).await,
@@ -229,7 +229,9 @@ impl MemberLedger<'_> {
             CatchUpStep::ServeLegacy => {
                 self.follow_legacy(legacy, doubt_marker).await?;
                 let state = self.follower.state.lock().await;
-                if self.follower.sync_state() == LedgerSyncState::Behind && state.age == age {
+                if self.follower.sync_state() == LedgerSyncState::Behind
+                    && state.watermark == watermark
+                {
                     self.follower.become_unswitched(&state).await;
                 }
                 Ok(())
@@ -366,9 +368,14 @@ mod tests {
 
     #[test]
     fn a_member_founds_the_ledger_only_if_no_better_copy_can_exist() {
-        let status = |standing, rank| LedgerStatus { standing, rank, is_stored: true, time_ms: 0 };
-        let peer = |standing, rank| Reported(status(standing, rank));
-        for (what, standing, rank, was_current, first, third, step) in [
+        let status = |sync_state, rank| LedgerStatus {
+            standing: sync_state,
+            rank,
+            is_stored: true,
+            time_ms: 0,
+        };
+        let peer = |sync_state, rank| Reported(status(sync_state, rank));
+        for (what, sync_state, rank, was_current, first, third, step) in [
             ("a current member", Behind, 9, true, Unreachable(true), peer(Current, 1), CopyFrom(3)),
             ("the best copy", Behind, 9, true, peer(Behind, 8), peer(Behind, 9), Bootstrap),
             ("an equal copy", Behind, 9, true, peer(Behind, 9), peer(Behind, 1), Wait),
@@ -398,7 +405,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                next_step(2, status(standing, rank), was_current, &[(1, first), (3, third)]),
+                next_step(2, status(sync_state, rank), was_current, &[(1, first), (3, third)]),
                 step,
                 "{what}"
             );

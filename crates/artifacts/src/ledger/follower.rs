@@ -14,12 +14,12 @@ use straightway_ledger::{Change, Effects, Ledger, LedgerContent, LedgerId};
 use straightway_proxy::{ChangeCounter, MissedPurgeCause};
 use tokio::sync::{oneshot, watch};
 
-use super::age::{LedgerWatermark, MemberFolder, WatermarkFile};
 use super::copy::{LedgerCopy, LedgerWriteGuard, log_write_failure};
 use super::entry::{EntryReader, LogEntry};
 use super::found::LedgerSource;
 use super::legacy::{LegacyCacheKeeps, LegacyRecords};
 use super::store::LogPosition;
+use super::watermark::{LedgerWatermark, MemberFolder, WatermarkFile};
 use crate::cluster::{ClusterLink, LedgerSyncState, LegacyRecordEntry};
 use crate::error::KeepError;
 
@@ -35,8 +35,8 @@ type ChangeOutcome = Result<Effects, KeepError>;
 
 #[derive(Debug)]
 pub(super) struct LogFollower {
-    pub(super) standing: watch::Sender<LedgerSyncState>,
-    /// Whether this member has missed ledger changes. Duplicates `standing` for lock-free reads.
+    pub(super) sync_state_tx: watch::Sender<LedgerSyncState>,
+    /// Whether this member has missed ledger changes. Duplicates `sync_state_tx` for lock-free reads.
     is_behind: AtomicBool,
     /// The counter that invalidates cached artifact records, shared with the [`LedgerCopy`].
     revision: ChangeCounter,
@@ -56,10 +56,10 @@ pub(super) struct LogFollower {
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
-    age_file: WatermarkFile,
+    watermark_file: WatermarkFile,
     /// The latest known log position of the cluster's ledger. While this member is out of date, that is the position of the last change it
     /// missed.
-    pub(super) age: LedgerWatermark,
+    pub(super) watermark: LedgerWatermark,
     entry_reader: EntryReader,
     /// The log index that a ledger downloaded from a peer must have reached for this member to catch up. The changes after this index are
     /// in `buffered_changes`, and can be replayed.
@@ -98,46 +98,47 @@ impl LogFollower {
         folder: &MemberFolder,
         legacy: LegacyCacheKeeps,
     ) -> Self {
-        let age_file = WatermarkFile::new(&folder.path);
-        let saved_age = age_file.read().await;
-        let mut age = saved_age.unwrap_or_else(LedgerWatermark::unknown);
+        let watermark_file = WatermarkFile::new(&folder.path);
+        let saved_watermark = watermark_file.read().await;
+        let mut watermark = saved_watermark.unwrap_or_else(LedgerWatermark::unknown);
         let stored_position = copy.write_lock().await.stored_log_position().filter(|position| {
-            position.folder == age.place.folder && position.index >= age.place.index
+            position.folder == watermark.place.folder && position.index >= watermark.place.index
         });
-        let standing = match saved_age {
+        let sync_state = match saved_watermark {
             None => LedgerSyncState::Unswitched,
             Some(_)
-                if stored_position.is_some() || age.is_blank && source == LedgerSource::Nothing =>
+                if stored_position.is_some()
+                    || watermark.is_blank && source == LedgerSource::Nothing =>
             {
                 LedgerSyncState::Current
             }
             Some(_) => LedgerSyncState::Behind,
         };
-        age.place = stored_position.unwrap_or(age.place);
-        age.is_blank &= source == LedgerSource::Nothing;
-        if standing == LedgerSyncState::Behind {
+        watermark.place = stored_position.unwrap_or(watermark.place);
+        watermark.is_blank &= source == LedgerSource::Nothing;
+        if sync_state == LedgerSyncState::Behind {
             tracing::warn!(
                 "the cache lacks changes of the cluster's ledger, and gets them from another member"
             );
             copy.storage.responses.handle_skipped_purges(MissedPurgeCause::OtherCache).await;
         }
         let state = FollowerState {
-            age_file,
-            age,
+            watermark_file,
+            watermark,
             entry_reader: EntryReader::default(),
-            required_index: age.place.index,
+            required_index: watermark.place.index,
             buffered_changes: Vec::new(),
             founding: None,
             // If a joining node has rebuilt its ledger after damage, save that ledger for the merge, because no other member knows which
             // files it kept.
-            own_ledger: (source == LedgerSource::Salvage && saved_age.is_none())
+            own_ledger: (source == LedgerSource::Salvage && saved_watermark.is_none())
                 .then(|| copy.read().clone()),
         };
         Self {
-            standing: watch::Sender::new(standing),
-            is_behind: (standing == LedgerSyncState::Behind).into(),
+            sync_state_tx: watch::Sender::new(sync_state),
+            is_behind: (sync_state == LedgerSyncState::Behind).into(),
             revision: copy.revision.clone(),
-            is_ledger_missing: (age.has_holds
+            is_ledger_missing: (watermark.has_holds
                 && source == LedgerSource::Nothing
                 && !folder.is_cache_given_up)
                 .into(),
@@ -149,7 +150,7 @@ impl LogFollower {
     }
 
     pub(super) fn sync_state(&self) -> LedgerSyncState {
-        *self.standing.borrow()
+        *self.sync_state_tx.borrow()
     }
 
     /// Whether this member has missed ledger changes and must catch up. Lock-free.
@@ -181,7 +182,7 @@ impl LogFollower {
         let mut state = self.state.lock().await;
         let Some(entry) = state.entry_reader.read(bytes) else { return false };
         let is_current = self.sync_state() == LedgerSyncState::Current;
-        if is_current && index <= state.age.place.index {
+        if is_current && index <= state.watermark.place.index {
             return false;
         }
         let is_own_attempt = |founding: &BootstrapAttempt, id| {
@@ -229,12 +230,12 @@ impl LogFollower {
                 // which means that it was built from the same legacy keeps.
                 let has_same_source = self.sync_state() != LedgerSyncState::Behind
                     && copy.write_lock().await.is_provisional();
-                let standing = if has_same_source {
+                let sync_state = if has_same_source {
                     LedgerSyncState::Switching
                 } else {
                     LedgerSyncState::Behind
                 };
-                self.fall_behind(&mut state, index, standing).await;
+                self.fall_behind(&mut state, index, sync_state).await;
                 false
             }
             LogEntry::Unreadable(error) => {
@@ -263,20 +264,20 @@ impl LogFollower {
         copy: &LedgerCopy,
         index: u64,
     ) {
-        state.age.place.index = index;
+        state.watermark.place.index = index;
         state.own_ledger = None;
         self.is_ledger_missing.store(false, Ordering::Release);
         // A ledger that has never changed need not be persisted, unless the cache holds older keeps that it must replace.
-        state.age.is_blank =
+        state.watermark.is_blank =
             copy.read().last_change_number() == 0 && copy.storage.disks.keep_names().is_empty();
-        if !state.age.is_blank {
+        if !state.watermark.is_blank {
             write_guard
-                .store(Some(state.age.place))
+                .store(Some(state.watermark.place))
                 .await
                 .unwrap_or_else(|error| log_write_failure(&error));
         }
-        state.age.has_holds = copy.protects_any();
-        state.age_file.write(state.age).await;
+        state.watermark.has_holds = copy.protects_any();
+        state.watermark_file.write(state.watermark).await;
         for buffered_change in std::mem::take(&mut state.buffered_changes)
             .into_iter()
             .filter(|(change_index, ..)| *change_index > index)
@@ -289,7 +290,7 @@ impl LogFollower {
     /// Records that the cluster has no ledger yet ([`LedgerSyncState::Unswitched`]), and deletes the saved log position. Used when a member
     /// wrongly assumed that it had missed ledger changes.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
-        state.age_file.remove().await;
+        state.watermark_file.remove().await;
         self.set_sync_state(LedgerSyncState::Unswitched);
     }
 
@@ -300,11 +301,15 @@ impl LogFollower {
         copy: &LedgerCopy,
         (index, change_id, change): (u64, u64, Box<Change>),
     ) {
-        let place = LogPosition { index, ..state.age.place };
-        let outcome = write_guard.apply_from_log(*change, LedgerId(change_id), place).await;
+        let position = LogPosition { index, ..state.watermark.place };
+        let outcome = write_guard.apply_from_log(*change, LedgerId(change_id), position).await;
         if outcome.is_ok() {
-            state.age = LedgerWatermark { place, is_blank: false, has_holds: copy.protects_any() };
-            state.age_file.write(state.age).await;
+            state.watermark = LedgerWatermark {
+                place: position,
+                is_blank: false,
+                has_holds: copy.protects_any(),
+            };
+            state.watermark_file.write(state.watermark).await;
         }
         if let Some(waiter) = self.waiters.lock().remove(&change_id) {
             drop(waiter.send(outcome.and_then(|effects| {
@@ -313,19 +318,24 @@ impl LogFollower {
         }
     }
 
-    fn set_sync_state(&self, standing: LedgerSyncState) {
-        let is_behind = standing == LedgerSyncState::Behind;
+    fn set_sync_state(&self, sync_state: LedgerSyncState) {
+        let is_behind = sync_state == LedgerSyncState::Behind;
         if self.is_behind.swap(is_behind, Ordering::AcqRel) != is_behind {
             self.revision.bump();
         }
-        self.standing.send_replace(standing);
+        self.sync_state_tx.send_replace(sync_state);
     }
 
-    async fn fall_behind(&self, state: &mut FollowerState, index: u64, standing: LedgerSyncState) {
-        self.set_sync_state(standing);
-        state.age.place.index = state.age.place.index.max(index);
-        state.age.is_blank = false;
-        state.age_file.write(state.age).await;
+    async fn fall_behind(
+        &self,
+        state: &mut FollowerState,
+        index: u64,
+        sync_state: LedgerSyncState,
+    ) {
+        self.set_sync_state(sync_state);
+        state.watermark.place.index = state.watermark.place.index.max(index);
+        state.watermark.is_blank = false;
+        state.watermark_file.write(state.watermark).await;
     }
 }
 

@@ -12,13 +12,12 @@
 //! | `store.rs`, `found.rs`, `ids.rs` | how the copy lies in the cache, and what a start makes of that |
 //! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
-//! | `age.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
+//! | `watermark.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `files.rs` | what commands and the migration both make of a path |
 //! | `mirrors.rs` | which mirror of the ledger a route is |
 //! | `history.rs` | the notes for the history, and its lines in the log |
 //! | `selection.rs` | the items that have changed |
 //! | `legacy/` | the keeps and shelves of earlier releases |
-mod age;
 mod by_name;
 mod catch_up;
 mod copy;
@@ -36,8 +35,8 @@ mod selection;
 mod service;
 mod spared;
 mod store;
+mod watermark;
 
-pub use age::MemberFolder;
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
@@ -47,3 +46,4 @@ pub(crate) use selection::ItemSelection;
 pub(crate) use service::run_detached;
 pub use service::{Requester, SiteLedger};
 pub use spared::unpurged_on_disk as spared_on_disk;
+pub use watermark::MemberFolder;

@@ -17,7 +17,6 @@ use straightway_proxy::{ChangeCounter, Proxy, ResponseStore};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::age::MemberFolder;
 use super::by_name::UnnamedBlobs;
 use super::catch_up::{self, MemberLedger, PeerLedgerStatus};
 use super::copy::{LedgerCopy, json_line, log_write_failure};
@@ -25,6 +24,7 @@ use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
 use super::spared;
+use super::watermark::MemberFolder;
 use crate::cluster::{CallError, ClusterLink, LedgerSyncState, MajorityMonitor, MemberAnswer};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
@@ -180,16 +180,16 @@ impl SiteLedger {
     pub(crate) async fn maintain(self: &Arc<Self>) {
         let catch_up_loop = async {
             let Some(member) = self.member() else { return };
-            let mut standing = member.follower.standing.subscribe();
+            let mut state_rx = member.follower.sync_state_tx.subscribe();
             loop {
                 let started_at = Instant::now();
-                standing.mark_unchanged();
+                state_rx.mark_unchanged();
                 self.catch_up().await;
                 // Pause in proportion to the attempt's duration, because an attempt is slow when there are very many keeps.
                 let next_attempt_at =
                     Instant::now() + (started_at.elapsed() * 4).min(MAINTENANCE_INTERVAL);
                 drop(
-                    timeout_at(next_check(CHECK_INTERVAL).max(next_attempt_at), standing.changed())
+                    timeout_at(next_check(CHECK_INTERVAL).max(next_attempt_at), state_rx.changed())
                         .await,
                 );
             }
@@ -230,10 +230,10 @@ impl SiteLedger {
             let state = follower.state.lock().await;
             let mut write_guard = self.copy.write_lock().await;
             if follower.sync_state() == LedgerSyncState::Current
-                && !state.age.is_blank
+                && !state.watermark.is_blank
                 && !write_guard.is_stored()
             {
-                write_guard.store(Some(state.age.place)).await?;
+                write_guard.store(Some(state.watermark.place)).await?;
             }
         }
         self.copy.write_lock().await.protect().await?;
@@ -387,13 +387,10 @@ impl SiteLedger {
     pub(crate) async fn require_current(&self) -> Result<(), KeepError> {
         let Some(member) = self.member() else { return Ok(()) };
         self.require_majority()?;
-        let mut standing = member.follower.standing.subscribe();
+        let mut state_rx = member.follower.sync_state_tx.subscribe();
         drop(
-            timeout(
-                COMMAND_TIMEOUT,
-                standing.wait_for(|standing| *standing == LedgerSyncState::Current),
-            )
-            .await,
+            timeout(COMMAND_TIMEOUT, state_rx.wait_for(|state| *state == LedgerSyncState::Current))
+                .await,
         );
         if !member.cluster.may_serve() && !member.cluster.ready(COMMAND_TIMEOUT).await {
             return Err(
@@ -412,13 +409,13 @@ impl SiteLedger {
     pub(crate) async fn has_migrated(&self) -> Result<bool, KeepError> {
         let Some(follower) = &self.follower else { return Ok(true) };
         self.require_majority()?;
-        let is_known = |standing: &LedgerSyncState| {
-            matches!(standing, LedgerSyncState::Current | LedgerSyncState::Unswitched)
+        let is_known = |state: &LedgerSyncState| {
+            matches!(state, LedgerSyncState::Current | LedgerSyncState::Unswitched)
         };
-        drop(timeout(COMMAND_TIMEOUT, follower.standing.subscribe().wait_for(is_known)).await);
+        drop(timeout(COMMAND_TIMEOUT, follower.sync_state_tx.subscribe().wait_for(is_known)).await);
         Some(self.sync_state())
             .filter(is_known)
-            .map(|standing| standing == LedgerSyncState::Current)
+            .map(|state| state == LedgerSyncState::Current)
             .ok_or(BEHIND_ERROR)
     }
 
@@ -494,9 +491,9 @@ impl SiteLedger {
                 timeout(
                     REQUEST_TIMEOUT,
                     follower
-                        .standing
+                        .sync_state_tx
                         .subscribe()
-                        .wait_for(|standing| *standing != LedgerSyncState::Behind),
+                        .wait_for(|state| *state != LedgerSyncState::Behind),
                 )
                 .await,
             );

@@ -263,16 +263,16 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Durably appends the serialized ledger changes in `json`. `place` is their Raft log position. A change can require cached responses
-    /// to be deleted. Set `is_finished` if that is already done. After an error, the changes may or may not be on disk until the next write
-    /// succeeds.
+    /// Durably appends the serialized ledger changes in `json`. `position` is their Raft log position. A change can require cached
+    /// responses to be deleted. Set `is_finished` if that is already done. After an error, the changes may or may not be on disk until the
+    /// next write succeeds.
     pub(super) async fn append(
         &mut self,
         json: &[u8],
-        place: Option<LogPosition>,
+        position: Option<LogPosition>,
         is_finished: bool,
     ) -> Result<(), CacheError> {
-        let mut head = LedgerHead { place, is_finished, ..self.head.clone() };
+        let mut head = LedgerHead { place: position, is_finished, ..self.head.clone() };
         head.tail.extend_from_slice(json);
         if head.tail.len() > MAX_TAIL_BYTES {
             self.seal_tail(&mut head).await?;
@@ -285,7 +285,7 @@ impl LedgerStore {
         &mut self,
         snapshot: Vec<u8>,
         stored_size: usize,
-        place: Option<LogPosition>,
+        position: Option<LogPosition>,
         replaces_legacy_keeps: bool,
     ) -> Result<(), CacheError> {
         let unit_bytes = snapshot_bytes_per_unit(snapshot.len() as u64, stored_size);
@@ -293,7 +293,7 @@ impl LedgerStore {
             runs: Vec::new(),
             unit_bytes,
             snapshot_size: stored_size,
-            place,
+            place: position,
             is_finished: true,
             replaces_legacy_keeps,
             tail: snapshot,

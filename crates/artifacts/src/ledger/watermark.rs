@@ -57,8 +57,8 @@ impl WatermarkFile {
         )
     }
 
-    pub(super) async fn write(&self, age: LedgerWatermark) {
-        let mut bytes = serde_json::to_vec(&age).unwrap_or_default();
+    pub(super) async fn write(&self, watermark: LedgerWatermark) {
+        let mut bytes = serde_json::to_vec(&watermark).unwrap_or_default();
         bytes.resize(FILE_BYTES, b' ');
         self.change(move |path| {
             let is_new = !path.exists();
@@ -85,8 +85,8 @@ impl WatermarkFile {
 
 impl LedgerWatermark {
     pub(super) fn unknown() -> Self {
-        let place = LogPosition { folder: getrandom::u64().unwrap_or_default(), index: 0 };
-        Self { place, is_blank: false, has_holds: false }
+        let position = LogPosition { folder: getrandom::u64().unwrap_or_default(), index: 0 };
+        Self { place: position, is_blank: false, has_holds: false }
     }
 }
 
