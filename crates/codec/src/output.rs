@@ -39,7 +39,7 @@ pub(crate) fn to_buffer(
     with_scratch(|scratch| {
         let mut overflow = OverflowCollector::new(
             |len, slack| reserve(pool, headroom, len, slack),
-            &mut scratch.backlog,
+            &mut scratch.spill_buffer,
         );
         let outlet = SpillOutlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
@@ -71,8 +71,10 @@ pub(crate) fn to_vec<E>(
     write: impl FnOnce(&mut Sink<'_>, &mut Arena) -> Result<(), E>,
 ) -> Result<Vec<u8>, VecError<E>> {
     with_scratch(|scratch| {
-        let mut overflow =
-            OverflowCollector::new(|len, slack| Some(allocate(len + slack)), &mut scratch.backlog);
+        let mut overflow = OverflowCollector::new(
+            |len, slack| Some(allocate(len + slack)),
+            &mut scratch.spill_buffer,
+        );
         let outlet = SpillOutlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
             next_buffer: None,

@@ -85,7 +85,7 @@ pub(crate) struct OverflowCollector<'a, B, R> {
     /// Returns `None` instead of waiting for one.
     reserve: R,
     state: State<B>,
-    backlog: &'a mut SpillBuffer,
+    spill_buffer: &'a mut SpillBuffer,
 }
 
 enum State<B> {
@@ -107,22 +107,23 @@ pub(crate) enum CollectedMessage<'a, B> {
 
 impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollector<'a, B, R> {
     #[inline]
-    pub(crate) fn new(reserve: R, backlog: &'a mut SpillBuffer) -> Self {
-        backlog.bytes.clear();
-        Self { reserve, state: State::Undecided, backlog }
+    pub(crate) fn new(reserve: R, spill_buffer: &'a mut SpillBuffer) -> Self {
+        spill_buffer.bytes.clear();
+        Self { reserve, state: State::Undecided, spill_buffer }
     }
 
     /// Appends the next bytes of the message: `buffered` from the writer's full buffer, then `pending`, which did not fit into that buffer.
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
-        let SpillBuffer { bytes: backlog, forecast } = &mut *self.backlog;
+        let SpillBuffer { bytes: spilled_bytes, forecast } = &mut *self.spill_buffer;
         if matches!(self.state, State::Undecided)
-            && let Some(len) = forecast.predict_len(backlog.len() + buffered.len(), pending.len())
+            && let Some(len) =
+                forecast.predict_len(spilled_bytes.len() + buffered.len(), pending.len())
         {
             self.state = State::InSpillBuffer;
             if let Some(mut buffer) = (self.reserve)(len, slack(len))
-                && buffer.try_append(backlog)
+                && buffer.try_append(spilled_bytes)
             {
-                backlog.clear();
+                spilled_bytes.clear();
                 self.state = State::Predicted { buffer, len };
             }
         }
@@ -131,25 +132,25 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
                 if buffer.try_append(bytes) {
                     continue;
                 }
-                backlog.extend_from_slice(buffer);
+                spilled_bytes.extend_from_slice(buffer);
                 self.state = State::InSpillBuffer;
             }
-            backlog.extend_from_slice(bytes);
+            spilled_bytes.extend_from_slice(bytes);
         }
     }
 
     /// Returns the complete message. A message shorter than half of its predicted length moves to the spill buffer, so that it does not
     /// occupy an oversized buffer.
     pub(crate) fn finish(self) -> CollectedMessage<'a, B> {
-        let SpillBuffer { bytes: backlog, forecast } = self.backlog;
+        let SpillBuffer { bytes: spilled_bytes, forecast } = self.spill_buffer;
         if let State::Predicted { buffer, len } = self.state {
             if buffer.len() >= len / 2 {
                 forecast.record(buffer.len());
                 return CollectedMessage::InBuffer(buffer);
             }
-            backlog.extend_from_slice(&buffer);
+            spilled_bytes.extend_from_slice(&buffer);
         }
-        forecast.record(backlog.len());
-        CollectedMessage::Spilled(backlog)
+        forecast.record(spilled_bytes.len());
+        CollectedMessage::Spilled(spilled_bytes)
     }
 }

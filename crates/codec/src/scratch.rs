@@ -18,7 +18,7 @@ pub(crate) struct EncodeScratch {
     pub(crate) arena: Arena,
     /// The staging buffer that serialisers write to when there is no pooled output buffer, or that buffer is full.
     pub(crate) buffer: [u8; BUFFER_BYTES],
-    pub(crate) backlog: SpillBuffer,
+    pub(crate) spill_buffer: SpillBuffer,
 }
 
 thread_local! {
@@ -47,13 +47,13 @@ fn with_new_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
 
 impl EncodeScratch {
     fn new() -> Self {
-        Self { arena: small_arena(), buffer: [0; _], backlog: SpillBuffer::default() }
+        Self { arena: small_arena(), buffer: [0; _], spill_buffer: SpillBuffer::default() }
     }
 
     #[inline]
     fn trim(&mut self) {
-        if self.backlog.bytes.capacity() > MAX_RETAINED_SPILL_BYTES {
-            self.backlog.bytes = Vec::new();
+        if self.spill_buffer.bytes.capacity() > MAX_RETAINED_SPILL_BYTES {
+            self.spill_buffer.bytes = Vec::new();
         }
         if self.arena.capacity() > MAX_RETAINED_ARENA_BYTES {
             self.arena = small_arena();
@@ -83,7 +83,7 @@ mod tests {
         });
         assert!(archive.is_ok_and(|archive| archive.len() > 9_000_000));
         with_scratch(|scratch| {
-            assert!(scratch.backlog.bytes.capacity() <= 2 << 20);
+            assert!(scratch.spill_buffer.bytes.capacity() <= 2 << 20);
             assert!(scratch.arena.capacity() <= 1 << 20);
         });
     }

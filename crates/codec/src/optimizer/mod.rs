@@ -70,13 +70,13 @@ pub(crate) struct TypeProfile {
     name: &'static str,
     mode: OptimizerMode,
     count: AtomicU64,
-    /// The current [`Plan`], packed into a `u64`. It is written only under the `known` mutex, so that a plan computed from a new
+    /// The current [`Plan`], packed into a `u64`. It is written only under the `state` mutex, so that a plan computed from a new
     /// measurement cannot overwrite the application's concurrent override.
     plan: AtomicU64,
     /// The application's override for the minimum payload size to compress, or [`AUTO_THRESHOLD`] if there is none. It is atomic because it
     /// is read for every payload.
     compress_from: AtomicUsize,
-    known: Mutex<ProfileState>,
+    state: Mutex<ProfileState>,
 }
 
 /// The value of `compress_from` when the program leaves the threshold to the optimizer.
@@ -119,7 +119,7 @@ impl SerializationOptimizer {
             count: AtomicU64::new(0),
             plan: AtomicU64::new(0),
             compress_from: AtomicUsize::new(AUTO_THRESHOLD),
-            known: Mutex::default(),
+            state: Mutex::default(),
         });
         slots.push(slot.clone());
         slot
@@ -188,10 +188,10 @@ impl TypeProfile {
     }
 
     fn set_overrides(&self, applied: PlanOverrides) {
-        let mut known = self.known.lock();
-        known.applied = applied;
+        let mut state = self.state.lock();
+        state.applied = applied;
         let from =
-            known.applied.compress_from.map_or(AUTO_THRESHOLD, |from| from.min(AUTO_THRESHOLD - 1));
+            state.applied.compress_from.map_or(AUTO_THRESHOLD, |from| from.min(AUTO_THRESHOLD - 1));
         self.compress_from.store(from, Ordering::Relaxed);
         self.plan.store(applied.apply_to(Plan::default()).pack(), Ordering::Relaxed);
     }
@@ -199,7 +199,7 @@ impl TypeProfile {
     /// How long an encoded message of this type is cached.
     pub(crate) fn cache_ttl(&self) -> Duration {
         let planned = || Duration::from_millis(u64::from(self.effective_plan().cache_ms));
-        self.known.lock().applied.keep_for.unwrap_or_else(planned)
+        self.state.lock().applied.keep_for.unwrap_or_else(planned)
     }
 
     /// Whether to compress a payload of `len` bytes. If compression is off because the type compressed poorly, one message in
@@ -218,29 +218,29 @@ impl TypeProfile {
     }
 
     pub(crate) fn record(&self, size: usize, took: Duration) {
-        let mut known = self.known.lock();
-        let stats = &mut known.stats;
+        let mut state = self.state.lock();
+        let stats = &mut state.stats;
         stats.measured += 1;
         stats.total_serialization_time += took;
         stats.total_size += size as u64;
         let falling = stats.recent_max - stats.recent_max / 16;
         stats.recent_max = falling.max(size as u64);
         let decided = decide(&self.with_means(*stats), self.plan());
-        self.plan.store(known.applied.apply_to(decided).pack(), Ordering::Relaxed);
+        self.plan.store(state.applied.apply_to(decided).pack(), Ordering::Relaxed);
     }
 
     pub(crate) fn record_compression(&self, from: usize, to: usize) {
-        let mut known = self.known.lock();
-        known.stats.compressed_from += from as u64;
-        known.stats.compressed_to += to as u64;
+        let mut state = self.state.lock();
+        state.stats.compressed_from += from as u64;
+        state.stats.compressed_to += to as u64;
     }
 
     pub(crate) fn record_reuse(&self) {
-        self.known.lock().stats.reused += 1;
+        self.state.lock().stats.reused += 1;
     }
 
     fn stats(&self) -> TypeStats {
-        self.with_means(self.known.lock().stats)
+        self.with_means(self.state.lock().stats)
     }
 
     fn with_means(&self, stats: TypeStats) -> TypeStats {
