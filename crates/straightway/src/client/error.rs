@@ -73,7 +73,7 @@ pub enum ClientError {
         /// The explanation in the node's response.
         detail: String,
     },
-    /// The body does not match its digest.
+    /// The body does not match its digest, or the object changed during a download.
     #[error("{key:?}: {what}; fetch or store it again")]
     Digest {
         /// The key of the object that was being transferred.
