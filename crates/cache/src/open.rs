@@ -371,7 +371,7 @@ fn assemble(
         rules: PurgeRules::new(generation, rules, layout.max_rule_bytes()),
         descriptions: Arc::new(DescriptionCache::new(builder.metadata_cache)),
         dropped_entries: DroppedEntries::default(),
-        claims: PartsGuardRegistry::new(orphans.clone()),
+        parts_guards: PartsGuardRegistry::new(orphans.clone()),
         orphans,
         ghosts: GhostTable::new(layout.capacity(), max_entries),
         keeps: ActiveKeeps::new(layout, max_entries),

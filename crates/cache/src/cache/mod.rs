@@ -389,7 +389,7 @@ impl RawDiskCache {
     pub async fn describe(&self, key: &str) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
         let found = self.0.engine.reads.peek(key).await?;
         Ok(found
-            .map(|description| (description.meta.clone(), description.annex.attributes.clone())))
+            .map(|description| (description.meta.clone(), description.extras.attributes.clone())))
     }
 
     /// Walks over all objects.

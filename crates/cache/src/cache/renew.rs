@@ -61,19 +61,22 @@ impl RawDiskCache {
         }
         let generation =
             if upload.changes_tags { upload.generation } else { description.generation };
-        let (body, claim) = match description.annex.divided {
+        let (body, parts_guard) = match description.extras.divided {
             Some(_) => (Bytes::new(), None),
             None if object.len() < CHUNK_BYTES as u64 => {
                 (object.read(0..object.len(), Reason::Relocate).await?, None)
             }
             None => (Bytes::new(), Some(copy_into_parts(engine, object).await?)),
         };
-        let divided = claim.as_ref().map(|claim| claim.layout).or(description.annex.divided);
+        let divided = parts_guard
+            .as_ref()
+            .map(|parts_guard| parts_guard.layout)
+            .or(description.extras.divided);
         let mut meta = ObjectMeta { tags, ..description.meta.clone() };
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
         let content = Box::new(ExtentContent {
             meta,
-            annex: HeaderExtras { attributes, divided, ..description.annex.clone() },
+            extras: HeaderExtras { attributes, divided, ..description.extras.clone() },
             hash: description.hash,
             generation,
             body,
@@ -82,7 +85,7 @@ impl RawDiskCache {
         });
         let expected_extent = ExpectedExtent::Is(Some(object.location()));
         let committed =
-            engine.writes.packer.store(content, expected_extent, upload, claim, true).await?;
+            engine.writes.packer.store(content, expected_extent, upload, parts_guard, true).await?;
         committed.version.ok_or_else(precondition_error)
     }
 

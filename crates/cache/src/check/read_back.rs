@@ -158,7 +158,7 @@ impl ReadBack {
             None => self.description.insert(extent.read_header(self.hash)?).clone(),
         };
         let len = object.meta.len;
-        let checked_range = match object.annex.divided {
+        let checked_range = match object.extras.divided {
             _ if position >= len => len..len,
             Some(divided) => self.check_part(divided, divided.part_at(position, len), len)?,
             None => {

@@ -83,10 +83,10 @@ impl Disks {
         let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
         let Some((spare_disk, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
         let meta = object.meta();
-        let annex = object.description().annex.clone();
+        let extras = object.description().extras.clone();
         let content = Box::new(ExtentContent {
             meta: ObjectMeta { expires_ms: Some(meta.stored_ms), ..meta.clone() },
-            annex,
+            extras,
             hash: spare_disk.catalog().hash(key),
             generation: upload.generation,
             body: Bytes::new(),

@@ -43,7 +43,7 @@ pub(crate) enum IndexChange {
         current: ExpectedExtent,
         upload: UploadPurgeGuard,
         /// The newly written parts of a large body, if any. Parts that are not in the index yet are committed together with the object.
-        claim: Option<PartsGuard>,
+        parts_guard: Option<PartsGuard>,
         /// Whether this is a metadata-only update, which reuses the stored body of the replaced object.
         renews: bool,
     },

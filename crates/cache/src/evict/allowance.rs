@@ -53,18 +53,18 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn copies(allowance: &mut CopyBudget, uses: u64) -> usize {
-        std::iter::from_fn(|| allowance.try_spend(MIB, MIB, uses).then_some(())).count()
+    fn copies(copy_budget: &mut CopyBudget, uses: u64) -> usize {
+        std::iter::from_fn(|| copy_budget.try_spend(MIB, MIB, uses).then_some(())).count()
     }
 
     #[test]
     fn objects_with_fewer_uses_leave_the_allowance_to_those_with_more() {
-        let mut allowance = CopyBudget::new(1000 * MIB);
-        let granted = [0, 1, 2, 3].map(|uses| copies(&mut allowance, uses));
+        let mut copy_budget = CopyBudget::new(1000 * MIB);
+        let granted = [0, 1, 2, 3].map(|uses| copies(&mut copy_budget, uses));
         assert!(granted[0] == 0 && !granted[1..].contains(&0), "{granted:?}");
-        assert!(allowance.try_spend(MIB, 100 * MIB, 1), "one part saves a hundred");
-        allowance.refill(1000 * MIB);
-        assert_eq!(copies(&mut allowance, 1), 0);
-        assert!((1..50).contains(&copies(&mut allowance, 3)));
+        assert!(copy_budget.try_spend(MIB, 100 * MIB, 1), "one part saves a hundred");
+        copy_budget.refill(1000 * MIB);
+        assert_eq!(copies(&mut copy_budget, 1), 0);
+        assert!((1..50).contains(&copies(&mut copy_budget, 3)));
     }
 }

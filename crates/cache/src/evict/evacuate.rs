@@ -45,21 +45,23 @@ impl<'a> Evacuator<'a> {
         })
     }
 
-    /// Copies the data listed in `turn.copies` to other segments, and updates the index. Objects protected from eviction go to dedicated
-    /// segments. Other objects go to the main eviction queue, except that compaction leaves large objects in their current queue. Data is
-    /// skipped if there is no free space.
-    pub(super) fn run(&mut self, turn: &SegmentEviction<'_>) {
+    /// Copies the data listed in `segment_eviction.copies` to other segments, and updates the index. Objects protected from eviction go to
+    /// dedicated segments. Other objects go to the main eviction queue, except that compaction leaves large objects in their current queue.
+    /// Data is skipped if there is no free space.
+    pub(super) fn run(&mut self, segment_eviction: &SegmentEviction<'_>) {
         let disk = &self.eviction.disk;
-        let segment = &turn.segment;
-        let is_compaction = turn.is_compaction;
-        let failed_flushes = (!turn.kept_hashes.is_empty()).then(|| *disk.failed_flushes.lock());
+        let segment = &segment_eviction.segment;
+        let is_compaction = segment_eviction.is_compaction;
+        let failed_flushes =
+            (!segment_eviction.kept_hashes.is_empty()).then(|| *disk.failed_flushes.lock());
         // Never copy small objects into a segment for new objects. Small objects share disk blocks, so each segment allows only one writer,
         // and the packer thread writes those segments.
         let keeps_class = is_compaction && !segment.kind.is_small() && !segment.kind.is_kept();
         let kind = if keeps_class { segment.kind } else { segment.kind.to_main() };
         let mut copies = Vec::new();
-        for (hash, location) in &turn.copies {
-            let kind = if turn.kept_hashes.contains(hash) { kind.to_kept() } else { kind };
+        for (hash, location) in &segment_eviction.copies {
+            let kind =
+                if segment_eviction.kept_hashes.contains(hash) { kind.to_kept() } else { kind };
             match self.copy(segment, kind, (*hash, *location), is_compaction) {
                 Ok(copy) => copies.extend(copy),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
@@ -112,8 +114,10 @@ impl<'a> Evacuator<'a> {
             eviction.catalog.drop_unusable(&description, from, Removal::Expired);
             return Ok(None);
         }
-        let first_part =
-            description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body_id, 0));
+        let first_part = description
+            .extras
+            .divided
+            .map(|divided| eviction.catalog.part_hash(divided.body_id, 0));
         if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
             // Drop this header, whose body was evicted during a metadata update. Headers are evicted only along with a body part, so it
             // would otherwise stay forever.
@@ -164,7 +168,7 @@ impl<'a> Evacuator<'a> {
     fn has_expired(&self, description: &ExtentDescription, location: Location) -> bool {
         let is_expired = |description: &ExtentDescription| {
             description.meta.is_expired(self.catalog.clock.now_ms())
-                && !description.annex.outlives_expiry
+                && !description.extras.outlives_expiry
         };
         if location.role() != ExtentRole::Part {
             return is_expired(description);

@@ -132,14 +132,17 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Finds the kept (unevictable) objects in the segment that `turn` is freeing, and marks them to be copied out. Returns the space that
-    /// they use.
+    /// Finds the kept (unevictable) objects in the segment that `segment_eviction` is freeing, and marks them to be copied out. Returns the
+    /// space that they use.
     ///
     /// Objects are protected by key prefix, and each prefix declares its size. A prefix may exceed that size as long as all protected
     /// objects fit within a cache-wide limit. Once that limit is reached, the excess objects can be evicted, so that they cannot fill the
     /// cache permanently.
-    pub(super) fn protect_kept(&mut self, turn: &mut SegmentEviction<'_>) -> KeptContent {
-        self.forget(turn.segment.first_region);
+    pub(super) fn protect_kept(
+        &mut self,
+        segment_eviction: &mut SegmentEviction<'_>,
+    ) -> KeptContent {
+        self.forget(segment_eviction.segment.first_region);
         let catalog = self.catalog;
         let Some(table) = &self.table else {
             return KeptContent::default();
@@ -148,8 +151,8 @@ impl<'a> KeptSegments<'a> {
         let tolerated_excess = self.tolerated_excess();
         let mut stem_weights = HashMap::new();
         let mut excess = self.total_excess;
-        turn.protect(|object: &ExtentDescription, footprint| {
-            let is_expired = object.meta.is_expired(now_ms) && !object.annex.outlives_expiry;
+        segment_eviction.protect(|object: &ExtentDescription, footprint| {
+            let is_expired = object.meta.is_expired(now_ms) && !object.extras.outlives_expiry;
             let cover = table.covering_stem(&catalog.secret, &object.meta.key);
             let Some(cover) = cover.filter(|_| !is_expired && !catalog.rules.is_purged(object))
             else {
@@ -170,8 +173,8 @@ impl<'a> KeptSegments<'a> {
             }
             is_kept
         });
-        let kept_bytes = turn.kept_bytes;
-        let live_bytes = turn.segment.live_bytes;
+        let kept_bytes = segment_eviction.kept_bytes;
+        let live_bytes = segment_eviction.segment.live_bytes;
         KeptContent { stem_weights: stem_weights.into_iter().collect(), kept_bytes, live_bytes }
     }
 

@@ -43,7 +43,7 @@ pub(super) struct ChoiceLimits {
 /// The eviction and compaction order of all segments that are no longer being written. A segment is identified by its first region.
 #[derive(Debug, Default)]
 pub(super) struct ReclaimOrder {
-    standings: HashMap<u32, SegmentRank>,
+    ranks: HashMap<u32, SegmentRank>,
     /// The two eviction queues: probation (new objects) and main (reused objects). Each entry is a segment's `(age, first region)`.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
@@ -61,17 +61,17 @@ const SPARSE_KEPT_PERMILLE: u64 = 125;
 const MAX_SPARSE_CANDIDATES: usize = 64;
 
 impl ReclaimOrder {
-    /// Inserts or updates the segment that starts at `first_region`. Removes the segment if `standing` is `None`.
-    pub(super) fn set(&mut self, first_region: u32, standing: Option<SegmentRank>) {
-        if let Some(old) = self.standings.remove(&first_region) {
+    /// Inserts or updates the segment that starts at `first_region`. Removes the segment if `rank` is `None`.
+    pub(super) fn set(&mut self, first_region: u32, rank: Option<SegmentRank>) {
+        if let Some(old) = self.ranks.remove(&first_region) {
             if self.queues[usize::from(old.is_main)].remove(&(old.age, first_region)) {
                 self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
             }
             self.dead_segments.remove(&first_region);
             self.sparse_segments.remove(&(old.gain_permille(), first_region));
         }
-        let Some(new) = standing else { return };
-        self.standings.insert(first_region, new);
+        let Some(new) = rank else { return };
+        self.ranks.insert(first_region, new);
         if !new.is_set_aside {
             self.queues[usize::from(new.is_main)].insert((new.age, first_region));
             self.queue_bytes[usize::from(new.is_main)] += new.bytes;
@@ -100,8 +100,7 @@ impl ReclaimOrder {
         }
         let if_idle =
             |&(_, first_region): &(u64, u32)| is_idle(first_region).then_some(first_region);
-        let fits =
-            |first_region: &u32| self.standings[first_region].live_bytes <= limits.free_bytes;
+        let fits = |first_region: &u32| self.ranks[first_region].live_bytes <= limits.free_bytes;
         if let Some(first_region) = self
             .sparse_segments
             .iter()
@@ -146,7 +145,7 @@ mod tests {
     const WISH: ChoiceLimits =
         ChoiceLimits { max_dead_segments: 2, free_bytes: 100, probation_percent: 10 };
 
-    fn standing(age: u32, is_main: bool, live_bytes: u64) -> SegmentRank {
+    fn rank(age: u32, is_main: bool, live_bytes: u64) -> SegmentRank {
         SegmentRank {
             age: age.into(),
             is_main,
@@ -160,24 +159,24 @@ mod tests {
     /// Full segments, of which the `main` oldest ones are in main.
     fn full(segments: u32, main: u32) -> ReclaimOrder {
         let mut order = ReclaimOrder::default();
-        (0..segments).for_each(|at| order.set(at, Some(standing(at, at < main, 100))));
+        (0..segments).for_each(|at| order.set(at, Some(rank(at, at < main, 100))));
         order
     }
 
     #[test]
     fn dead_segments_come_first_then_the_sparsest_that_fits_then_the_oldest() {
         let mut order = full(9, 0);
-        order.set(3, Some(standing(3, false, 76)));
+        order.set(3, Some(rank(3, false, 76)));
         assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Oldest(0)));
         assert_eq!(order.choose(WISH, |leader| leader != 0), Some(ReclaimChoice::Oldest(1)));
-        order.set(4, Some(standing(4, false, 75)));
-        order.set(5, Some(standing(5, false, 60)));
+        order.set(4, Some(rank(4, false, 75)));
+        order.set(5, Some(rank(5, false, 60)));
         assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Sparse(5)));
         assert_eq!(
             order.choose(ChoiceLimits { free_bytes: 59, ..WISH }, |_| true),
             Some(ReclaimChoice::Oldest(0))
         );
-        (6..9).for_each(|at| order.set(at, Some(standing(at, false, 0))));
+        (6..9).for_each(|at| order.set(at, Some(rank(at, false, 0))));
         assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Dead(vec![6, 7])));
         assert_eq!(order.choose(WISH, |_| false), None);
         (5..9).for_each(|at| order.set(at, None));

@@ -105,7 +105,7 @@ impl OrphanSearch {
 }
 
 fn body_and_part_count(description: &ExtentDescription) -> Option<(u64, u64)> {
-    let divided = description.annex.divided?;
+    let divided = description.extras.divided?;
     Some((divided.body_id, divided.part_count(description.meta.len)))
 }
 
@@ -167,8 +167,8 @@ mod tests {
             chunk.set_len(CHUNK_BYTES).expect("fits");
             writer.put(chunk.freeze()).await.expect("written");
         }
-        let claim = writer.finish(BodyTail::default()).await.expect("written");
-        let journaled = IndexChange::InsertParts(claim.last_batch().to_vec());
+        let parts_guard = writer.finish(BodyTail::default()).await.expect("written");
+        let journaled = IndexChange::InsertParts(parts_guard.last_batch().to_vec());
         engine.committer.commit(journaled, None).await.expect("committed");
         let with_parts = parts(engine);
         if after_checkpoint {
@@ -176,7 +176,7 @@ mod tests {
         }
         let image = crash_image(&dir.path().join("before"));
         std::fs::write(dir.path().join("after"), image).expect("copied");
-        drop(claim);
+        drop(parts_guard);
         let cache = open("after").await;
         let description = cache.engine().reads.peek("whole").await.expect("read").expect("stored");
         let (_, whole) = body_and_part_count(&description).expect("in parts");

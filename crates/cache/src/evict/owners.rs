@@ -75,7 +75,7 @@ impl EvictionContext {
             .ok_or_log("an object cannot be read")
             .flatten()?;
         // Compare the body IDs, because the key may have been overwritten with a different body.
-        let body_id = record.description().annex.divided.map(|divided| divided.body_id);
+        let body_id = record.description().extras.divided.map(|divided| divided.body_id);
         (body_id == parse_body_id(&part.meta.key)).then_some(record)
     }
 
@@ -145,12 +145,12 @@ impl EvictionContext {
             .flatten()?
             .description()
             .clone();
-        (renewed.annex.divided == record.annex.divided).then_some(renewed)
+        (renewed.extras.divided == record.extras.divided).then_some(renewed)
     }
 
     fn parts_of(&self, record: &ExtentDescription) -> impl Iterator<Item = IndexEntry> {
         let len = record.meta.len;
-        let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
+        let hashes = record.extras.divided.into_iter().flat_map(move |divided| {
             (0..divided.part_count(len))
                 .map(move |part| self.catalog.part_hash(divided.body_id, part))
         });
@@ -160,5 +160,5 @@ impl EvictionContext {
 
 /// Returns the key hash of the object that owns this body part.
 pub(super) fn owner_hash(part: &ExtentDescription) -> Option<u64> {
-    Some(u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?))
+    Some(u64::from_le_bytes(part.extras.attributes[..].try_into().ok()?))
 }

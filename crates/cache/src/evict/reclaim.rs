@@ -64,7 +64,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
         draining_segments: Vec::new(),
         evacuator,
         survey: SegmentSelector::new(&eviction.catalog),
-        allowance: CopyBudget::new(eviction.disk.layout.capacity()),
+        copy_budget: CopyBudget::new(eviction.disk.layout.capacity()),
         warned_index_full: false,
         no_progress_since: None,
     };
@@ -88,7 +88,7 @@ struct Reclaimer<'a> {
     draining_segments: Vec<u32>,
     evacuator: Evacuator<'a>,
     survey: SegmentSelector<'a>,
-    allowance: CopyBudget,
+    copy_budget: CopyBudget,
     /// Whether the warning about a full index has been logged.
     warned_index_full: bool,
     /// When eviction first failed to make space for the waiting writers, and the number of attempts since. `None` while eviction succeeds.
@@ -194,36 +194,39 @@ impl<'a> Reclaimer<'a> {
         let mut set_aside_count = 0;
         let mut failures = 0;
         while failures < MAX_FAILURES {
-            let turns = match self.survey.choose(limits) {
+            let segment_evictions = match self.survey.choose(limits) {
                 None => return false,
                 Some(ReclaimChoice::Dead(first_regions)) => self.begin_evictions(&first_regions),
                 Some(ReclaimChoice::Sparse(first_region)) => {
-                    let mut turn = SegmentEviction::begin(self.eviction, first_region);
-                    if let Some(turn) = &mut turn {
-                        self.survey.kept_segments.protect_kept(turn);
+                    let mut segment_eviction = SegmentEviction::begin(self.eviction, first_region);
+                    if let Some(segment_eviction) = &mut segment_eviction {
+                        self.survey.kept_segments.protect_kept(segment_eviction);
                     }
-                    turn.map(SegmentEviction::compact).into_iter().collect()
+                    segment_eviction.map(SegmentEviction::compact).into_iter().collect()
                 }
                 Some(ReclaimChoice::Oldest(first_region)) => {
-                    let mut turn = SegmentEviction::begin(self.eviction, first_region)
+                    let mut segment_eviction = SegmentEviction::begin(self.eviction, first_region)
                         .map(SegmentEviction::gather_use_counts);
-                    if let Some(turn) = turn.take_if(|turn| {
-                        second_chances < MAX_SECOND_CHANCES && turn.is_mostly_used()
+                    if let Some(segment_eviction) = segment_eviction.take_if(|segment_eviction| {
+                        second_chances < MAX_SECOND_CHANCES && segment_eviction.is_mostly_used()
                     }) {
-                        if turn.segment.kind.is_main() {
+                        if segment_eviction.segment.kind.is_main() {
                             limits.probation_percent = MIN_PROBATION_PERCENT;
                         }
-                        turn.give_second_chance();
-                        self.cancel_eviction(&turn.segment);
+                        segment_eviction.give_second_chance();
+                        self.cancel_eviction(&segment_eviction.segment);
                         second_chances += 1;
                         continue;
                     }
-                    let Some(turn) = turn else {
+                    let Some(segment_eviction) = segment_eviction else {
                         failures += 1;
                         continue;
                     };
-                    let other_queue_percent = if turn.segment.kind.is_main() { 0 } else { 100 };
-                    let Some(turn) = self.set_aside_or_select(turn, is_index_full) else {
+                    let other_queue_percent =
+                        if segment_eviction.segment.kind.is_main() { 0 } else { 100 };
+                    let Some(segment_eviction) =
+                        self.set_aside_or_select(segment_eviction, is_index_full)
+                    else {
                         set_aside_count += 1;
                         if set_aside_count == MAX_SET_ASIDE {
                             limits.probation_percent = other_queue_percent;
@@ -231,13 +234,13 @@ impl<'a> Reclaimer<'a> {
                         continue;
                     };
                     // If there is no room to copy this segment's protected objects, make the next attempt use the other queue.
-                    if !turn.kept_hashes.is_empty() {
+                    if !segment_eviction.kept_hashes.is_empty() {
                         limits.probation_percent = other_queue_percent;
                     }
-                    vec![turn]
+                    vec![segment_eviction]
                 }
             };
-            if self.empty_segments(turns, is_index_full) {
+            if self.empty_segments(segment_evictions, is_index_full) {
                 return true;
             }
             // Not all objects could be copied. Disable compaction, so that the remaining attempts evict the oldest segment.
@@ -255,17 +258,18 @@ impl<'a> Reclaimer<'a> {
             // Do not demote a pinned segment. It may hold parts of an unfinished upload, which the scan misses because they are not in the
             // index yet.
             let is_pinned = self.segments.pins.is_pinned(first_region);
-            let Some(mut turn) = SegmentEviction::begin(self.eviction, first_region) else {
+            let Some(mut segment_eviction) = SegmentEviction::begin(self.eviction, first_region)
+            else {
                 continue;
             };
             let kept_segments = &mut self.survey.kept_segments;
-            let content = kept_segments.protect_kept(&mut turn);
-            if kept_segments.is_nearly_all_kept(&turn.segment, &content) {
+            let content = kept_segments.protect_kept(&mut segment_eviction);
+            if kept_segments.is_nearly_all_kept(&segment_eviction.segment, &content) {
                 kept_segments.set_aside(first_region, content);
             } else if !is_pinned {
                 kept_segments.demote(first_region);
             }
-            self.cancel_eviction(&turn.segment);
+            self.cancel_eviction(&segment_eviction.segment);
         }
     }
 
@@ -274,53 +278,66 @@ impl<'a> Reclaimer<'a> {
         let _eviction_guard = self.catalog.keeps.eviction_lock.lock();
         self.survey.kept_segments.reload_keeps();
         let first_regions = self.survey.choose_contiguous(regions);
-        let turns = self.begin_evictions(&first_regions);
-        self.empty_segments(turns, false)
+        let segment_evictions = self.begin_evictions(&first_regions);
+        self.empty_segments(segment_evictions, false)
     }
 
     /// Starts to evict the given segments, even if their objects were recently used. `first_regions` identifies each segment by its first
     /// region. Skips segments that are full of unevictable objects.
     fn begin_evictions(&mut self, first_regions: &[u32]) -> Vec<SegmentEviction<'a>> {
         let eviction = self.eviction;
-        let turns = first_regions
+        let segment_evictions = first_regions
             .iter()
             .filter_map(|first_region| SegmentEviction::begin(eviction, *first_region));
-        turns.filter_map(|turn| self.set_aside_or_select(turn.gather_use_counts(), false)).collect()
+        segment_evictions
+            .filter_map(|segment_eviction| {
+                self.set_aside_or_select(segment_eviction.gather_use_counts(), false)
+            })
+            .collect()
     }
 
-    /// Chooses which objects to copy out of `turn`'s segment before it is freed. If the segment is full of protected objects, excludes it
+    /// Chooses which objects to copy out of a segment before it is freed. If the segment is full of protected objects, excludes it
     /// from eviction instead and returns `None`. `is_index_full` is true if the goal is to free index entries rather than disk space.
     fn set_aside_or_select(
         &mut self,
-        mut turn: SegmentEviction<'a>,
+        mut segment_eviction: SegmentEviction<'a>,
         is_index_full: bool,
     ) -> Option<SegmentEviction<'a>> {
         let kept_segments = &mut self.survey.kept_segments;
-        let content = kept_segments.protect_kept(&mut turn);
-        if kept_segments.is_nearly_all_kept(&turn.segment, &content)
-            || is_index_full && turn.is_all_kept()
+        let content = kept_segments.protect_kept(&mut segment_eviction);
+        if kept_segments.is_nearly_all_kept(&segment_eviction.segment, &content)
+            || is_index_full && segment_eviction.is_all_kept()
         {
-            kept_segments.set_aside(turn.segment.first_region, content);
-            self.cancel_eviction(&turn.segment);
+            kept_segments.set_aside(segment_eviction.segment.first_region, content);
+            self.cancel_eviction(&segment_eviction.segment);
             return None;
         }
-        Some(turn.select_survivors(&mut self.allowance))
+        Some(segment_eviction.select_survivors(&mut self.copy_budget))
     }
 
-    /// Copies the surviving objects out of the segments in `turns`, evicts the other objects, and frees the segments with one flush.
-    /// `is_index_full` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
-    fn empty_segments(&mut self, mut turns: Vec<SegmentEviction<'_>>, is_index_full: bool) -> bool {
+    /// Copies the surviving objects out of the segments in `segment_evictions`, evicts the other objects, and frees the segments with one
+    /// flush. `is_index_full` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
+    fn empty_segments(
+        &mut self,
+        mut segment_evictions: Vec<SegmentEviction<'_>>,
+        is_index_full: bool,
+    ) -> bool {
         let eviction = self.eviction;
-        turns.retain(|turn| self.evacuate(turn));
-        let victims = turns
-            .iter()
-            .flat_map(|turn| turn.victims().into_iter().map(|evicted| (evicted, &turn.segment)));
+        segment_evictions.retain(|segment_eviction| self.evacuate(segment_eviction));
+        let victims = segment_evictions.iter().flat_map(|segment_eviction| {
+            segment_eviction
+                .victims()
+                .into_iter()
+                .map(|evicted| (evicted, &segment_eviction.segment))
+        });
         let victims: Vec<(VictimObject, &Segment)> = victims.collect();
         let mut changes: Vec<IndexChange> =
             victims.iter().map(|(victim, _)| victim.header_removal()).collect();
         changes.extend(victims.iter().flat_map(|(victim, _)| victim.part_removals()));
         let first_free_change = changes.len();
-        for Segment { seq, first_region: first, .. } in turns.iter().map(|turn| &turn.segment) {
+        for Segment { seq, first_region: first, .. } in
+            segment_evictions.iter().map(|segment_eviction| &segment_eviction.segment)
+        {
             if let Some(segment) = eviction.segments.space.lock().map.segment_mut(*first) {
                 segment.is_freeing = true;
             }
@@ -336,23 +353,25 @@ impl<'a> Reclaimer<'a> {
             self.survey.add_evicted_bytes(&victim.extents);
         }
         let mut emptied_any = false;
-        for (turn, is_freed) in turns.into_iter().zip(&outcomes[first_free_change..]) {
+        for (segment_eviction, is_freed) in
+            segment_evictions.into_iter().zip(&outcomes[first_free_change..])
+        {
             if !is_freed {
                 tracing::error!(
                     "the freeing of a segment could not be journaled; its space is not reused yet"
                 );
-                self.cancel_eviction(&turn.segment);
+                self.cancel_eviction(&segment_eviction.segment);
                 continue;
             }
-            for (hash, location) in turn.extents {
+            for (hash, location) in segment_eviction.extents {
                 if eviction.catalog.index.remove_if(hash, location)
                     && !location.is_part_or_internal()
                 {
-                    self.record_eviction(hash, location, &turn.segment, is_index_full);
+                    self.record_eviction(hash, location, &segment_eviction.segment, is_index_full);
                     eviction.catalog.queue_orphaned_parts(location);
                 }
             }
-            self.draining_segments.push(turn.segment.first_region);
+            self.draining_segments.push(segment_eviction.segment.first_region);
             emptied_any = true;
         }
         emptied_any
@@ -360,28 +379,29 @@ impl<'a> Reclaimer<'a> {
 
     /// Copies the objects that survive eviction out of a segment. If any data that must survive might have been left behind, cancels the
     /// eviction and returns `false`.
-    fn evacuate(&mut self, turn: &SegmentEviction<'_>) -> bool {
+    fn evacuate(&mut self, segment_eviction: &SegmentEviction<'_>) -> bool {
         let segments = self.segments;
         // Start copying only if all protected objects fit. A partial copy would use up the last free regions, and leave no room to empty
         // any other segment.
         let free_regions = u64::from(segments.space.lock().map.free_regions().max(1));
-        let has_room = turn.kept_bytes <= free_regions * self.catalog.layout.region_size;
-        let may_empty = has_room && !turn.may_hide_kept;
+        let has_room =
+            segment_eviction.kept_bytes <= free_regions * self.catalog.layout.region_size;
+        let may_empty = has_room && !segment_eviction.may_hide_kept;
         if may_empty {
-            segments.pins.mark_draining(turn.segment.first_region);
-            segments.space.lock().map.set_copying_live(turn.is_compaction);
-            self.evacuator.run(turn);
+            segments.pins.mark_draining(segment_eviction.segment.first_region);
+            segments.space.lock().map.set_copying_live(segment_eviction.is_compaction);
+            self.evacuator.run(segment_eviction);
             segments.space.lock().map.set_copying_live(false);
         }
-        let is_stuck = !may_empty || turn.is_stuck();
+        let is_stuck = !may_empty || segment_eviction.is_stuck();
         if is_stuck {
-            self.cancel_eviction(&turn.segment);
-            if has_room && turn.may_hide_kept {
+            self.cancel_eviction(&segment_eviction.segment);
+            if has_room && segment_eviction.may_hide_kept {
                 // A read failed. Move the segment to the back of its queue without marking it as stuck, so that it can be compacted once
                 // reads work again.
-                segments.space.lock().map.mark_newest(turn.segment.first_region);
+                segments.space.lock().map.mark_newest(segment_eviction.segment.first_region);
             } else {
-                self.survey.mark_stuck(turn.segment.first_region);
+                self.survey.mark_stuck(segment_eviction.segment.first_region);
             }
         }
         !is_stuck

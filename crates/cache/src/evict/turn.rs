@@ -191,12 +191,12 @@ impl<'a> SegmentEviction<'a> {
         map.mark_newest(self.segment.first_region);
     }
 
-    /// Selects the recently used objects to copy out of the segment, within the byte budget `allowance`. Each copy's use count is
+    /// Selects the recently used objects to copy out of the segment, within `copy_budget`. Each copy's use count is
     /// decremented.
-    pub(super) fn select_survivors(mut self, allowance: &mut CopyBudget) -> Self {
+    pub(super) fn select_survivors(mut self, copy_budget: &mut CopyBudget) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
-            allowance.refill(self.bytes());
+            copy_budget.refill(self.bytes());
         }
         let whole_objects =
             self.extents.chunks(1).filter(|extent| extent[0].1.role() == ExtentRole::Object);
@@ -217,7 +217,7 @@ impl<'a> SegmentEviction<'a> {
         let mut copies: Vec<IndexEntry> = records.chain(&self.required_extents).copied().collect();
         let mut remaining_bytes = self.copy_limit();
         for CopyCandidate { extents, bytes, object_bytes, use_count } in candidates {
-            if bytes <= remaining_bytes && allowance.try_spend(bytes, object_bytes, use_count) {
+            if bytes <= remaining_bytes && copy_budget.try_spend(bytes, object_bytes, use_count) {
                 remaining_bytes -= bytes;
                 let decrement_use = |(hash, location): &IndexEntry| {
                     (*hash, location.with_use_count(location.use_count().saturating_sub(1)))

@@ -14,32 +14,33 @@ impl EvictionContext {
     /// of it. Such wasted space is tolerated up to `(capacity - max(uploaded bytes, protected bytes)) / 8`. None is tolerated if eviction
     /// makes no progress (`is_stuck`).
     pub(crate) fn unpin_unfinished(&self, is_stuck: bool) {
-        let shared_claims = self.catalog.claims.all();
+        let shared_guards = self.catalog.parts_guards.all();
         // Skip uploads whose state is locked by their writer. A later call handles them.
-        let mut guards: Vec<_> =
-            shared_claims.iter().filter_map(|claim| claim.try_lock().ok()).collect();
-        let mut claims: Vec<&mut PartsGuard> =
-            guards.iter_mut().filter_map(|claim| claim.as_mut()).collect();
-        let runs: Vec<&PinnedRun> = claims.iter().flat_map(|claim| claim.pinned_runs()).collect();
+        let mut locks: Vec<_> =
+            shared_guards.iter().filter_map(|shared| shared.try_lock().ok()).collect();
+        let mut parts_guards: Vec<&mut PartsGuard> =
+            locks.iter_mut().filter_map(|lock| lock.as_mut()).collect();
+        let runs: Vec<&PinnedRun> =
+            parts_guards.iter().flat_map(|parts_guard| parts_guard.pinned_runs()).collect();
         let first_regions = self.choose_segments_to_unpin(&runs, is_stuck);
         let mut parts: Vec<NewPart> = Vec::new();
-        for claim in &mut claims {
+        for parts_guard in &mut parts_guards {
             let previous_len = parts.len();
-            let runs = claim
+            let runs = parts_guard
                 .pinned_runs()
                 .iter()
                 .filter(|run| first_regions.contains(&run.first_region()));
             parts.extend(runs.flat_map(|run| &run.parts));
             if parts.len() > previous_len {
-                claim.mark_maybe_indexed();
+                parts_guard.mark_maybe_indexed();
             }
         }
         let commit = |batch: &[NewPart]| {
             self.committer.commit_blocking(IndexChange::InsertParts(batch.to_vec()), None).is_ok()
         };
         if parts.chunks(PARTS_PER_BATCH).all(commit) {
-            for claim in claims {
-                claim.unpin(&first_regions);
+            for parts_guard in parts_guards {
+                parts_guard.unpin(&first_regions);
             }
         }
     }

@@ -60,7 +60,7 @@ pub(crate) struct ExtentHeader<'a> {
     meta: &'a ObjectMeta,
     hash: u64,
     generation: u64,
-    annex: &'a HeaderExtras,
+    extras: &'a HeaderExtras,
 }
 
 /// The header fields that are not part of the public [`ObjectMeta`].
@@ -112,19 +112,19 @@ impl<'a> ExtentHeader<'a> {
         meta: &'a ObjectMeta,
         hash: u64,
         generation: u64,
-        annex: &'a HeaderExtras,
+        extras: &'a HeaderExtras,
     ) -> Self {
-        Self { meta, hash, generation, annex }
+        Self { meta, hash, generation, extras }
     }
 
     fn header_len(&self) -> usize {
         let tags_len: usize = self.meta.tags.iter().map(|tag| 2 + tag.len()).sum();
-        let attributes_len = self.annex.attributes.len();
+        let attributes_len = self.extras.attributes.len();
         FIXED_BYTES
             + self.meta.key.len()
             + self.meta.content_type.as_ref().map_or(0, String::len)
             + tags_len
-            + self.annex.divided.map_or(0, |_| 12)
+            + self.extras.divided.map_or(0, |_| 12)
             + if attributes_len > 0 { 2 + attributes_len } else { 0 }
             + 4
     }
@@ -136,9 +136,9 @@ impl<'a> ExtentHeader<'a> {
     fn flags(&self) -> u16 {
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         flag(self.meta.digest.is_some(), FLAG_DIGEST)
-            | flag(!self.annex.attributes.is_empty(), FLAG_ATTRIBUTES)
-            | flag(self.annex.divided.is_some(), FLAG_DIVIDED)
-            | flag(self.annex.outlives_expiry, FLAG_OUTLIVES_EXPIRY)
+            | flag(!self.extras.attributes.is_empty(), FLAG_ATTRIBUTES)
+            | flag(self.extras.divided.is_some(), FLAG_DIVIDED)
+            | flag(self.extras.outlives_expiry, FLAG_OUTLIVES_EXPIRY)
             | FLAG_STAMPED
     }
 
@@ -146,7 +146,7 @@ impl<'a> ExtentHeader<'a> {
     pub(crate) fn small_layout(&self) -> ExtentLayout {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
-        let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
+        let inline_len = if self.extras.divided.is_some() { 0 } else { self.meta.len };
         let trailer_offset = body_offset as u64 + inline_len;
         let extent_len =
             (trailer_offset + trailer_len(inline_len, true)).next_multiple_of(UNIT_BYTES);
@@ -209,13 +209,13 @@ impl<'a> ExtentHeader<'a> {
             w.u16(u16::try_from(tag.len()).unwrap_or(u16::MAX));
             w.put(tag.as_bytes());
         }
-        if let Some(divided) = self.annex.divided {
+        if let Some(divided) = self.extras.divided {
             w.u64(divided.body_id);
             w.u32(divided.part_bytes);
         }
-        if !self.annex.attributes.is_empty() {
-            w.u16(u16::try_from(self.annex.attributes.len()).unwrap_or(u16::MAX));
-            w.put(&self.annex.attributes);
+        if !self.extras.attributes.is_empty() {
+            w.u16(u16::try_from(self.extras.attributes.len()).unwrap_or(u16::MAX));
+            w.put(&self.extras.attributes);
         }
         let end = w.position();
         let checksum = crc32c(&bytes[..end]);

@@ -90,7 +90,7 @@ impl ReadContext {
             return Ok(None);
         }
         if object.meta().is_expired(self.catalog.clock.now_ms()) {
-            if object.description().annex.outlives_expiry {
+            if object.description().extras.outlives_expiry {
                 return Ok(Some(object).filter(|_| include_expired));
             }
             self.catalog.drop_unusable(object.description(), location, Removal::Expired);

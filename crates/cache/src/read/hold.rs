@@ -29,7 +29,7 @@ impl Drop for PartPins {
 impl ReadContext {
     /// Pins all parts of a large body. Returns `None` if a part is missing, or if the body is not stored in parts.
     pub(crate) fn pin_parts(self: &Arc<Self>, description: &ExtentDescription) -> Option<PartPins> {
-        let layout = description.annex.divided?;
+        let layout = description.extras.divided?;
         let cached_locations = description.part_locations.lock().clone();
         let locations = if let Some(cached_locations) =
             cached_locations.filter(|cached_locations| self.pin_all(&cached_locations.segments))

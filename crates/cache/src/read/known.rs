@@ -33,7 +33,7 @@ impl ReadContext {
             return None;
         }
         let is_expired = || description.meta.is_expired(self.catalog.clock.now_ms());
-        if !description.annex.outlives_expiry && is_expired() {
+        if !description.extras.outlives_expiry && is_expired() {
             return None;
         }
         let part_pins = self.pin_parts(description);

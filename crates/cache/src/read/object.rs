@@ -74,7 +74,7 @@ impl Object {
     /// Returns the bytes given to [`ObjectWriter::set_attributes`](crate::ObjectWriter::set_attributes), which are empty if none were set.
     /// They stay valid even after the object is removed.
     pub fn attributes(&self) -> &Bytes {
-        &self.description().annex.attributes
+        &self.description().extras.attributes
     }
 
     /// Whether the caller must abort its response and drop this object. True if the object is damaged, or has been pinned too long while
@@ -125,7 +125,7 @@ impl Object {
 
     /// Returns how the body is split into separately stored parts, or `None` if the body is stored together with its header.
     pub(crate) fn part_layout(&self) -> Option<DividedBody> {
-        self.description().annex.divided
+        self.description().extras.divided
     }
 
     /// Pins and opens the object stored at `location`. Blocks if the object's header must be read from disk.

@@ -46,7 +46,7 @@ impl PinnedExtent {
 
     /// Translates `file_range` to a body range. Returns `None` if `file_range` is not within this extent's body.
     pub(super) fn to_body_range(&self, file_range: FileRange) -> Option<Range<u64>> {
-        if self.description.annex.divided.is_some() {
+        if self.description.extras.divided.is_some() {
             // This extent holds only metadata, because the body is stored in separate parts.
             return None;
         }

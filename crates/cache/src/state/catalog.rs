@@ -35,7 +35,7 @@ pub(crate) struct Catalog {
     pub(crate) descriptions: Arc<DescriptionCache>,
     pub(crate) dropped_entries: DroppedEntries,
     pub(crate) orphans: Arc<OrphanQueue>,
-    pub(crate) claims: Arc<PartsGuardRegistry>,
+    pub(crate) parts_guards: Arc<PartsGuardRegistry>,
     pub(crate) ghosts: GhostTable,
     pub(crate) keeps: ActiveKeeps,
     pub(crate) clock: Arc<dyn Clock>,
@@ -73,7 +73,7 @@ impl Catalog {
     /// Whether the entry must not be evicted, because it is internal cache data or part of an upload in progress. It may still be moved.
     pub(crate) fn is_unevictable(&self, hash: u64, location: Location) -> bool {
         location.role() == ExtentRole::Internal
-            || location.role() == ExtentRole::Part && self.claims.has_unpinned_part(hash)
+            || location.role() == ExtentRole::Part && self.parts_guards.has_unpinned_part(hash)
     }
 
     /// The unexpired keeps (eviction exemptions), or `None` if there are none.

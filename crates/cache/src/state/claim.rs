@@ -36,7 +36,7 @@ pub(crate) struct PinnedRun {
 /// parts are removed.
 #[derive(Debug)]
 pub(crate) struct PartsGuard {
-    claims: Arc<PartsGuardRegistry>,
+    registry: Arc<PartsGuardRegistry>,
     pub(crate) layout: DividedBody,
     part_count: u64,
     pinned_runs: Vec<PinnedRun>,
@@ -71,8 +71,8 @@ impl PartsGuardRegistry {
 
     /// Creates and registers the [`PartsGuard`] for a new upload.
     pub(crate) fn begin(self: &Arc<Self>, layout: DividedBody) -> Arc<SharedPartsGuard> {
-        let claim = Arc::new(SharedPartsGuard::new(Some(PartsGuard {
-            claims: self.clone(),
+        let parts_guard = Arc::new(SharedPartsGuard::new(Some(PartsGuard {
+            registry: self.clone(),
             layout,
             part_count: 0,
             pinned_runs: Vec::new(),
@@ -81,8 +81,8 @@ impl PartsGuardRegistry {
             may_be_indexed: false,
             is_committed: false,
         })));
-        self.by_body_id.lock().insert(layout.body_id, Arc::downgrade(&claim));
-        claim
+        self.by_body_id.lock().insert(layout.body_id, Arc::downgrade(&parts_guard));
+        parts_guard
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<SharedPartsGuard>> {
@@ -124,7 +124,7 @@ impl PartsGuard {
     /// removed if the body is abandoned.
     pub(crate) fn mark_maybe_indexed(&mut self) {
         if !std::mem::replace(&mut self.may_be_indexed, true) {
-            self.claims.orphans.count_indexed_upload(true);
+            self.registry.orphans.count_indexed_upload(true);
         }
     }
 
@@ -137,7 +137,7 @@ impl PartsGuard {
         {
             self.unpinned_hashes.extend(run.parts.iter().map(|part| part.hash));
         }
-        self.claims.unpinned_hashes.lock().extend(&self.unpinned_hashes[old_len..]);
+        self.registry.unpinned_hashes.lock().extend(&self.unpinned_hashes[old_len..]);
     }
 
     /// Marks the body as complete, and returns the parts that the caller must now add to the index. The final batch of parts
@@ -170,17 +170,17 @@ impl PinnedRun {
 
 impl Drop for PartsGuard {
     fn drop(&mut self) {
-        let claims = &self.claims;
+        let registry = &self.registry;
         let body_id = self.layout.body_id;
-        claims.by_body_id.lock().remove(&body_id);
+        registry.by_body_id.lock().remove(&body_id);
         for hash in &self.unpinned_hashes {
-            claims.unpinned_hashes.lock().remove(hash);
+            registry.unpinned_hashes.lock().remove(hash);
         }
         if self.may_be_indexed {
             if !self.is_committed {
-                claims.orphans.push(Orphan::Body { body: body_id, parts: self.part_count });
+                registry.orphans.push(Orphan::Body { body: body_id, parts: self.part_count });
             }
-            claims.orphans.count_indexed_upload(false);
+            registry.orphans.count_indexed_upload(false);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::state::tick_count::PerTickCounter;
 #[derive(Debug)]
 pub(crate) struct ExtentDescription {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: HeaderExtras,
+    pub(crate) extras: HeaderExtras,
     pub(crate) hash: u64,
     /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
@@ -64,10 +64,10 @@ impl ExtentDescription {
         generation: u64,
         version: Version,
         offsets: ExtentOffsets,
-        annex: HeaderExtras,
+        extras: HeaderExtras,
     ) -> Self {
         // A multi-part body needs no verification bits here, because each part tracks them in its own `ExtentDescription`.
-        let inline_len = if annex.divided.is_some() { 0 } else { meta.len };
+        let inline_len = if extras.divided.is_some() { 0 } else { meta.len };
         let window_count = inline_len.div_ceil(WINDOW_BYTES);
         let word_count = usize::try_from(window_count.div_ceil(64)).unwrap_or(usize::MAX);
         let verified_windows = (0..word_count).map(|_| AtomicU64::new(0)).collect();
@@ -75,7 +75,7 @@ impl ExtentDescription {
             offsets;
         Self {
             meta,
-            annex,
+            extras,
             hash,
             generation,
             checked_generation: AtomicU64::new(generation),
@@ -123,7 +123,7 @@ impl ExtentDescription {
     }
 
     fn role(&self) -> ExtentRole {
-        if self.annex.divided.is_some() {
+        if self.extras.divided.is_some() {
             ExtentRole::Divided
         } else if !self.meta.key.starts_with('\0') {
             ExtentRole::Object
@@ -138,7 +138,8 @@ impl ExtentDescription {
     /// and a non-zero lifetime.
     pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
         let meta = &self.meta;
-        !meta.is_expired(now_ms) || (self.annex.outlives_expiry && !meta.is_expired(meta.stored_ms))
+        !meta.is_expired(now_ms)
+            || (self.extras.outlives_expiry && !meta.is_expired(meta.stored_ms))
     }
 
     /// Returns the on-disk length, including header and checksums, in 64-byte units.
@@ -162,7 +163,7 @@ impl ExtentDescription {
 
     /// The number of 64 KiB chunks stored after this header. Each chunk has one checksum.
     pub(crate) fn chunk_count(&self) -> usize {
-        let inline_len = if self.annex.divided.is_some() { 0 } else { self.meta.len };
+        let inline_len = if self.extras.divided.is_some() { 0 } else { self.meta.len };
         usize::try_from(inline_len.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
     }
 
@@ -221,8 +222,8 @@ impl ExtentDescription {
             + self.meta.content_type.as_ref().map_or(0, String::len)
             + tag_bytes;
         // The total includes this struct, plus 112 bytes for the overhead of three allocations and a map slot.
-        let attribute_bytes = self.annex.attributes.len();
-        let part_count = self.annex.divided.map_or(0, |layout| layout.part_count(self.meta.len));
+        let attribute_bytes = self.extras.attributes.len();
+        let part_count = self.extras.divided.map_or(0, |layout| layout.part_count(self.meta.len));
         let location_bytes = PART_LOCATION_BYTES
             * usize::try_from(part_count).unwrap_or(usize::MAX / PART_LOCATION_BYTES);
         let verification_bytes = self.verified_windows.len() * 8 + self.chunk_count() * 4;

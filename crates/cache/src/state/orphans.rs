@@ -38,7 +38,7 @@ pub(crate) struct OrphanQueue {
     /// Whether the post-crash search for orphaned body parts is unfinished.
     is_searching: AtomicBool,
     /// Number of uploads that may have parts in the index while the object itself is uncommitted.
-    claim_count: AtomicU64,
+    indexed_upload_count: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -69,17 +69,17 @@ impl OrphanQueue {
     /// that upload is committed or aborted.
     pub(crate) fn count_indexed_upload(&self, is_added: bool) {
         if is_added {
-            self.claim_count.fetch_add(1, Ordering::AcqRel);
+            self.indexed_upload_count.fetch_add(1, Ordering::AcqRel);
         } else {
-            self.claim_count.fetch_sub(1, Ordering::AcqRel);
+            self.indexed_upload_count.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
     pub(crate) fn may_have_orphans(&self) -> bool {
-        // Check `claim_count` before the queue. An aborted upload queues its orphan before it decrements `claim_count`, so this order
-        // cannot miss it.
-        self.claim_count.load(Ordering::Acquire) > 0
+        // Check `indexed_upload_count` before the queue. An aborted upload queues its orphan before it decrements `indexed_upload_count`,
+        // so this order cannot miss it.
+        self.indexed_upload_count.load(Ordering::Acquire) > 0
             || self.is_searching.load(Ordering::Acquire)
             || self.has_waiting()
     }

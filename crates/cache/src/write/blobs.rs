@@ -70,8 +70,8 @@ impl WriteContext {
             digest: None,
         };
         let hash = self.catalog.hash(&meta.key);
-        let annex = HeaderExtras::default();
-        let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
+        let extras = HeaderExtras::default();
+        let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &extras);
         let shape = header.large_layout();
         let space = reserve(shape.extent_len).map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;

@@ -76,7 +76,7 @@ pub struct ObjectWriter {
     /// Maximum allowed body length in bytes.
     max_len: u64,
     options: StoreOptions,
-    annex: HeaderExtras,
+    extras: HeaderExtras,
     upload: UploadPurgeGuard,
     written_bytes: u64,
     /// The body bytes buffered since the last complete 64 KiB chunk.
@@ -130,7 +130,7 @@ impl ObjectWriter {
             announced_len,
             max_len,
             options,
-            annex: HeaderExtras::default(),
+            extras: HeaderExtras::default(),
             written_bytes: 0,
             tail: BodyTail::default(),
             long_buffer: None,
@@ -147,7 +147,7 @@ impl ObjectWriter {
     /// [`CacheError::MetadataTooLong`]; the earlier attributes stay then.
     pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
         check_tags_and_attributes(&self.options.tags, &attributes)?;
-        self.annex.attributes = attributes;
+        self.extras.attributes = attributes;
         Ok(())
     }
 
@@ -159,7 +159,7 @@ impl ObjectWriter {
     /// [`RawDiskCache::open_expired`]: crate::RawDiskCache::open_expired
     /// [`RawDiskCache::renew`]: crate::RawDiskCache::renew
     pub fn keep_when_expired(&mut self) {
-        self.annex.outlives_expiry = true;
+        self.extras.outlives_expiry = true;
     }
 
     /// Lets [`Self::finish`] wait up to 8 ms, so that this object's disk write can be batched with others. This saves CPU time when storing
@@ -269,22 +269,22 @@ impl ObjectWriter {
         let meta = self.take_meta(digest);
         let (expected_extent, replaces_live) = self.check_precondition().await?;
         // Box the futures for large bodies, so that their state does not enlarge the future of every small store.
-        let (body, claim, part) = match self.part_writer.take() {
+        let (body, parts_guard, part) = match self.part_writer.take() {
             None => (self.tail.into_bytes(), None, None),
             Some(part_writer) if self.shares_writes => {
-                let (claim, part) = Box::pin(part_writer.finish_batched(self.tail)).await?;
-                (Bytes::new(), Some(claim), part)
+                let (parts_guard, part) = Box::pin(part_writer.finish_batched(self.tail)).await?;
+                (Bytes::new(), Some(parts_guard), part)
             }
             Some(part_writer) => {
                 (Bytes::new(), Some(Box::pin(part_writer.finish(self.tail)).await?), None)
             }
         };
-        let layout = claim.as_ref().map(|claim| claim.layout);
-        let annex = HeaderExtras { divided: layout, ..self.annex };
+        let layout = parts_guard.as_ref().map(|parts_guard| parts_guard.layout);
+        let extras = HeaderExtras { divided: layout, ..self.extras };
         let generation = self.upload.generation;
         let content = Box::new(ExtentContent {
             meta,
-            annex,
+            extras,
             hash: self.hash,
             generation,
             body,
@@ -293,7 +293,8 @@ impl ObjectWriter {
         });
         let packer = &self.writes.packer;
         let is_urgent = !self.shares_writes;
-        let outcome = packer.store(content, expected_extent, self.upload, claim, is_urgent).await?;
+        let outcome =
+            packer.store(content, expected_extent, self.upload, parts_guard, is_urgent).await?;
         let Some(version) = outcome.version else {
             return Err(CacheError::PreconditionFailed { key: self.key });
         };

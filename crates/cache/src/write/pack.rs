@@ -90,7 +90,8 @@ fn store_batch(writes: &Arc<WriteContext>, pack: &mut PackBuffer, batch: Vec<Que
             let timeout = writes.pin_wait.saturating_sub(object.queued_at.elapsed());
             writes.reserve_blocking(timeout, SegmentClass::SmallProbation, len, UNIT_BYTES)
         };
-        let QueuedObject { content, expected_extent, upload, claim, reply, permit, .. } = object;
+        let QueuedObject { content, expected_extent, upload, parts_guard, reply, permit, .. } =
+            object;
         let catalog = &writes.catalog;
         let is_renewal = content.is_renewal;
         pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
@@ -102,7 +103,7 @@ fn store_batch(writes: &Arc<WriteContext>, pack: &mut PackBuffer, batch: Vec<Que
                     description,
                     current: expected_extent,
                     upload,
-                    claim,
+                    parts_guard,
                     renews: is_renewal,
                 };
                 changes.push(QueuedChange::new(change, space, reply, permit));
@@ -160,13 +161,13 @@ fn encode_into_pack(
         })
         .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
-    let ExtentContent { meta, annex, hash, generation, .. } = content;
-    Ok(Arc::new(ExtentDescription::new(meta, hash, generation, version, offsets, annex)))
+    let ExtentContent { meta, extras, hash, generation, .. } = content;
+    Ok(Arc::new(ExtentDescription::new(meta, hash, generation, version, offsets, extras)))
 }
 
 fn header(content: &ExtentContent) -> ExtentHeader<'_> {
-    let ExtentContent { meta, annex, hash, generation, .. } = content;
-    ExtentHeader::new(meta, *hash, *generation, annex)
+    let ExtentContent { meta, extras, hash, generation, .. } = content;
+    ExtentHeader::new(meta, *hash, *generation, extras)
 }
 
 /// A write buffer that collects small objects with adjacent file offsets, and writes them as whole blocks.
@@ -292,7 +293,7 @@ mod tests {
         let body = Bytes::from_static(b"bytes");
         Box::new(ExtentContent {
             meta,
-            annex: HeaderExtras::default(),
+            extras: HeaderExtras::default(),
             hash: 7,
             generation: 0,
             body,
@@ -391,7 +392,7 @@ mod tests {
             content: content(),
             expected_extent: ExpectedExtent::Any,
             upload: writes.catalog.rules.begin_upload(7),
-            claim: None,
+            parts_guard: None,
             queued_at: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
             reply,
             permit,

@@ -57,7 +57,7 @@ pub(crate) struct PartWriter {
     /// The number of parts allocated by all uploads ([`WriteContext::parts_placed`]), as of this body's latest part. A higher number later
     /// shows that another upload is writing at the same time.
     placed: u64,
-    claim: Arc<SharedPartsGuard>,
+    parts_guard: Arc<SharedPartsGuard>,
     /// This upload's share of the space budget for uploads in progress. `None` for a single-part body, which pins its space only during the
     /// write.
     share: Option<BudgetShare>,
@@ -109,7 +109,7 @@ impl PartWriter {
             announced: None,
             parts: 0,
             placed: 0,
-            claim: writes.catalog.claims.begin(layout),
+            parts_guard: writes.catalog.parts_guards.begin(layout),
             share: None,
             lane: None,
             progress,
@@ -203,8 +203,8 @@ impl PartWriter {
         if self.parts > 0 || buffered_bytes > max_len {
             return Ok((self.finish(tail).await?, None));
         }
-        // Hold the I/O guard until the claim is finished, so that the eviction thread does not mistake this unwritten part for a written
-        // one.
+        // Hold the I/O guard until the parts guard is finished, so that the eviction thread does not mistake this unwritten part for a
+        // written one.
         let (part, _guard) = self.prepare_last_part(tail).await?;
         Ok((self.finish_parts_guard().await?, Some(part)))
     }
@@ -230,25 +230,29 @@ impl PartWriter {
     }
 
     async fn finish_parts_guard(self) -> Result<PartsGuard, CacheError> {
-        let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
+        let mut parts_guard = self.parts_guard.lock().await.take().ok_or(CacheError::Closed)?;
         let writes = &self.writes;
         // Check that the parts that the eviction thread indexed early are still there. A full index or a damaged header may have dropped
         // one.
-        if claim.unpinned_hashes().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
-            return Err(writes.no_space_error(u64::from(claim.layout.part_bytes)));
+        if parts_guard
+            .unpinned_hashes()
+            .iter()
+            .any(|hash| writes.catalog.index.find(*hash).is_none())
+        {
+            return Err(writes.no_space_error(u64::from(parts_guard.layout.part_bytes)));
         }
-        self.mark_lane_newest(&claim);
-        let early_parts = claim.close();
+        self.mark_lane_newest(&parts_guard);
+        let early_parts = parts_guard.close();
         for batch in early_parts.chunks(PARTS_PER_BATCH) {
             writes.committer.commit(IndexChange::InsertParts(batch.to_vec()), None).await?;
         }
-        Ok(claim)
+        Ok(parts_guard)
     }
 
     /// Moves this body's dedicated segments to the back of the eviction order. Otherwise the first segments of a slow upload would already
     /// be due for eviction when the upload completes.
-    fn mark_lane_newest(&self, claim: &PartsGuard) {
-        for run in claim.pinned_runs().iter().filter(|_| self.lane.is_some()) {
+    fn mark_lane_newest(&self, parts_guard: &PartsGuard) {
+        for run in parts_guard.pinned_runs().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.region_size() / 2 {
                 self.writes.segments.mark_newest(run.first_region());
@@ -326,9 +330,11 @@ impl PartWriter {
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
         let location = location.with_role(ExtentRole::Part);
-        let mut claim = self.claim.lock().await;
-        let guard =
-            claim.as_mut().ok_or(CacheError::Closed)?.add(NewPart { hash, location, units }, space);
+        let mut parts_guard = self.parts_guard.lock().await;
+        let guard = parts_guard
+            .as_mut()
+            .ok_or(CacheError::Closed)?
+            .add(NewPart { hash, location, units }, space);
         self.parts += 1;
         self.placed = writes.parts_placed.fetch_add(1, Ordering::Relaxed) + 1;
         let part = WrittenPart { hash, location, seq: reservation.seq };

@@ -21,7 +21,7 @@ pub(crate) struct QueuedObject {
     pub(crate) content: Box<ExtentContent>,
     pub(crate) expected_extent: ExpectedExtent,
     pub(crate) upload: UploadPurgeGuard,
-    pub(crate) claim: Option<PartsGuard>,
+    pub(crate) parts_guard: Option<PartsGuard>,
     /// When the object was queued. Time spent in the queue counts towards the timeout for finding space.
     pub(super) queued_at: Instant,
     pub(super) reply: CommitReply,
@@ -34,7 +34,7 @@ pub(crate) struct QueuedObject {
 #[derive(Debug)]
 pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: HeaderExtras,
+    pub(crate) extras: HeaderExtras,
     pub(crate) hash: u64,
     /// The value of the cache's purge counter when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
@@ -78,15 +78,22 @@ impl PackQueue {
         content: Box<ExtentContent>,
         expected_extent: ExpectedExtent,
         upload: UploadPurgeGuard,
-        claim: Option<PartsGuard>,
+        parts_guard: Option<PartsGuard>,
         is_urgent: bool,
     ) -> Result<CommitOutcome, CacheError> {
         let queued_at = Instant::now();
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, receiver) = oneshot::channel();
-        let object =
-            QueuedObject { content, expected_extent, upload, claim, queued_at, reply, permit };
+        let object = QueuedObject {
+            content,
+            expected_extent,
+            upload,
+            parts_guard,
+            queued_at,
+            reply,
+            permit,
+        };
         self.sender.send_with_urgency(object, is_urgent).map_err(|_| CacheError::Closed)?;
         receiver.await.map_err(|_| CacheError::Closed)?
     }

@@ -15,10 +15,10 @@ impl DurableState {
     /// the current index instead.
     pub(crate) fn apply(&self, change: IndexChange, previous: Option<Location>) -> Vec<u64> {
         match change {
-            IndexChange::Insert { description, upload, claim, renews, .. } => {
+            IndexChange::Insert { description, upload, parts_guard, renews, .. } => {
                 // Insert the body parts first, so that a reader that finds the object also finds all its parts.
                 let mut rejected_hashes =
-                    self.insert_parts(claim.iter().flat_map(PartsGuard::last_batch));
+                    self.insert_parts(parts_guard.iter().flat_map(PartsGuard::last_batch));
                 let mut is_rejected = false;
                 let location = description.location();
                 // An overwritten key inherits its use count. A new key starts at 1 if it was recently evicted (has a ghost entry). For a
@@ -35,7 +35,7 @@ impl DurableState {
                         is_rejected = true;
                     }
                     Ok(old_location) => {
-                        claim.into_iter().for_each(PartsGuard::disarm);
+                        parts_guard.into_iter().for_each(PartsGuard::disarm);
                         // Free the replaced object's body parts, unless this is a metadata update that still uses them.
                         old_location.filter(|_| !renews).into_iter().for_each(|old_location| {
                             self.catalog.queue_orphaned_parts(old_location);

@@ -173,7 +173,7 @@ impl BatchPlan {
                 }
                 return self.accepted.push((queued, None));
             }
-            IndexChange::Insert { description, current: expected, upload, claim, renews } => {
+            IndexChange::Insert { description, current: expected, upload, parts_guard, renews } => {
                 let hash = description.hash;
                 let location = description.location();
                 let previous = current_location(&self.overlay, hash);
@@ -187,7 +187,7 @@ impl BatchPlan {
                 }
                 if is_accepted {
                     // Journal the body parts before the object, so that a crash cannot leave an object without its parts.
-                    self.add_parts(claim.as_ref().map_or(&[][..], PartsGuard::last_batch));
+                    self.add_parts(parts_guard.as_ref().map_or(&[][..], PartsGuard::last_batch));
                     self.overlay.insert(hash, Some(location));
                     // A metadata update needs no flush. The body is unchanged, so a crash can only bring back the old metadata.
                     if *renews {

@@ -2,7 +2,7 @@
 use super::*;
 use proptest::prelude::*;
 
-static NO_ANNEX: HeaderExtras =
+static NO_EXTRAS: HeaderExtras =
     HeaderExtras { attributes: Bytes::new(), divided: None, outlives_expiry: false };
 
 fn meta() -> impl Strategy<Value = ObjectMeta> {
@@ -33,7 +33,7 @@ fn meta() -> impl Strategy<Value = ObjectMeta> {
 
 const CHUNK: u32 = 64 * 1024;
 
-fn annex() -> impl Strategy<Value = HeaderExtras> {
+fn extras() -> impl Strategy<Value = HeaderExtras> {
     (
         proptest::collection::vec(any::<u8>(), 0..2000),
         proptest::option::of((any::<u64>(), 1..1000u32)),
@@ -49,9 +49,9 @@ fn annex() -> impl Strategy<Value = HeaderExtras> {
 
 proptest! {
     #[test]
-    fn a_header_comes_back(meta in meta(), annex in annex(), hash in any::<u64>(), seq in any::<u64>()) {
-        let header = ExtentHeader::new(&meta, hash, seq ^ 7, &annex);
-        let large = annex.divided.is_none().then(|| header.large_layout());
+    fn a_header_comes_back(meta in meta(), extras in extras(), hash in any::<u64>(), seq in any::<u64>()) {
+        let header = ExtentHeader::new(&meta, hash, seq ^ 7, &extras);
+        let large = extras.divided.is_none().then(|| header.large_layout());
         for shape in std::iter::once(header.small_layout()).chain(large) {
             let mut bytes = vec![0; 4096];
             header.encode_into(&mut bytes, seq, &shape).expect("fits");
@@ -59,7 +59,7 @@ proptest! {
             let view = ExtentHeader::parse(&bytes).expect("sound");
             prop_assert_eq!((view.seq(), view.key_hash(), view.key()), (seq ^ 1, hash, meta.key.as_str()));
             prop_assert_eq!(view.generation(), seq ^ 7);
-            prop_assert_eq!(view.extras(), annex.clone());
+            prop_assert_eq!(view.extras(), extras.clone());
             prop_assert_eq!(ExtentHeader::peek_len(&bytes), Some(shape.header_len));
             prop_assert_eq!(view.content_type(), meta.content_type.as_deref());
             prop_assert_eq!(view.tags().collect::<Vec<_>>(), meta.tags.iter().map(String::as_str).collect::<Vec<_>>());
@@ -69,8 +69,8 @@ proptest! {
     }
 
     #[test]
-    fn any_flipped_bit_is_noticed(meta in meta(), annex in annex(), bit in any::<prop::sample::Index>()) {
-        let header = ExtentHeader::new(&meta, 7, 0, &annex);
+    fn any_flipped_bit_is_noticed(meta in meta(), extras in extras(), bit in any::<prop::sample::Index>()) {
+        let header = ExtentHeader::new(&meta, 7, 0, &extras);
         let shape = header.small_layout();
         let mut bytes = vec![0; shape.header_len];
         header.encode_into(&mut bytes, 3, &shape).expect("fits");
@@ -82,7 +82,7 @@ proptest! {
     #[test]
     fn a_view_never_points_outside_itself(meta in meta(), at in 56..84usize, value: u8) {
         // Any byte of the lengths and offsets changed, under a right checksum.
-        let header = ExtentHeader::new(&meta, 7, 0, &NO_ANNEX);
+        let header = ExtentHeader::new(&meta, 7, 0, &NO_EXTRAS);
         let shape = header.small_layout();
         let mut bytes = vec![0; shape.header_len];
         header.encode_into(&mut bytes, 3, &shape).expect("fits");
@@ -126,14 +126,14 @@ fn the_longest_header_fits_its_block() {
         digest: None,
     };
     let mut block = vec![0; 4096];
-    let header = ExtentHeader::new(&meta, 1, 0, &NO_ANNEX);
+    let header = ExtentHeader::new(&meta, 1, 0, &NO_EXTRAS);
     header.encode_into(&mut block, 1, &header.large_layout()).expect("fits");
     ExtentHeader::parse(&block).expect("sound");
-    let annex = HeaderExtras {
+    let extras = HeaderExtras {
         attributes: vec![1; MAX_ATTRIBUTES_BYTES].into(),
         divided: Some(DividedBody { body_id: 1, part_bytes: CHUNK }),
         outlives_expiry: true,
     };
-    let header = ExtentHeader::new(&meta, 1, 0, &annex);
+    let header = ExtentHeader::new(&meta, 1, 0, &extras);
     assert!(header.header_len() <= MAX_HEADER_BYTES, "{}", header.header_len());
 }

@@ -36,7 +36,7 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
                     description: description.clone(),
                     current,
                     upload,
-                    claim: None,
+                    parts_guard: None,
                     renews: false,
                 }
             } else {
