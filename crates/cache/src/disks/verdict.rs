@@ -1,5 +1,9 @@
-//! Decides at startup which disks are up to date, and which keeps (records that protect objects from eviction) are valid. Writes nothing to
-//! the disks.
+//! Decides at startup which of a cache's disks are up to date, and which keeps (records that protect objects from eviction) are valid.
+//! Writes nothing to the disks.
+//!
+//! A disk that was absent while the node ran may have missed purges, and would then serve purged objects. To detect this, each disk stores
+//! a *roster*: a membership list with the IDs of the disks in use (*members*) and of those that the node has run without (*departed*). A
+//! file outside the cache holds another copy, which names the disks of the previous run even if all of them are missing.
 use std::cmp::Reverse;
 use std::path::Path;
 
@@ -14,18 +18,21 @@ use crate::format::keep::Keep;
 pub(super) struct RosterEvidence<'a> {
     /// The union of all copies of the disk membership list.
     pub(super) merged_roster: &'a Roster,
+    /// The membership list from the file at `roster_path`. Its members are the disks of the previous run.
     pub(super) file_roster: &'a Roster,
+    /// The file that holds the membership list outside the cache. Error messages name it.
     pub(super) roster_path: &'a Path,
 }
 
 impl RosterEvidence<'_> {
+    /// Whether any membership list records that the node has run without `disk`.
     pub(super) fn has_left(&self, disk: &FoundDisk) -> bool {
         self.merged_roster.departed.contains(&disk.slot.id)
     }
 
-    /// Whether `found_disks` continue the cache of the previous run. That requires one disk that was used in that run, or one up-to-date
-    /// disk whose membership list names a disk of that run. The second case arises if a disk got a new ID while the node used another data
-    /// directory.
+    /// Whether `found_disks` hold the same cache as the previous run. True if one of them was used in that run. Also true if one of them
+    /// lists a disk of that run as a current or former member, and is not itself recorded as a former member. The second case arises if a
+    /// disk got a new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found_disks: &[FoundDisk]) -> bool {
         let is_successor = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
@@ -35,9 +42,9 @@ impl RosterEvidence<'_> {
             .any(|disk| self.file_roster.members.iter().any(|id| is_successor(disk, *id)))
     }
 
-    /// Chooses the reference disk, whose membership list decides which other disks belong to the cache. Prefers a member from the previous
-    /// run, then a disk with objects protected from eviction, then the disk that lists the most other disks in `found_disks`. Empty and
-    /// departed disks are never chosen.
+    /// Chooses the reference disk (*anchor*), whose membership list decides which other disks belong to the cache. Prefers a disk of the
+    /// previous run, then one that protects objects from eviction, then the one that lists the most other disks in `found_disks`, then one
+    /// with objects. Skips empty disks and those that the node has run without, and returns `None` if no disk remains.
     pub(super) fn choose_anchor<'a>(&self, found_disks: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let candidates = found_disks
             .iter()
@@ -50,7 +57,9 @@ impl RosterEvidence<'_> {
         })
     }
 
-    /// Returns one flag per disk in `found_disks`, which is true if that disk may have missed purges.
+    /// Returns one flag per disk in `found_disks`, which is true if that disk may have missed purges. That applies to a disk that the node
+    /// has run without, to a copy of an earlier disk in `found_disks`, and to a disk with objects of another cache. In the last two cases,
+    /// fails unless [`FoundDisk::check_erasable`] allows erasing the disk.
     pub(super) fn outdated_flags(
         &self,
         found_disks: &[FoundDisk],
@@ -122,10 +131,13 @@ fn has_all_changes_of(disk: &FoundDisk, departed_disk: &FoundDisk) -> bool {
     })
 }
 
+/// Whether `disk` belongs to the same cache as the reference disk `anchor`. True if they have the same ID, or if `anchor` lists `disk` as a
+/// current or former member.
 fn is_in_same_set(disk: &FoundDisk, anchor: &FoundDisk) -> bool {
     disk.slot.id == anchor.slot.id || anchor.has_in_roster(disk.slot.id)
 }
 
+/// The startup error for when the disks of the previous run are missing. `roster_path` is the file that lists them.
 pub(super) fn missing_disks_error(roster_path: &Path) -> CacheError {
     let reason = format!(
         "the disks of the node's last run are missing, and only they know what is kept. Mount them, and name them with --cache. If they are \
@@ -135,6 +147,7 @@ pub(super) fn missing_disks_error(roster_path: &Path) -> CacheError {
     CacheError::KeepsAtStake { reason }
 }
 
+/// The startup error for when the file at `roster_path`, which lists the disks of the previous run, cannot be decoded.
 pub(super) fn damaged_roster_error(roster_path: &Path, error: &FormatError) -> CacheError {
     let reason = format!(
         "{} is damaged ({error}), so the node cannot tell whether a disk is missing or outdated. Check that all disks of its last run \

@@ -1,13 +1,15 @@
-//! Computes the two buckets of a hash, also while the table grows.
+//! Maps a key's 64-bit hash to its two candidate buckets in the cache's index, also while the index grows.
 //!
-//! Each hash yields two positions in a range of 2³² values, which the buckets divide evenly. The first position is the hash's upper half,
-//! so each shard (the hashes with the same top bits) covers one section of the range. The second position is in the section of one of four
-//! other shards. Four is few enough to copy a shard without scanning the whole table, and enough that no shard fills up while others have
-//! room.
+//! The index is a cuckoo hash table: an entry is in one of two buckets, and can move to the other to make room. Each hash yields two
+//! *positions* in `0..2^32`, which do not depend on the table's size. The buckets divide that range evenly, so each position selects one.
 //!
-//! The table grows by an eighth. The range is divided among the new number of buckets, and the old buckets are migrated from last to first.
-//! An entry's new bucket index is never lower than its old one. So the resize works in place, and the next bucket to migrate never holds an
-//! already migrated entry.
+//! A *shard* is the set of hashes with the same top bits. The range of positions is divided into equal *sections*, one per shard. A hash's
+//! first position is its upper half, so it lies in the section of its own shard. The second lies in one of four other sections. Four is few
+//! enough to list a shard's entries without scanning the whole table, and enough that no section fills up while others have room.
+//!
+//! A resize adds an eighth to the number of buckets. It *migrates* the old buckets from last to first, moving their entries to the buckets
+//! that their positions select at the new size. An entry's new bucket index is never lower than its old one. So the resize works in place,
+//! and the next bucket to migrate never holds an already migrated entry.
 use std::ops::RangeInclusive;
 
 /// Number of bits in a hash position. Each hash yields two positions in `0..2^32`, which are scaled to the table size to select its two
@@ -29,6 +31,7 @@ const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 /// The size of the table and the progress of its growth, which together map hashes to buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableShape {
+    /// The number of buckets. During a resize, this is the old, smaller number.
     buckets: u64,
     /// During a resize, the buckets from this index on have been migrated. Equals `buckets` when no resize is running.
     migrated_from: u64,
@@ -49,7 +52,7 @@ impl TableShape {
     }
 
     /// Returns the initial shape and the final bucket count for a table of at most `limit` buckets. The initial size is chosen so that
-    /// repeated growth by an eighth ends as close to `limit` as possible.
+    /// repeated growth by an eighth ends as close to `limit` as possible. A `limit` below [`MIN_BUCKETS`] is exceeded.
     pub(super) fn growing_to(limit: u64) -> (Self, u64) {
         let final_size = |initial_size: u64| {
             let sizes =
@@ -64,11 +67,12 @@ impl TableShape {
         (Self::new(initial_size), final_size(initial_size))
     }
 
-    /// Decodes a shape from the word that the table's atomic holds.
+    /// Decodes a shape that [`Self::to_word`] packed.
     pub(super) fn from_word(word: u64) -> Self {
         Self { buckets: word >> 32, migrated_from: word & 0xffff_ffff }
     }
 
+    /// Packs the shape into 64 bits, so that readers get the size and the progress of a resize with one atomic load.
     pub(super) fn to_word(self) -> u64 {
         self.buckets << 32 | self.migrated_from
     }
@@ -119,6 +123,8 @@ impl TableShape {
         })
     }
 
+    /// Scales a hash position in `0..2^32` to a bucket index. Uses the table's new size if a running resize has already migrated the
+    /// position's old bucket.
     fn bucket_at(self, position: u64) -> u64 {
         let bucket = (position * self.buckets) >> POSITION_BITS;
         if bucket < self.migrated_from {
@@ -133,11 +139,14 @@ impl TableShape {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ShardSection {
     shape: TableShape,
+    /// The range of hashes whose entries are being listed.
     shard: u32,
+    /// Which of the [`SHARDS`] equal sections of the table to scan.
     section: u64,
 }
 
 impl ShardSection {
+    /// Returns the indices of the buckets that overlap this section. The first and the last may also overlap an adjacent section.
     pub(super) fn buckets(self) -> RangeInclusive<u64> {
         let [start, end] =
             [self.section, self.section + 1].map(|section| section << SHARD_OFFSET_BITS);
