@@ -114,6 +114,8 @@ fn run_one(benchmark: Benchmark, arguments: &[String]) -> bool {
             .args(benchmark.package())
             .args(["--bin", name.get_name(), "--"])
             .args(arguments)
+            // Cargo's setting is meant for the compiler, but Varnish uses jemalloc too.
+            .env("MALLOC_CONF", "")
             .env("BENCH_JS", RIVALS),
     )
 }
