@@ -55,7 +55,8 @@ pub(crate) fn search_lines(
     Box::new(LineSearch { parse, line: BoundedBuffer::default(), result: None })
 }
 
-/// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `needle`, until `parse` returns an entry.
+/// Creates a search of a package index for `needle`. For each of the first few matches, it calls `parse` with the surrounding bytes and
+/// the offset of the match in them, until `parse` returns an entry.
 pub(crate) fn search_around(
     needle: String,
     parse: impl Fn(&[u8], usize) -> Option<IndexEntry> + Send + 'static,

@@ -83,8 +83,8 @@ impl LegacyRecords {
             .collect()
     }
 
-    /// Applies `purges` to the keeps (eviction exemptions) that the earlier release stores in the Raft log. Like that release, it rewrites
-    /// each affected record without the purged paths.
+    /// Removes purged paths from the cluster's records of kept files, in the earlier release's format. Retries if another member changes a
+    /// record meanwhile.
     pub(in crate::ledger) async fn purge(
         &mut self,
         cluster: &dyn ClusterLink,
