@@ -377,7 +377,7 @@ impl Proxy {
     /// ranges. Later changes are saved there too. Blocks the calling thread.
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
-        self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
+        self.cache.range_trackers.open_journal(data_dir.join("range-sums"));
     }
 
     /// Returns the table that remembers the first and last path on each page of a model hub's file list. S3 list requests use it to skip

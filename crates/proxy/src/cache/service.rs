@@ -16,7 +16,7 @@ use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::hints::UrlHints;
 use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::delegates::DelegatePlan;
-use crate::shared::transfer::range_ledgers::RangeTrackers;
+use crate::shared::transfer::range_trackers::RangeTrackers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::responses::ResponseStore;
 use crate::store::soft_purges::pointer_rule;
@@ -35,7 +35,7 @@ pub(crate) struct HttpCache {
     /// By cache key, which members pass on slices in place of their busy owners. Has the bodies that are spread across the cluster, and
     /// that clients have recently read here before their digest was verified.
     pub(super) delegate_plans: BoundedTable<Arc<DelegatePlan>, 256>,
-    pub(crate) range_ledgers: RangeTrackers,
+    pub(crate) range_trackers: RangeTrackers,
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
     /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
     pub(super) block_permits: Arc<Semaphore>,
@@ -56,7 +56,7 @@ impl HttpCache {
             relay_heat,
             stripe_checks: StripeChecks::default(),
             delegate_plans: BoundedTable::default(),
-            range_ledgers: RangeTrackers::default(),
+            range_trackers: RangeTrackers::default(),
             block_permits: Arc::new(Semaphore::new(128)),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),

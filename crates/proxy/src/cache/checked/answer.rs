@@ -20,7 +20,7 @@ use crate::error::{ProxyError, miss_as_none};
 use crate::extent::content_range_of;
 use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::range_ledgers::RangeTrackerId;
+use crate::shared::transfer::range_trackers::RangeTrackerId;
 use crate::upstream::OriginError;
 
 const CORRUPT_BYTES_MESSAGE: HeaderValue = HeaderValue::from_static(
@@ -51,8 +51,9 @@ impl HttpCache {
         };
         let is_whole = byte_range == (0..len);
         let name = RangeTrackerId::new(request.key(), len);
-        let ledger = self.range_ledgers.get_or_create(name, Instant::now());
-        let file = CheckedFile { cache: self.clone(), request: request.clone(), len, name, ledger };
+        let tracker = self.range_trackers.get_or_create(name, Instant::now());
+        let file =
+            CheckedFile { cache: self.clone(), request: request.clone(), len, name, tracker };
         Some(Box::pin(async move {
             if !is_whole && !file.refresh_state_if_needed(byte_range.end == len).await {
                 return Ok(error_response(

@@ -9,7 +9,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::cache::response::ProxyBody;
 use crate::error::ProxyError;
-use crate::shared::transfer::range_ledger::BLOCK_BYTES;
+use crate::shared::transfer::range_tracker::BLOCK_BYTES;
 use crate::upstream::OriginError;
 
 pub(super) struct BlockReader {

@@ -21,11 +21,11 @@ use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::ranges::range_header;
 use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
-use crate::shared::transfer::range_ledger::{
+use crate::shared::transfer::range_tracker::{
     BlockChecksums, MAX_CHECKSUMS_PER_CALL, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
     VERIFYING_BID,
 };
-use crate::shared::transfer::range_ledgers::RangeTrackerId;
+use crate::shared::transfer::range_trackers::RangeTrackerId;
 use crate::upstream::OriginError;
 
 /// The interval at which a member polls whether another member is still verifying the file.
@@ -44,7 +44,7 @@ pub(super) struct CheckedFile {
     pub(super) request: Arc<ProxyRequest>,
     pub(super) len: u64,
     pub(super) name: RangeTrackerId,
-    pub(super) ledger: watch::Sender<RangeTracker>,
+    pub(super) tracker: watch::Sender<RangeTracker>,
 }
 
 /// The background task that verifies the whole file, and so confirms the blocks already sent. It outlives its client, so a retried range
@@ -58,19 +58,19 @@ impl HttpCache {
         let (name, peer_state, sums): (RangeTrackerId, RangeTrackerSummary, BlockChecksums) =
             serde_json::from_value(payload)?;
         let now = Instant::now();
-        let ledger = self.range_ledgers.get_or_create(name, now);
-        ledger.send_modify(|ledger| {
-            ledger.merge(&peer_state, now);
-            ledger.record_checksums(&sums, now);
+        let tracker = self.range_trackers.get_or_create(name, now);
+        tracker.send_modify(|tracker| {
+            tracker.merge(&peer_state, now);
+            tracker.record_checksums(&sums, now);
         });
-        self.range_ledgers.save(name, &ledger, &sums);
-        serde_json::to_value(ledger.borrow().summary(now))
+        self.range_trackers.save(name, &tracker, &sums);
+        serde_json::to_value(tracker.borrow().summary(now))
     }
 }
 
 impl CheckedFile {
     pub(super) fn stage(&self) -> RangeTrackerStage {
-        self.ledger.borrow().stage
+        self.tracker.borrow().stage
     }
 
     /// Reserves memory for one more buffered block. Returns `None` if the node's limit is reached.
@@ -105,9 +105,9 @@ impl CheckedFile {
     pub(super) fn may_be_corrupt(&self) -> bool {
         let had_wrong_bytes = self.cache.bodies.had_corrupt_delivery(&self.request);
         if had_wrong_bytes && self.stage() == RangeTrackerStage::SentUnverified {
-            self.ledger.send_modify(|ledger| ledger.refuse(Instant::now()));
+            self.tracker.send_modify(|tracker| tracker.refuse(Instant::now()));
         }
-        had_wrong_bytes || self.ledger.borrow().is_refusing()
+        had_wrong_bytes || self.tracker.borrow().is_refusing()
     }
 
     /// Returns an error if clients may have received corrupt bytes. Notifies the other members first, because the client may retry on any
@@ -123,16 +123,16 @@ impl CheckedFile {
     /// If range requests are currently refused because the file is corrupt, restarts that refusal period. Call this before aborting a
     /// response, so that even a slow client cannot resume the corrupt download.
     pub(super) async fn renew_range_refusal(mut self) {
-        if self.ledger.borrow().is_refusing() {
+        if self.tracker.borrow().is_refusing() {
             let now = Instant::now();
-            self.ledger = self.cache.range_ledgers.get_or_create(self.name, now);
-            self.ledger.send_modify(|ledger| ledger.refuse(now));
+            self.tracker = self.cache.range_trackers.get_or_create(self.name, now);
+            self.tracker.send_modify(|tracker| tracker.refuse(now));
             self.exchange_state(&BlockChecksums::default()).await;
         }
     }
 
     pub(super) fn is_replicated(&self, block: u64) -> bool {
-        self.ledger.borrow().is_replicated(block)
+        self.tracker.borrow().is_replicated(block)
     }
 
     /// Records the checksums of unverified blocks on a quorum of members. If no quorum is reached, waits until the whole file is verified
@@ -151,10 +151,10 @@ impl CheckedFile {
                 return Err(unverified_error());
             }
         }
-        self.ledger.send_modify(|ledger| {
-            ledger.record_checksums(block_sums, Instant::now());
+        self.tracker.send_modify(|tracker| {
+            tracker.record_checksums(block_sums, Instant::now());
             if has_quorum {
-                ledger.mark_replicated(block_sums);
+                tracker.mark_replicated(block_sums);
             }
         });
         self.abort_if_corrupt().await
@@ -163,7 +163,7 @@ impl CheckedFile {
     /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a
     /// quorum received them.
     async fn share_checksums(&self, block_sums: &BlockChecksums) -> bool {
-        self.ledger.send_modify(RangeTracker::mark_sending_unverified);
+        self.tracker.send_modify(RangeTracker::mark_sending_unverified);
         for delay_ms in QUORUM_RETRY_DELAYS_MS {
             if delay_ms > 0 {
                 if self.stage() != RangeTrackerStage::SentUnverified || self.lacks_majority() {
@@ -183,7 +183,7 @@ impl CheckedFile {
     async fn exchange_state(&self, sums: &BlockChecksums) -> Vec<u64> {
         let replies = join_all(self.build_member_calls(sums)).await;
         self.save(sums);
-        self.cache.range_ledgers.wait_until_written().await;
+        self.cache.range_trackers.wait_until_written().await;
         replies.into_iter().flatten().map(|(id, _)| id).collect()
     }
 
@@ -201,15 +201,15 @@ impl CheckedFile {
     }
 
     fn save(&self, sums: &BlockChecksums) {
-        self.cache.range_ledgers.save(self.name, &self.ledger, sums);
+        self.cache.range_trackers.save(self.name, &self.tracker, sums);
     }
 
     /// Decides whether a range response may finish now. The caller must first verify the range's bytes or record their checksums.
     /// `has_last_byte` is true if the range includes the file's last byte. That byte is tracked because every client needs it to complete
     /// the file.
     pub(super) async fn may_finish_range(&self, has_last_byte: bool) -> bool {
-        let is_first_end = has_last_byte && !self.ledger.borrow().has_sent_end;
-        let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_last_byte));
+        let is_first_end = has_last_byte && !self.tracker.borrow().has_sent_end;
+        let admit = || self.tracker.send_if_modified(|tracker| tracker.admit(has_last_byte));
         if !self.refresh_state_if_needed(has_last_byte).await || !admit() {
             return false;
         }
@@ -219,7 +219,7 @@ impl CheckedFile {
         // Before the file's last byte is first sent, record that on disk and on a quorum. The client keeps the byte even if this member
         // stops.
         if is_first_end {
-            self.cache.range_ledgers.wait_until_written().await;
+            self.cache.range_trackers.wait_until_written().await;
             return Box::pin(self.consult_quorum()).await && admit();
         }
         true
@@ -228,7 +228,7 @@ impl CheckedFile {
     /// Fetches the file's verification state from a quorum if the local state may be out of date. Returns `false` if a quorum is needed but
     /// unreachable. `has_last_byte` is true if the requested range includes the file's last byte.
     pub(super) async fn refresh_state_if_needed(&self, has_last_byte: bool) -> bool {
-        let needs_quorum = self.ledger.borrow().needs_quorum(has_last_byte, Instant::now());
+        let needs_quorum = self.tracker.borrow().needs_quorum(has_last_byte, Instant::now());
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
 
@@ -246,12 +246,12 @@ impl CheckedFile {
             let requested_at = Instant::now();
             let replies = self.collect_quorum_replies().await;
             if self.has_quorum_replies(&replies) {
-                self.ledger.send_modify(|ledger| ledger.note_quorum(requested_at));
+                self.tracker.send_modify(|tracker| tracker.note_quorum(requested_at));
                 return true;
             }
             // Resend the verified checksums if a member lacks them. Skip this on the first attempt, when they are usually still in transit.
             if is_retry && replies.iter().any(|(_, peer_state)| self.is_sender_behind(peer_state)) {
-                let verified_sums = self.ledger.borrow().verified_checksums();
+                let verified_sums = self.tracker.borrow().verified_checksums();
                 self.publish(&verified_sums.unwrap_or_default()).await;
             }
         }
@@ -313,7 +313,7 @@ impl CheckedFile {
     async fn publish_part(&self, first_block: u64, sums: &[u64]) {
         let block_sums =
             BlockChecksums { first: first_block, sums: sums.to_vec(), are_right: true };
-        self.ledger.send_modify(|ledger| ledger.record_checksums(&block_sums, Instant::now()));
+        self.tracker.send_modify(|tracker| tracker.record_checksums(&block_sums, Instant::now()));
         self.exchange_state(&block_sums).await;
     }
 
@@ -321,7 +321,7 @@ impl CheckedFile {
     /// state.
     fn build_member_calls(&self, sums: &BlockChecksums) -> Vec<RangeTrackerCall> {
         let Some(members) = self.members() else { return Vec::new() };
-        let local_state = self.ledger.borrow().summary(Instant::now());
+        let local_state = self.tracker.borrow().summary(Instant::now());
         let call = ProxyCall::RangeSums(json!([self.name, local_state, sums]));
         members
             .other_ids()
@@ -335,16 +335,16 @@ impl CheckedFile {
             let reply = self.members()?.call_member(id, call).await?;
             let peer_state: RangeTrackerSummary = serde_json::from_value(reply)
                 .ok_or_log("a member's answer to block checksums is malformed")?;
-            self.ledger.send_modify(|ledger| ledger.merge(&peer_state, Instant::now()));
+            self.tracker.send_modify(|tracker| tracker.merge(&peer_state, Instant::now()));
             Some((id, peer_state))
         })
     }
 
     /// Starts verifying the whole file if necessary, and waits until that succeeds or fails. The origin timeouts bound the wait.
     pub(super) async fn verify_and_wait(&self) {
-        let is_first = self.ledger.send_if_modified(|ledger| {
-            let is_first = ledger.bid.is_none();
-            ledger.bid.get_or_insert(0);
+        let is_first = self.tracker.send_if_modified(|tracker| {
+            let is_first = tracker.bid.is_none();
+            tracker.bid.get_or_insert(0);
             is_first
         });
         if is_first {
@@ -354,10 +354,10 @@ impl CheckedFile {
     }
 
     async fn wait_for_verification(&self) {
-        let is_over = |ledger: &RangeTracker| {
-            ledger.stage != RangeTrackerStage::SentUnverified || ledger.bid.is_none()
+        let is_over = |tracker: &RangeTracker| {
+            tracker.stage != RangeTrackerStage::SentUnverified || tracker.bid.is_none()
         };
-        drop(self.ledger.subscribe().wait_for(is_over).await);
+        drop(self.tracker.subscribe().wait_for(is_over).await);
     }
 }
 
@@ -391,11 +391,11 @@ impl FileVerificationTask {
     /// two members win, the only harm is that the file is verified twice.
     async fn claim(&self) -> bool {
         let bid = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
-        self.0.ledger.send_modify(|ledger| ledger.bid = bid);
+        self.0.tracker.send_modify(|tracker| tracker.bid = bid);
         self.0.exchange_state(&BlockChecksums::default()).await;
-        self.0.ledger.send_if_modified(|ledger| {
-            let has_won = ledger.bid == bid && ledger.stage == RangeTrackerStage::SentUnverified;
-            ledger.bid = Some(if has_won { VERIFYING_BID } else { 0 });
+        self.0.tracker.send_if_modified(|tracker| {
+            let has_won = tracker.bid == bid && tracker.stage == RangeTrackerStage::SentUnverified;
+            tracker.bid = Some(if has_won { VERIFYING_BID } else { 0 });
             has_won
         })
     }
@@ -403,6 +403,6 @@ impl FileVerificationTask {
 
 impl Drop for FileVerificationTask {
     fn drop(&mut self) {
-        self.0.ledger.send_modify(|ledger| ledger.bid = None);
+        self.0.tracker.send_modify(|tracker| tracker.bid = None);
     }
 }

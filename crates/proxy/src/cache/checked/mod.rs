@@ -1,6 +1,6 @@
 //! Serves ranges to clients that assemble a file without checking its digest. Ensures that no such download completes with a corrupt byte.
 //!
-//! Verified slices are sent like any other hit. An unverified block is sent only after its checksum is in the file's ledger, a record that
+//! Verified slices are sent like any other hit. An unverified block is sent only after its checksum is in the file's tracker, a record that
 //! the members share and save. This also applies to requests without a range, because the client may resume with one. Every download needs
 //! the file's last byte, so that byte is withheld until one member has verified the whole file against its digest and the recorded
 //! checksums. It therefore does not matter where bytes come from, or whether they are stored. If the last byte was sent before the first

@@ -16,7 +16,7 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
 use crate::ranges::content_range;
-use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockChecksums, RangeTrackerStage};
+use crate::shared::transfer::range_tracker::{BLOCK_BYTES, BlockChecksums, RangeTrackerStage};
 use crate::upstream::OriginError;
 
 /// Maximum number of blocks whose checksums are sent to the other members in one batch.
@@ -144,7 +144,7 @@ impl ChecksummedRange {
             return Ok(());
         }
         let has_last_byte = self.requested_bytes.end == file.len;
-        if file.ledger.borrow().must_await_verification(has_last_byte) {
+        if file.tracker.borrow().must_await_verification(has_last_byte) {
             file.verify_and_wait().await;
         }
         let may_finish = file.may_finish_range(has_last_byte).await;

@@ -324,7 +324,7 @@ fn a_member_that_has_missed_wrong_bytes_does_not_complete_their_download() {
             *site.fault.lock() = Fault::Once;
             assert_eq!(read(site, 0, &[FAULTY]).await, Outcome::Wrong);
             lose_faulty_slice(site, SHORT_SLICE).await;
-            // This settles only the ledger of the member that is cut off.
+            // This settles only the tracker of the member that is cut off.
             assert_eq!(read(site, 1, &[START]).await, Outcome::Right);
             read_whole(site, 1).await;
             finish_checks(site).await;

@@ -78,12 +78,12 @@ pub(super) struct Site {
     pub(super) pauses_at: watch::Sender<Option<usize>>,
     /// While this is set, the hub breaks off before the first byte of each body, and records the offset at which it should have ended.
     pub(super) broken_ends: Mutex<Option<Vec<usize>>>,
-    /// The calls about ledgers between these members and the others get lost.
+    /// The calls about trackers between these members and the others get lost.
     pub(super) cut_off: Mutex<Vec<u64>>,
     /// Whether the members that are cut off know it.
     pub(super) is_cut_known: Mutex<bool>,
     pub(super) lost_calls: watch::Sender<usize>,
-    /// This member takes calls about ledgers, which then never end.
+    /// This member takes calls about trackers, which then never end.
     pub(super) frozen: Mutex<Option<u64>>,
     /// The bytes of the hub's bodies.
     pub(super) sent: Mutex<usize>,

@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_all_right_checksums_settle_a_ledger() {
+    fn only_all_right_checksums_settle_a_tracker() {
         let now = Instant::now();
         let lists = [(0, vec![7, 8]), (2, vec![9]), (3, vec![])]
             .map(|(first, sums)| BlockChecksums { first, sums, are_right: true });
@@ -341,13 +341,13 @@ mod tests {
             (8, &lists[..2], RangeTrackerStage::SentUnverified),
             (1, &lists[..], RangeTrackerStage::Refusing(now + REFUSAL_PERIOD)),
         ] {
-            let mut ledger = RangeTracker::new(3 * BLOCK_BYTES - 1, now);
-            ledger.mark_sending_unverified();
-            ledger.record_checksum(1, sent, now);
+            let mut tracker = RangeTracker::new(3 * BLOCK_BYTES - 1, now);
+            tracker.mark_sending_unverified();
+            tracker.record_checksum(1, sent, now);
             for list in heard {
-                ledger.record_checksums(list, now);
+                tracker.record_checksums(list, now);
             }
-            assert_eq!(ledger.stage, expected);
+            assert_eq!(tracker.stage, expected);
         }
     }
 }

@@ -11,14 +11,14 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::range_ledger::{
+use super::range_tracker::{
     BlockChecksums, CHECKSUMS_PER_PAGE, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
 };
 use crate::store::journal_file::JournalFile;
 
 /// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
 const MAX_PAGES: usize = 65_536;
-/// Maximum number of tracked files, each with its own [`RangeTracker`]. A ledger takes less than 1 KiB, excluding its checksums.
+/// Maximum number of tracked files, each with its own [`RangeTracker`]. A tracker takes less than 1 KiB, excluding its checksums.
 const MAX_TRACKERS: usize = 8192;
 /// [`MAX_PAGES`] and [`MAX_TRACKERS`] are enforced each time this many checksum pages or files have been added.
 const ADDITIONS_PER_SWEEP: usize = 512;
@@ -37,7 +37,7 @@ pub(crate) struct RangeTrackers {
 
 #[derive(Debug, Default)]
 struct RangeTrackerTable {
-    ledgers: BTreeMap<RangeTrackerId, watch::Sender<RangeTracker>>,
+    trackers: BTreeMap<RangeTrackerId, watch::Sender<RangeTracker>>,
     /// An upper bound on the number of checksum pages and files added since the size limits were last enforced.
     added_since_sweep: usize,
 }
@@ -59,7 +59,7 @@ impl RangeTrackers {
                 let written_at = now.checked_sub(age).unwrap_or(now);
                 self.account_for_checksums(&block_sums, written_at);
                 self.get_or_create(name, written_at)
-                    .send_modify(|ledger| ledger.replay(&summary, &block_sums, written_at));
+                    .send_modify(|tracker| tracker.replay(&summary, &block_sums, written_at));
             };
         self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
     }
@@ -70,27 +70,27 @@ impl RangeTrackers {
         now: Instant,
     ) -> watch::Sender<RangeTracker> {
         let mut table = self.table.lock();
-        if let Some(existing) = table.ledgers.get(&name)
+        if let Some(existing) = table.trackers.get(&name)
             && !existing.borrow().has_refusal_expired(now)
         {
-            existing.send_if_modified(|ledger| {
-                ledger.touch(now);
+            existing.send_if_modified(|tracker| {
+                tracker.touch(now);
                 false
             });
             return existing.clone();
         }
         table.record_growth(1, now);
-        let new_ledger = watch::Sender::new(RangeTracker::new(name.1, now));
-        table.ledgers.insert(name, new_ledger.clone());
-        new_ledger
+        let new_tracker = watch::Sender::new(RangeTracker::new(name.1, now));
+        table.trackers.insert(name, new_tracker.clone());
+        new_tracker
     }
 
-    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `block_sums`. Call it whenever checksums are added
-    /// to `ledger` or its [`RangeTrackerStage`] changes.
+    /// Queues a journal entry with the state of `tracker` and any unverified checksums in `block_sums`. Call it whenever checksums are added
+    /// to `tracker` or its [`RangeTrackerStage`] changes.
     pub(crate) fn save(
         &self,
         name: RangeTrackerId,
-        ledger: &watch::Sender<RangeTracker>,
+        tracker: &watch::Sender<RangeTracker>,
         block_sums: &BlockChecksums,
     ) {
         let now = Instant::now();
@@ -98,9 +98,9 @@ impl RangeTrackers {
         let Some(journal) = self.journal.get() else { return };
         let unverified_sums =
             if block_sums.are_right { &BlockChecksums::default() } else { block_sums };
-        // Append while holding the ledger's lock, so that the journal entries are in the same order as the changes.
-        ledger.send_if_modified(|ledger| {
-            if let Some(summary) = ledger.summary_to_save(!unverified_sums.sums.is_empty(), now) {
+        // Append while holding the tracker's lock, so that the journal entries are in the same order as the changes.
+        tracker.send_if_modified(|tracker| {
+            if let Some(summary) = tracker.summary_to_save(!unverified_sums.sums.is_empty(), now) {
                 journal.append(&(name, summary, unverified_sums));
             }
             false
@@ -132,31 +132,30 @@ impl RangeTrackerTable {
         }
     }
 
-    /// Evicts per-file checksum ledgers until the table is within `max_pages` and `max_ledgers`. Evicts in LRU order, except that active
-    /// downloads with unverified bytes go last. If a response still uses a ledger, the ledger stays in the table but may lose its
-    /// checksums.
-    fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
-        self.ledgers
-            .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));
+    /// Shrinks the table to `max_trackers` files and `max_pages` pages of checksums. The least recently used files go first, and active
+    /// downloads with unverified bytes last. A tracker that a response still uses stays, but may lose its checksums.
+    fn sweep(&mut self, max_pages: usize, max_trackers: usize, now: Instant) {
+        self.trackers
+            .retain(|_, tracker| tracker.sender_count() > 1 || tracker.borrow().is_needed(now));
         let mut page_count = 0;
         let mut eviction_order = Vec::new();
-        for (name, ledger) in &self.ledgers {
-            let ledger = ledger.borrow();
+        for (name, tracker) in &self.trackers {
+            let tracker = tracker.borrow();
             let is_unverified =
-                ledger.stage == RangeTrackerStage::SentUnverified || ledger.is_refusing();
-            page_count += ledger.page_count();
-            eviction_order.push((is_unverified && !ledger.is_idle(now), ledger.used_at, *name));
+                tracker.stage == RangeTrackerStage::SentUnverified || tracker.is_refusing();
+            page_count += tracker.page_count();
+            eviction_order.push((is_unverified && !tracker.is_idle(now), tracker.used_at, *name));
         }
         eviction_order.sort_unstable();
         for (_, _, name) in eviction_order {
-            let Some(ledger) = self.ledgers.get(&name) else { continue };
-            let should_remove = self.ledgers.len() > max_ledgers && ledger.sender_count() == 1;
+            let Some(tracker) = self.trackers.get(&name) else { continue };
+            let should_remove = self.trackers.len() > max_trackers && tracker.sender_count() == 1;
             if should_remove || page_count > max_pages {
-                page_count = page_count.saturating_sub(ledger.borrow().page_count());
-                ledger.send_modify(|ledger| ledger.evict(now));
+                page_count = page_count.saturating_sub(tracker.borrow().page_count());
+                tracker.send_modify(|tracker| tracker.evict(now));
             }
             if should_remove {
-                self.ledgers.remove(&name);
+                self.trackers.remove(&name);
             }
         }
     }
@@ -166,7 +165,7 @@ impl RangeTrackerTable {
 mod tests {
     use super::*;
     use crate::clock::now_ms;
-    use crate::shared::transfer::range_ledger::{IDLE_AFTER, REFUSAL_PERIOD};
+    use crate::shared::transfer::range_tracker::{IDLE_AFTER, REFUSAL_PERIOD};
 
     fn name(number: usize) -> RangeTrackerId {
         RangeTrackerId(number as u64, u64::MAX)
@@ -181,41 +180,41 @@ mod tests {
         use RangeTrackerStage::{Refusing, SentUnverified, Unused, Verified};
         let then = Instant::now();
         let now = then + IDLE_AFTER;
-        for (max_pages, max_ledgers, expected) in [
+        for (max_pages, max_trackers, expected) in [
             (9, 9, [SentUnverified, Verified, SentUnverified, Verified]),
             (2, 9, [SentUnverified, Verified, Unused, Unused]),
             (1, 9, [SentUnverified, Unused, Unused, Unused]),
             (9, 1, [SentUnverified, Unused, Unused, Unused]),
             (0, 9, [Refusing(now + REFUSAL_PERIOD), Unused, Unused, Unused]),
         ] {
-            let ledgers = RangeTrackers::default();
+            let trackers = RangeTrackers::default();
             let uses =
                 [(SentUnverified, now), (Verified, now), (SentUnverified, then), (Verified, then)];
             for (number, (stage, used_at)) in uses.into_iter().enumerate() {
-                ledgers.get_or_create(name(number), used_at).send_modify(|ledger| {
-                    ledger.stage = stage;
-                    ledger.record_checksums(&one_sum(0), used_at);
+                trackers.get_or_create(name(number), used_at).send_modify(|tracker| {
+                    tracker.stage = stage;
+                    tracker.record_checksums(&one_sum(0), used_at);
                 });
             }
-            ledgers.table.lock().sweep(max_pages, max_ledgers, now);
+            trackers.table.lock().sweep(max_pages, max_trackers, now);
             assert_eq!(
-                [0, 1, 2, 3].map(|number| ledgers.get_or_create(name(number), now).borrow().stage),
+                [0, 1, 2, 3].map(|number| trackers.get_or_create(name(number), now).borrow().stage),
                 expected
             );
         }
     }
 
     #[test]
-    fn a_single_ledger_cannot_outgrow_the_limit() {
+    fn a_single_tracker_cannot_outgrow_the_limit() {
         let now = Instant::now();
-        let ledgers = RangeTrackers::default();
-        let ledger = ledgers.get_or_create(name(0), now);
+        let trackers = RangeTrackers::default();
+        let tracker = trackers.get_or_create(name(0), now);
         for page in 0..MAX_PAGES + ADDITIONS_PER_SWEEP {
             let list = one_sum(page as u64 * u64::from(CHECKSUMS_PER_PAGE));
-            ledgers.save(name(0), &ledger, &list);
-            ledger.send_modify(|ledger| ledger.record_checksums(&list, now));
+            trackers.save(name(0), &tracker, &list);
+            tracker.send_modify(|tracker| tracker.record_checksums(&list, now));
         }
-        assert!(ledger.borrow().page_count() < MAX_PAGES);
+        assert!(tracker.borrow().page_count() < MAX_PAGES);
     }
 
     #[test]
@@ -223,9 +222,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("journal");
         let now = Instant::now();
-        let mut ledger = RangeTracker::new(1, now);
-        ledger.mark_sending_unverified();
-        let entry = serde_json::to_string(&(name(0), ledger.summary(now), one_sum(0))).unwrap();
+        let mut tracker = RangeTracker::new(1, now);
+        tracker.mark_sending_unverified();
+        let entry = serde_json::to_string(&(name(0), tracker.summary(now), one_sum(0))).unwrap();
         for (hours, pages) in [(23, 1), (25, 0)] {
             let written_ms = now_ms() - hours * 3_600_000;
             std::fs::write(&path, format!("{written_ms} {entry}")).unwrap();
@@ -244,9 +243,9 @@ mod tests {
         let now = Instant::now();
         let later = now + REFUSAL_PERIOD / 2;
         let members = [RangeTrackers::default(), RangeTrackers::default()];
-        members[0].get_or_create(name(0), now).send_modify(|ledger| ledger.refuse(now));
+        members[0].get_or_create(name(0), now).send_modify(|tracker| tracker.refuse(now));
         let news = members[0].get_or_create(name(0), later).borrow().summary(later);
-        members[1].get_or_create(name(0), later).send_modify(|ledger| ledger.merge(&news, later));
+        members[1].get_or_create(name(0), later).send_modify(|tracker| tracker.merge(&news, later));
         for member in members {
             assert!(member.get_or_create(name(0), later).borrow().is_refusing());
             assert!(!member.get_or_create(name(0), now + REFUSAL_PERIOD).borrow().is_refusing());
@@ -256,14 +255,14 @@ mod tests {
     #[test]
     fn an_end_that_was_sent_holds_back_other_ranges_until_the_file_is_idle() {
         let now = Instant::now();
-        let ledgers = RangeTrackers::default();
-        ledgers.get_or_create(name(0), now).send_modify(|ledger| {
-            assert!(ledger.admit(true));
-            ledger.mark_sending_unverified();
+        let trackers = RangeTrackers::default();
+        trackers.get_or_create(name(0), now).send_modify(|tracker| {
+            assert!(tracker.admit(true));
+            tracker.mark_sending_unverified();
         });
-        assert!(ledgers.get_or_create(name(0), now).borrow().must_await_verification(false));
+        assert!(trackers.get_or_create(name(0), now).borrow().must_await_verification(false));
         assert!(
-            !ledgers
+            !trackers
                 .get_or_create(name(0), now + IDLE_AFTER)
                 .borrow()
                 .must_await_verification(false)
