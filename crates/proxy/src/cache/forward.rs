@@ -113,7 +113,7 @@ impl HttpCache {
         for key in &keys {
             purge_count += self.invalidate(key).await;
         }
-        if let Some(members) = &self.origins.members {
+        if let Some(members) = self.members() {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
         // Remove the mirror's derived entries too, because a deploy reads an index and writes it back, so it must not get an old copy. Skip

@@ -77,7 +77,7 @@ impl HttpCache {
                 hot::insert_response(self, request, candidate.variants.as_ref(), grant);
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
-                if response.head.status().as_u16() >= 400 && self.origins.members.is_some() {
+                if response.head.status().as_u16() >= 400 && self.members().is_some() {
                     return self.fall_back_to_holders(request, Ok(response)).await;
                 }
                 if request.is_mirror_step()

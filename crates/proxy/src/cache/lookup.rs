@@ -59,7 +59,7 @@ impl HttpCache {
         may_wait: bool,
     ) -> LookupCandidate {
         // Check before the lookup that this member has applied every acknowledged purge, so that the lookup cannot find a purged response.
-        let join_cutoff = match &self.origins.members {
+        let join_cutoff = match self.members() {
             Some(members) if !members.is_surely_current() => {
                 let started_at = Instant::now();
                 let is_current = may_wait && Box::pin(members.is_current()).await;
@@ -118,7 +118,7 @@ impl HttpCache {
     }
 
     fn serves_without_majority(&self, request: &ProxyRequest) -> bool {
-        self.origins.members.as_ref().is_some_and(Peers::serves_without_majority)
+        self.members().is_some_and(Peers::serves_without_majority)
             && self.store.is_kept_anywhere(request.key())
     }
 

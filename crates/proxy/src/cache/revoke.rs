@@ -33,7 +33,7 @@ impl HttpCache {
     /// If one is offline, the revocation is recorded durably even when no key on this node matches.
     pub(crate) async fn revoke(&self, revocation: Revocation) {
         let has_matches = self.revoke_locally(&revocation).await;
-        let members = self.origins.members.as_ref();
+        let members = self.members();
         if let Some(members) = members {
             members.notify_holders(ProxyCall::Revoke(serde_json::json!(revocation))).await;
         }
@@ -70,7 +70,7 @@ impl HttpCache {
         let remove = |key: String| async move { _ = store.remove(&key).await };
         stream::iter(keys.clone()).for_each_concurrent(MAX_CONCURRENT_PURGES, remove).await;
         if !self.record_revocation(revocation).await
-            && let Some(members) = &self.origins.members
+            && let Some(members) = self.members()
         {
             // Purge only the kept keys on the other members, because only kept responses have replicas.
             keys.retain(|key| store.is_kept_anywhere(key));

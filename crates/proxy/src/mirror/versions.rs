@@ -95,7 +95,7 @@ impl MirrorService {
                 let page_to_refresh =
                     (ties.duty == Some(PathAction::RefreshIndexedFiles)).then(|| page.clone());
                 let note = IndexNotification::new(client_request, ties.describes, page, &response);
-                let members = self.origins.members.as_ref();
+                let members = self.members();
                 if let Some(recorded_index) = self.index_versions.record_served(note, members).await
                 {
                     // Do not reuse an index that belongs to several families (index groups), because the tables could evict one of those

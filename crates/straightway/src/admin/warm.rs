@@ -13,7 +13,6 @@ use straightway_artifacts::Requester;
 use straightway_artifacts::warm::{
     KeepDuration, WarmError, WarmObserver, WarmOptions, WarmRun, WarmTarget,
 };
-use tokio::sync::Semaphore;
 
 use super::keeps::member_token;
 use super::messages::{AdminBody, json_response, read_json};
@@ -93,8 +92,7 @@ async fn start(
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
     let mut response = json_response(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
-    let fetch_permits = node.warm_jobs.fetch_permits.clone();
-    thread.spawn(run(transport, targets, keep, job, fetch_permits).boxed());
+    thread.spawn(run(transport, targets, keep, job).boxed());
     Ok(response)
 }
 
@@ -103,9 +101,8 @@ async fn run(
     targets: Vec<WarmTarget>,
     keep: Option<KeepDuration>,
     job: Arc<Mutex<WarmJob>>,
-    fetch_permits: Arc<Semaphore>,
 ) {
-    let _permit = fetch_permits.acquire().await;
+    let _permit = transport.node.warm_jobs.fetch_permits.acquire().await;
     let options = WarmOptions { jobs: MAX_CONCURRENT_FILES, ..WarmOptions::default() };
     let progress = JobProgress(&job);
     let mut warming = WarmRun::new(&transport, targets, &options, &progress);

@@ -40,12 +40,12 @@ pub(crate) struct WarmJobs {
     /// The running and the ended jobs, the newest one first.
     entries: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
     /// Limits the number of jobs that download concurrently to [`MAX_FETCHING`].
-    pub(crate) fetch_permits: Arc<Semaphore>,
+    pub(crate) fetch_permits: Semaphore,
 }
 
 impl Default for WarmJobs {
     fn default() -> Self {
-        Self { entries: Mutex::default(), fetch_permits: Arc::new(Semaphore::new(MAX_FETCHING)) }
+        Self { entries: Mutex::default(), fetch_permits: Semaphore::new(MAX_FETCHING) }
     }
 }
 
