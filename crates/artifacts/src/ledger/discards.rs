@@ -49,7 +49,10 @@ impl Discarder<'_> {
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
         let responses = &self.storage.responses;
-        let Ok(mut matched_responses) = covered_responses(responses, discard).await else {
+        let listing = covered_responses(responses, discard).await.inspect_err(|error| {
+            tracing::debug!(%error, "the responses of a removed artifact cannot be found");
+        });
+        let Ok(mut matched_responses) = listing else {
             responses.handle_skipped_purges(MissedPurgeCause::Overdue).await;
             return Vec::new();
         };

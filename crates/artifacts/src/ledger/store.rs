@@ -194,7 +194,11 @@ impl StoredRecords {
 
     fn head(&self) -> Option<LedgerHead> {
         self.copies(HEAD_RECORD)
-            .filter_map(|content| LedgerHead::decode(content).ok())
+            .filter_map(|content| {
+                LedgerHead::decode(content)
+                    .inspect_err(|error| tracing::debug!(%error, "a head of the ledger is damaged"))
+                    .ok()
+            })
             .max_by_key(|head| head.sequence)
     }
 
