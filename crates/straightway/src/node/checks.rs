@@ -1,7 +1,7 @@
 //! Validates combinations of settings, and runs the startup checks for `straightway check`.
 use std::error::Error;
 use std::io;
-use std::path::{Path, absolute};
+use std::path::{Path, PathBuf, absolute};
 
 use straightway_cache::CacheError;
 use straightway_cluster::ClusterError;
@@ -124,5 +124,14 @@ pub(super) fn check_data_dir(storage: &StorageSettings, is_member: bool) -> Resu
 
 /// Whether `path` is `folder` or lies below it. Either may be relative, and neither has to exist.
 fn is_inside(path: &Path, folder: &Path) -> bool {
-    absolute(path).is_ok_and(|path| absolute(folder).is_ok_and(|folder| path.starts_with(folder)))
+    resolve(path).starts_with(resolve(folder))
+}
+
+/// Makes `path` absolute, and resolves symbolic links and `..` in the part of it that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let path = absolute(path).unwrap_or_else(|_| path.to_owned());
+    path.components().fold(PathBuf::new(), |parent, name| {
+        let child = parent.join(name);
+        child.canonicalize().unwrap_or(child)
+    })
 }

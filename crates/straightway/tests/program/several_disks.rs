@@ -161,7 +161,10 @@ fn a_single_node_does_not_start_without_the_disk_of_the_data_folder_that_it_name
 
     site.rename("a", "away");
     let absolute_dir = site.0.path().canonicalize().unwrap().join("a/data");
-    for data_dir in ["a/data", "./a/data", absolute_dir.to_str().unwrap()] {
+    std::os::unix::fs::symlink(".", site.path("link")).unwrap();
+    for data_dir in
+        ["a/data", "./a/data", "b/../a/data", "link/a/data", absolute_dir.to_str().unwrap()]
+    {
         assert!(start(data_dir).is_err(), "it runs without the records in {data_dir}");
         let log = fs::read_to_string(site.path("log")).unwrap();
         assert!(log.contains("mount its disk"), "{log}");
