@@ -3,6 +3,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <pthread.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -35,13 +36,16 @@ static uint64_t next(void) {
     return state ^= state << 17;
 }
 
+/* Sleeps for a random time below `limit_ns`, and below a second. */
+static void sleep_below(uint64_t limit_ns) {
+    int error = errno;
+    struct timespec pause = {0, (long)(next() % (limit_ns < 1000000000 ? limit_ns : 1000000000))};
+    nanosleep(&pause, NULL);
+    errno = error;
+}
+
 static void late(void) {
-    if (one_in && most_ns && next() % one_in == 0) {
-        int error = errno;
-        struct timespec pause = {0, (long)(next() % (most_ns < 1000000000 ? most_ns : 1000000000))};
-        nanosleep(&pause, NULL);
-        errno = error;
-    }
+    if (one_in && most_ns && next() % one_in == 0) sleep_below(most_ns);
 }
 
 #define LATE(type, name, declared, given)                                                                                            \
@@ -81,4 +85,29 @@ long syscall(long number, ...) {
     long result = real(number, a, b, c, d, e, f);
     if (number == SYS_futex) late();
     return result;
+}
+
+struct thread_start {
+    void *(*function)(void *);
+    void *argument;
+};
+
+/* A thread starts only once, so one start in four is late, and by four times as much as a call. Work that a new thread usually finishes
+ * before a test's first step then happens during the test. */
+static void *start_late(void *allocation) {
+    struct thread_start start = *(struct thread_start *)allocation;
+    free(allocation);
+    if (one_in && most_ns && next() % 4 == 0) sleep_below(4 * most_ns);
+    return start.function(start.argument);
+}
+
+int pthread_create(pthread_t *thread, const pthread_attr_t *attributes, void *(*function)(void *), void *argument) {
+    static __typeof__(pthread_create) *real;
+    if (!real) real = (__typeof__(real))dlsym(RTLD_NEXT, "pthread_create");
+    struct thread_start *start = malloc(sizeof *start);
+    if (!start) return EAGAIN;
+    *start = (struct thread_start){function, argument};
+    int error = real(thread, attributes, start_late, start);
+    if (error) free(start);
+    return error;
 }
