@@ -407,7 +407,7 @@ fn assemble(
         max_storable_bytes,
         pin_wait: builder.pin_wait,
     };
-    let keys = Arc::new(KeyIndex::new(recovered.key_write_count));
+    let keys = key_index_for(&catalog, recovered.key_write_count);
     let durable = DurableState::new(disk, catalog, committer, keys);
     let engine = Engine::new(writes, durable)?;
     if recovered.resume_point.has_gap {
@@ -430,4 +430,10 @@ fn assemble(
     };
     let queues = ThreadQueues { commits, small_objects };
     Ok(UnstartedCache { engine, place, queues, info, scrub_rate: builder.scrub_rate })
+}
+
+/// Creates the key index for the recovered `catalog`. [`KeyIndex::new`] describes `stored_count`.
+fn key_index_for(catalog: &Catalog, stored_count: Option<u64>) -> Arc<KeyIndex> {
+    let is_empty = catalog.index.len() == 0;
+    Arc::new(if is_empty { KeyIndex::for_empty_cache() } else { KeyIndex::new(stored_count) })
 }

@@ -420,7 +420,7 @@ impl RawDiskCache {
     }
 
     /// Lists up to `limit` keys that begin with `prefix` and sort after `after`, in byte order. May include keys of expired or purged
-    /// objects. Returns `None` while the sorted key index is being rebuilt after a crash.
+    /// objects. Returns `None` while the sorted key index is being loaded after a restart, or rebuilt after a crash.
     pub async fn sorted_keys(
         &self,
         prefix: &str,

@@ -43,6 +43,16 @@ impl KeyIndex {
         Self::with_max_memtable_names(plan::MAX_MEMTABLE_NAMES, stored_count)
     }
 
+    /// Creates the key index of a cache that holds neither objects nor sorted runs. There is nothing to load or rebuild, so scans work at
+    /// once.
+    pub(crate) fn for_empty_cache() -> Self {
+        let mut key_index = Self::new(None);
+        let state = key_index.state.get_mut();
+        state.is_loaded = true;
+        state.is_manifest_dirty = true;
+        key_index
+    }
+
     pub(super) fn with_max_memtable_names(max_fresh_names: usize, stored_count: u64) -> Self {
         let state = Mutex::new(KeyIndexState::new(stored_count));
         Self {

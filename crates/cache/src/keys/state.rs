@@ -35,7 +35,7 @@ pub(super) struct KeyIndexState {
     pub(super) losses: u64,
     /// Whether the on-disk manifest, which lists the sorted runs, is out of date and must be rewritten.
     pub(super) is_manifest_dirty: bool,
-    /// Whether the manifest, which lists the sorted runs, has been loaded from disk since startup.
+    /// Whether the manifest, which lists the sorted runs, has been loaded from disk since startup. An empty cache has none to load.
     pub(super) is_loaded: bool,
     /// Whether the key index's worker thread has new work.
     pub(super) has_work: bool,

@@ -81,14 +81,16 @@ struct ActiveMerge<'a> {
 }
 
 impl<'a> KeyIndexWorker<'a> {
-    /// Creates the worker, and loads the run list from disk.
+    /// Creates the worker, and loads the run list from disk unless the cache was empty.
     pub(super) fn start(
         key_index: &'a KeyIndex,
         blobs: &'a dyn BlobStore,
         objects: &'a dyn ObjectLookup,
     ) -> Self {
-        let loaded = LoadedRuns::read(blobs);
-        key_index.update_and_notify(|state| state.load(loaded, key_index.stored_at_start));
+        if !key_index.state.lock().is_loaded {
+            let loaded = LoadedRuns::read(blobs);
+            key_index.update_and_notify(|state| state.load(loaded, key_index.stored_at_start));
+        }
         Self {
             key_index,
             blobs,

@@ -113,10 +113,16 @@ pub(crate) fn hashes_in_scope(
 
 #[cfg(test)]
 mod tests {
-    use straightway_testing::wait_until;
-
     use super::*;
     use crate::{RawDiskCache, StoreOptions};
+
+    #[test]
+    fn a_new_cache_lists_its_keys_before_its_threads_have_run() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
+        let unstarted = crate::open::open(builder, |file| file).expect("opened");
+        assert_eq!(sorted_keys(&unstarted.engine.listing, "", None, 1), Some(Vec::new()));
+    }
 
     /// Without this, listings and purges would read the description of every object.
     #[tokio::test]
@@ -131,10 +137,8 @@ mod tests {
             cache.store_with(&key, "body".into(), options).await.expect("stored");
         }
         for scope in [RuleScope::Prefix("few/".into()), RuleScope::Tag("few".into())] {
-            let found = || hashes_in_scope(&cache.engine().listing, &scope, 20);
-            // A new cache first looks for names that it may have stored before.
-            wait_until("the sorted keys", || found().is_some());
-            assert_eq!(found().map(|hashes| hashes.len()), Some(5), "{scope:?}");
+            let found = hashes_in_scope(&cache.engine().listing, &scope, 20);
+            assert_eq!(found.map(|hashes| hashes.len()), Some(5), "{scope:?}");
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Keys in their order, and objects that count as used without being read.
-use std::time::Instant;
-
-use crate::support::{KIB, MIB, PATIENCE, Scratch, body};
+use crate::support::{KIB, MIB, Scratch, body};
 
 #[tokio::test]
 async fn keys_come_in_order_after_the_one_that_is_named() {
@@ -11,12 +9,6 @@ async fn keys_come_in_order_after_the_one_that_is_named() {
         cache.store(key, body(1, KIB)).await.expect("stored");
     }
     assert!(cache.remove("b/10").await.expect("removed"));
-    // A new cache has no sorted keys until its threads have looked for the names that it may have stored before.
-    let deadline = Instant::now() + PATIENCE;
-    while cache.sorted_keys("", None, 1).await.is_none() {
-        assert!(Instant::now() < deadline, "names are still missing");
-        tokio::task::yield_now().await;
-    }
     let keys = async |prefix, after, at_most| {
         cache.sorted_keys(prefix, after, at_most).await.expect("complete")
     };

@@ -42,10 +42,6 @@ async fn read_any(seen: &str, skip: usize) -> Vec<u8> {
         let body = stream::iter([Ok(Bytes::from(text))]).boxed();
         holders.store(&storing, (&HeaderMap::new(), [].as_slice()), (1, body)).await.unwrap();
     }
-    // A new cache refuses searches until it has collected its keys.
-    while store.sorted_keys(&prefix, 2).await.len() < 2 {
-        tokio::task::yield_now().await;
-    }
     let file = ExpectedFile { digest: None, len: None, seen_at: Some(format!("{prefix}{seen}")) };
     let call = HolderCall::ReadAny { file: Some(file), skip };
     let found = holders.ask(&request(), call).await.unwrap();
