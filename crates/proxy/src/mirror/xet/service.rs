@@ -18,7 +18,7 @@ use super::check::{ChecksumListError, MissingChecksums, XetFileVerifier};
 use super::holder::{XetError, XetMirrorClient};
 use super::loss::SeenFiles;
 use super::term::stream_term;
-use super::ticket::{TicketCredentials, TicketKey, TicketScope, XetTicket};
+use super::ticket::{SealError, TicketCredentials, TicketKey, TicketScope, XetTicket};
 use crate::body::delivery::stream::Delivery;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
@@ -59,6 +59,10 @@ const INTERRUPTED: XetError =
     XetError::Refused(StatusCode::BAD_GATEWAY, "the file broke off before it could be verified");
 const TOO_LONG: XetError =
     XetError::Refused(StatusCode::BAD_REQUEST, "the path and the login are too long for a token");
+const UNSEALED: XetError = XetError::Refused(
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "the node cannot encrypt a token; try again, or see the node's log for the cause",
+);
 
 type XetResult = Result<ProxyResponse, XetError>;
 
@@ -358,8 +362,8 @@ impl XetService {
     }
 
     fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetError> {
-        let key = self.keys(route).next().ok_or(TOO_LONG)?;
-        key.seal(ticket).ok_or_log("a Xet token cannot be issued").ok_or(TOO_LONG)
+        let key = self.keys(route).next().ok_or(SealError::Encryption);
+        key.and_then(|key| key.seal(ticket)).map_err(|error| seal_refusal(&error))
     }
 
     /// Returns the encryption keys for a route's Xet tokens. The first key, derived from the cluster's oldest shared secret, encrypts new
@@ -369,6 +373,15 @@ impl XetService {
         let route = route_name(route);
         secrets.into_iter().filter_map(move |secret| TicketKey::new(secret, &route))
     }
+}
+
+/// Only a ticket that is too long is the client's fault. Any other failure gets a status after which clients retry.
+fn seal_refusal(error: &SealError) -> XetError {
+    if matches!(error, SealError::TooLong(_)) {
+        return TOO_LONG;
+    }
+    tracing::warn!(%error, "a Xet token cannot be issued");
+    UNSEALED
 }
 
 /// Returns a cluster-wide ID for the file version with this `etag`. The ID is a hash, because an origin's `ETag` can have any length.
@@ -413,4 +426,17 @@ fn respond(
     let headers = [(CONTENT_TYPE, media_type), (CACHE_CONTROL, "no-store")];
     head.headers_mut().extend(headers.map(|(name, text)| (name, HeaderValue::from_static(text))));
     ProxyResponse::new(request, head, ProxyBody::Stream(body), result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_ticket_is_the_fault_of_the_client() {
+        for (error, expected) in [(SealError::TooLong(9000), 400), (SealError::Encryption, 500)] {
+            let refusal = seal_refusal(&error);
+            assert!(matches!(refusal, XetError::Refused(status, _) if status == expected));
+        }
+    }
 }
