@@ -16,7 +16,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use straightway_mirrors::XetTermLayout;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::checksum_list::{ChecksumSyncPage, ReaderBid, SavedChecksumList, XetChecksumList};
@@ -54,6 +54,9 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between attempts to look up a download's checksums on other members.
 const SEARCH_RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// Opens the whole file when it is awaited. The body ends with an error if its digest is wrong.
+pub(super) type OpenWholeFile = BoxFuture<'static, Option<Delivery>>;
+
 /// Verifies one version of a file for Xet downloads, and holds a checksum for each term (a byte range of the file). Once verified, the
 /// checksums serve all later downloads without rereading the file.
 #[derive(Debug)]
@@ -66,6 +69,8 @@ pub(super) struct XetFileVerifier {
     background: BackgroundTasks,
     origins: Arc<OriginService>,
     state: watch::Sender<VerifierState>,
+    /// Allows one task at a time to read a verified file again.
+    reread_permit: Arc<Semaphore>,
 }
 
 /// The reason why the checksums of a Xet download's earlier byte ranges are unavailable. The download cannot continue without those
@@ -133,6 +138,7 @@ impl XetFileVerifier {
             background: mirrors.background.clone(),
             origins: mirrors.origins.clone(),
             state: watch::Sender::new(state),
+            reread_permit: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -221,10 +227,10 @@ impl XetFileVerifier {
         self: &Arc<Self>,
         list_id: u64,
         term: u64,
-        open_file: BoxFuture<'static, Option<Delivery>>,
+        open_file: OpenWholeFile,
         is_digest_mismatch: impl FnOnce(&ProxyError) -> bool + Send + 'static,
     ) {
-        if self.state.borrow().checksum_list.checksum_count() >= self.layout.count() {
+        if self.is_verified() {
             return;
         }
         let mut new_round = None;
@@ -267,9 +273,23 @@ impl XetFileVerifier {
 
     /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
     /// from corrupt data, which only the final digest check can reveal. Without that check, every later download would fail too.
-    pub(super) fn verify_to_end(&self) {
+    ///
+    /// If the checksums are verified already, the cache may hold a wrong slice. So the file is read again, because the cache finds and
+    /// removes such a slice only when it hashes the whole file.
+    pub(super) fn verify_to_end(&self, open_file: OpenWholeFile) {
         self.state
             .send_modify(|state| state.checksum_list.max_requested_term = self.layout.count() - 1);
+        if self.is_verified()
+            && let Ok(permit) = self.reread_permit.clone().try_acquire_owned()
+        {
+            self.background.spawn(async move {
+                let _permit = permit;
+                let Some(mut body) = open_file.await else { return };
+                while let Some(Ok(_)) = body.next().await {
+                    tokio::task::coop::consume_budget().await;
+                }
+            });
+        }
     }
 
     /// Merges the checksums that another member has sent, and returns this member's reply.
@@ -321,6 +341,10 @@ impl XetFileVerifier {
             last_reply = Some(reply);
         }
         Err(MemberError::NotSynced)
+    }
+
+    fn is_verified(&self) -> bool {
+        self.state.borrow().checksum_list.checksum_count() >= self.layout.count()
     }
 
     fn other_members(&self) -> Vec<u64> {
@@ -401,7 +425,7 @@ fn saved_name(file_id: &str, layout: XetTermLayout) -> String {
 impl XetVerificationTask {
     async fn run(
         self,
-        open_file: BoxFuture<'static, Option<Delivery>>,
+        open_file: OpenWholeFile,
         is_digest_mismatch: impl FnOnce(&ProxyError) -> bool,
     ) {
         if self.wait_for_turn().await

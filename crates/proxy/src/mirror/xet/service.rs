@@ -220,7 +220,9 @@ impl XetService {
             }
         };
         let check = self.get_or_create_verifier(file_id(&request.route, &file.tag), file.layout);
-        let list_id = match id.filter(|_| range.start > 0) {
+        let list_id = match id
+            .filter(|_| range.start > 0)
+        {
             Some(id) => {
                 let round = check.round_for(id).await.map_err(|reason| match reason {
                     MissingChecksums::Lost => UNVERIFIED,
@@ -265,13 +267,13 @@ impl XetService {
         // Request the range before the whole file. Otherwise the whole file would be fetched in a single response, and the requests for
         // later ranges would overtake it.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
-        let open_file = {
+        let open_file = || {
             let mirrors = self.mirrors.clone();
             let request = request.clone();
             let tag = tag.clone();
-            let target = ticket.target;
-            let login = holder.login;
-            async move {
+            let target = ticket.target.clone();
+            let login = holder.login.clone();
+            Box::pin(async move {
                 let holder = XetMirrorClient { mirrors: &mirrors, request: &request, login };
                 match holder.read(&target, &tag, None).await {
                     Ok(part) => return Some(part.body),
@@ -285,11 +287,9 @@ impl XetService {
                     }
                 }
                 None
-            }
+            })
         };
-        check
-            .request_verification(*list_id, term, Box::pin(open_file), self.mismatch_detector(tag))
-            .await;
+        check.request_verification(*list_id, term, open_file(), self.mismatch_detector(tag)).await;
         if term + 1 == layout.count() && check.wait_for_checksum(*list_id, term).await.is_none() {
             return Err(if check.has_checksum_list_id(*list_id) {
                 INTERRUPTED
@@ -299,7 +299,7 @@ impl XetService {
         }
         let result = part.result;
         let len = layout.framed_bytes(term);
-        let body = stream_term(part, layout, term, check, *list_id);
+        let body = stream_term(part, layout, term, check, *list_id, open_file());
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients always request a whole term, so ignore any other `Range`.
         if evaluate_range(request, len) == Decision::Single(0..len) {

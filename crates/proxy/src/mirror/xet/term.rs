@@ -7,7 +7,7 @@ use crc_fast::Digest;
 use futures_util::stream;
 use straightway_mirrors::{XET_CHUNK_BYTES, XetTermLayout, chunk_header};
 
-use super::check::{XetFileVerifier, read_up_to};
+use super::check::{OpenWholeFile, XetFileVerifier, read_up_to};
 use super::holder::FilePart;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
@@ -25,6 +25,8 @@ struct TermReader {
     check: Arc<XetFileVerifier>,
     list_id: u64,
     term: u64,
+    /// Taken if the term does not match its checksum.
+    open_file: Option<OpenWholeFile>,
 }
 
 /// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
@@ -35,6 +37,7 @@ pub(super) fn stream_term(
     term: u64,
     check: Arc<XetFileVerifier>,
     list_id: u64,
+    open_file: OpenWholeFile,
 ) -> Delivery {
     let remaining = layout.bytes(term);
     let checksum = new_checksum();
@@ -47,6 +50,7 @@ pub(super) fn stream_term(
         check,
         list_id,
         term,
+        open_file: Some(open_file),
     };
     let chunks = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
@@ -77,7 +81,9 @@ impl TermReader {
         if remaining.is_empty() {
             let expected = self.check.wait_for_checksum(self.list_id, self.term).await;
             if expected.ok_or(OriginError::WrongDigest)? != self.checksum.finalize() {
-                self.check.verify_to_end();
+                if let Some(open_file) = self.open_file.take() {
+                    self.check.verify_to_end(open_file);
+                }
                 return Err(OriginError::WrongDigest.into());
             }
         }
