@@ -1,6 +1,7 @@
 //! Clients that put a file together from ranges, on one node and across members. They repeat a range that fails, and check no digest.
 mod fleet;
 mod site;
+mod xet;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -47,6 +47,24 @@ pub(super) const WRONG_AT: usize = 1_600_000;
 
 pub(super) type Body = UnsyncBoxBody<Bytes, ProxyError>;
 
+/// The file that the hub has.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HubFile {
+    pub(super) len: usize,
+    /// The offset of the byte that a faulty hub changes.
+    pub(super) wrong_at: usize,
+    /// Whether the route's limit lets the members store it.
+    pub(super) is_storable: bool,
+}
+
+/// Whether a member can be reached. Each change breaks the connections to it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Presence {
+    /// Counts the kills. The tasks of a killed proxy run on, but reach no member.
+    pub(super) life: u64,
+    pub(super) is_away: bool,
+}
+
 /// Which responses with that byte are wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -102,23 +120,41 @@ pub(super) struct Site {
     /// The internal reads of a slice that the asked member does not own.
     pub(super) copy_lookups: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
+    pub(super) presence: Vec<watch::Sender<Presence>>,
+    /// Whether the members know which of them are away.
+    pub(super) is_absence_known: Mutex<bool>,
+    pub(super) digest: String,
+    wrong_at: usize,
     folder: PathBuf,
-    digest: String,
     route: RouteSettings,
     members: Vec<PeerMember>,
     proxies: Mutex<Vec<Arc<Proxy>>>,
 }
 
-/// The cluster, for the member with this ID.
+/// The cluster, for one life of one member.
 #[derive(Debug)]
-struct View(Arc<Site>, u64);
+struct View {
+    site: Arc<Site>,
+    id: u64,
+    life: u64,
+}
 
 impl Site {
     pub(super) fn run(count: u64, slice_len: u64, test: impl AsyncFnOnce(&Arc<Self>)) {
+        let file = HubFile { len: LEN, wrong_at: WRONG_AT, is_storable: true };
+        Self::run_with(file, count, slice_len, test);
+    }
+
+    pub(super) fn run_with(
+        file: HubFile,
+        count: u64,
+        slice_len: u64,
+        test: impl AsyncFnOnce(&Arc<Self>),
+    ) {
         let _alone = threads::ONE_TEST.lock();
         let folder = tempfile::tempdir().expect("a folder");
         on_paused_clock(Box::pin(async {
-            let site = Self::start(folder.path(), count, slice_len).await;
+            let site = Self::start(folder.path(), file, count, slice_len).await;
             tokio::spawn(async {
                 loop {
                     for _ in 0..16 {
@@ -134,7 +170,7 @@ impl Site {
         }));
     }
 
-    async fn start(folder: &Path, count: u64, slice_len: u64) -> Arc<Self> {
+    async fn start(folder: &Path, hub_file: HubFile, count: u64, slice_len: u64) -> Arc<Self> {
         let mut listeners = Vec::new();
         let mut members = Vec::new();
         let mut disks = Vec::new();
@@ -150,7 +186,12 @@ impl Site {
         }
         let (hub, url) = listen().await;
         let preset = straightway_mirrors::find_preset("huggingface").expect("a preset");
-        let file = random_bytes(1, LEN);
+        let mut route = RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
+            .expect("a mirror");
+        if !hub_file.is_storable {
+            route.max_object = Some(1000);
+        }
+        let file = random_bytes(1, hub_file.len);
         let site = Arc::new(Self {
             digest: HEXLOWER.encode(&Sha256::digest(&file)),
             file,
@@ -172,31 +213,37 @@ impl Site {
             late_slice: Mutex::default(),
             copy_lookups: Mutex::default(),
             disks,
+            presence: members.iter().map(|_| watch::Sender::default()).collect(),
+            is_absence_known: Mutex::default(),
+            wrong_at: hub_file.wrong_at,
             folder: folder.to_owned(),
-            route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
-                .expect("a mirror"),
+            route,
             members,
             proxies: Mutex::default(),
         });
         tokio::spawn(site.clone().serve(hub, None));
         for (at, listener) in listeners.into_iter().enumerate() {
-            site.proxies.lock().push(site.new_proxy(at));
+            site.proxies.lock().push(site.new_proxy(at, site.new_store(at)));
             tokio::spawn(site.clone().serve(listener, Some(at)));
         }
         site
     }
 
-    fn new_proxy(self: &Arc<Self>, at: usize) -> Arc<Proxy> {
-        let store = ResponseStore::new(self.disks[at].0.clone()).with_default_limit(true);
+    pub(super) fn new_store(&self, at: usize) -> ResponseStore {
+        ResponseStore::new(self.disks[at].0.clone()).with_default_limit(true)
+    }
+
+    fn new_proxy(self: &Arc<Self>, at: usize, store: ResponseStore) -> Arc<Proxy> {
+        let life = self.presence[at].borrow().life;
         let clients = vec![OriginClient::new(tls_config(&[], false).expect("TLS settings"))];
-        let view: Arc<dyn Membership> = Arc::new(View(self.clone(), at as u64));
+        let view: Arc<dyn Membership> = Arc::new(View { site: self.clone(), id: at as u64, life });
         let cluster = (self.members.len() > 1).then_some(view);
         let proxy = Proxy::new(Routes::new(vec![self.route.clone()]), store, clients, cluster);
         proxy.open_journals(&self.data_dir(at));
         Arc::new(proxy)
     }
 
-    fn data_dir(&self, at: usize) -> PathBuf {
+    pub(super) fn data_dir(&self, at: usize) -> PathBuf {
         self.folder.join(format!("data{at}"))
     }
 
@@ -208,18 +255,23 @@ impl Site {
 
     /// The member keeps only its files.
     pub(super) fn restart(self: &Arc<Self>, at: usize) {
-        self.proxies.lock()[at] = self.new_proxy(at);
+        self.restart_with(at, self.new_store(at));
+    }
+
+    pub(super) fn restart_with(self: &Arc<Self>, at: usize, store: ResponseStore) {
+        self.proxies.lock()[at] = self.new_proxy(at, store);
     }
 
     pub(super) fn hashed_files(&self) -> u64 {
-        self.proxies.lock().iter().map(|proxy| proxy.hashed_bytes()).sum::<u64>() / LEN as u64
+        self.proxies.lock().iter().map(|proxy| proxy.hashed_bytes()).sum::<u64>()
+            / self.file.len() as u64
     }
 
     pub(super) fn has_background_tasks(&self) -> bool {
         self.proxies.lock().iter().any(|proxy| proxy.background_tasks() > 0)
     }
 
-    fn proxy(&self, at: usize) -> Arc<Proxy> {
+    pub(super) fn proxy(&self, at: usize) -> Arc<Proxy> {
         self.proxies.lock()[at % self.members.len()].clone()
     }
 
@@ -237,7 +289,12 @@ impl Site {
         self.answer(at, request.body(()).expect("a request").into_parts().0, checks_no_digest).await
     }
 
-    async fn answer(&self, at: usize, mut parts: Parts, checks_no_digest: bool) -> Response<Body> {
+    pub(super) async fn answer(
+        &self,
+        at: usize,
+        mut parts: Parts,
+        checks_no_digest: bool,
+    ) -> Response<Body> {
         let proxy = self.proxy(at);
         let route = proxy
             .routes
@@ -314,19 +371,20 @@ impl Site {
             .header("x-linked-etag", &tag)
             .header("etag", tag)
             .header("accept-ranges", "bytes");
-        let mut bytes = 0..LEN;
-        let range = request.headers.get(RANGE).map(|range| decide(range.as_bytes(), LEN as u64));
+        let len = self.file.len();
+        let mut bytes = 0..len;
+        let range = request.headers.get(RANGE).map(|range| decide(range.as_bytes(), len as u64));
         if let Some(Decision::Single(part)) = range {
             bytes =
                 part.start.try_into().expect("an offset")..part.end.try_into().expect("an offset");
-            let range = format!("bytes {}-{}/{LEN}", part.start, part.end - 1);
+            let range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             head = head.status(StatusCode::PARTIAL_CONTENT).header(CONTENT_RANGE, range);
         }
         let mut body = self.file[bytes.clone()].to_vec();
         if request.method == Method::GET {
             *self.sent.lock() += body.len();
-            if bytes.contains(&WRONG_AT) && self.is_wrong(body.len()) {
-                body[WRONG_AT - bytes.start] ^= 1;
+            if bytes.contains(&self.wrong_at) && self.is_wrong(body.len()) {
+                body[self.wrong_at - bytes.start] ^= 1;
             }
         }
         let mut body = Bytes::from(body);
@@ -336,7 +394,7 @@ impl Site {
         let body = if let Some(ends) = self.broken_ends.lock().as_mut() {
             ends.push(bytes.end);
             unfinished_body(Bytes::new(), false)
-        } else if bytes.end == LEN && *withholds.borrow() {
+        } else if bytes.end == len && *withholds.borrow() {
             body.truncate(body.len() - 1);
             let cut = async move {
                 drop(withholds.changed().await);
@@ -376,8 +434,30 @@ impl Site {
             let site = self.clone();
             tokio::spawn(async move {
                 let service = service_fn(|request| site.dispatch(member, request));
-                drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
+                let connection =
+                    http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+                match member {
+                    Some(at) => drop(site.while_present(at, connection).await),
+                    None => drop(connection.await),
+                }
             });
+        }
+    }
+
+    /// Runs an exchange with a member. Returns `None` if the member is away, or goes away meanwhile.
+    pub(super) async fn while_present<T>(
+        &self,
+        at: usize,
+        exchange: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut presence = self.presence[at].subscribe();
+        if presence.borrow().is_away {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            _ = presence.changed() => None,
+            output = exchange => Some(output),
         }
     }
 
@@ -413,6 +493,18 @@ async fn listen() -> (TcpListener, String) {
     (listener, url)
 }
 
+impl View {
+    fn reaches(&self, member: u64) -> bool {
+        let presence = |id| *self.site.presence[usize::try_from(id).expect("an index")].borrow();
+        presence(self.id) == Presence { life: self.life, is_away: false }
+            && !presence(member).is_away
+    }
+
+    fn counts_on(&self, member: u64) -> bool {
+        member == self.id || self.reaches(member) || !*self.site.is_absence_known.lock()
+    }
+}
+
 impl Membership for View {
     fn applied(&self) -> u64 {
         0
@@ -423,19 +515,28 @@ impl Membership for View {
     }
 
     fn ready(&self, _timeout: Duration) -> BoxFuture<'_, bool> {
-        let knows_cut = *self.0.is_cut_known.lock() && self.0.cut_off.lock().contains(&self.1);
+        let knows_cut =
+            *self.site.is_cut_known.lock() && self.site.cut_off.lock().contains(&self.id);
         Box::pin(ready(!knows_cut))
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
         let index = usize::from_str_radix(key.rsplit('#').next()?, 16).unwrap_or(0);
-        let index = self.0.owners.lock().get(index).copied().unwrap_or(index);
-        Some(self.0.members[index % self.0.members.len()].clone())
-            .filter(|member| member.id != self.1)
+        let index = self.site.owners.lock().get(index).copied().unwrap_or(index);
+        let mut ranking = self.site.members.iter().cycle().skip(index % self.site.members.len());
+        ranking
+            .find(|member| self.counts_on(member.id))
+            .filter(|member| member.id != self.id)
+            .cloned()
     }
 
     fn others(&self) -> Vec<PeerMember> {
-        self.0.members.iter().filter(|member| member.id != self.1).cloned().collect()
+        let others = self.site.members.iter().filter(|member| member.id != self.id);
+        others.filter(|member| self.counts_on(member.id)).cloned().collect()
+    }
+
+    fn lacks_member(&self) -> bool {
+        self.site.members.iter().any(|member| !self.counts_on(member.id))
     }
 
     fn ask(
@@ -446,23 +547,26 @@ impl Membership for View {
     ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
+            if !self.reaches(member) {
+                return None;
+            }
             if matches!(call, ProxyCall::RangeSums(_)) {
-                let cut_off = self.0.cut_off.lock().clone();
-                if cut_off.contains(&member) != cut_off.contains(&self.1) {
-                    self.0.lost_calls.send_modify(|count| *count += 1);
+                let cut_off = self.site.cut_off.lock().clone();
+                if cut_off.contains(&member) != cut_off.contains(&self.id) {
+                    self.site.lost_calls.send_modify(|count| *count += 1);
                     return None;
                 }
-                let is_frozen = *self.0.frozen.lock() == Some(member);
+                let is_frozen = *self.site.frozen.lock() == Some(member);
                 if is_frozen {
                     pending::<()>().await;
                 }
             }
-            self.0.proxy(member.try_into().ok()?).handle_member_call(call).await
+            self.site.proxy(member.try_into().ok()?).handle_member_call(call).await
         })
     }
 
-    fn proof_for(&self, _member: u64) -> Option<String> {
-        Some("proof".to_owned())
+    fn proof_for(&self, member: u64) -> Option<String> {
+        self.reaches(member).then(|| "proof".to_owned())
     }
 
     fn others_may_keep<'a>(&'a self, _key: &'a str) -> BoxFuture<'a, bool> {
