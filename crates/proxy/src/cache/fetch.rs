@@ -47,6 +47,7 @@ use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
 /// Sends one client's request to the origin, and updates the cache from the response.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct OriginFetch {
     cache: Arc<HttpCache>,
     bodies: Arc<BodyService>,
@@ -75,6 +76,8 @@ pub(crate) struct OriginFetch {
     pub(crate) owner_role: OwnerRole,
     /// Whether the latest response came from a member that previously owned the key, instead of from the origin.
     from_former_owner: bool,
+    /// Whether the origin has refused the whole body, and was then asked for a slice.
+    has_retried_in_slices: bool,
 }
 
 /// How a fetch uses the key's owner, if that is another cluster member. The owner is the member responsible for fetching and storing the
@@ -116,6 +119,7 @@ impl OriginFetch {
             has_waited: false,
             owner_role: OwnerRole::Supplies,
             from_former_owner: false,
+            has_retried_in_slices: false,
         }
     }
 
@@ -235,6 +239,7 @@ impl OriginFetch {
         }
         if let Some(plan) =
             self.plan.for_sliced_retry(&request, status, self.cache.store.slice_len())
+            && !std::mem::replace(&mut self.has_retried_in_slices, true)
         {
             return FetchStep::Retry(plan);
         }

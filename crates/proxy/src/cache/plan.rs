@@ -120,7 +120,7 @@ impl FetchPlan {
         let is_whole = request.method == http::Method::GET
             && request.range().is_none_or(|range| range == "bytes=0-")
             && request.expected_len().is_some_and(|len| len > slice_len);
-        if !(is_whole && matches!(status.as_u16(), 400 | 413) && self.is_shareable) {
+        if !(is_whole && matches!(status.as_u16(), 400 | 413)) {
             return None;
         }
         let first_slice = RangePlan::Slice(range_header(&(0..slice_len)));

@@ -107,6 +107,21 @@ fn ranges_are_refused_after_wrong_bytes() {
 }
 
 #[test]
+fn a_file_that_the_cache_cannot_hold_is_read_from_a_hub_that_demands_ranges() {
+    let hub = Publisher::start();
+    let body = random_bytes(1, 3 << 20);
+    hub.push_model("org/m", &[("a", &body)]);
+    hub.intercept(|asked| {
+        let is_whole = asked.method == "GET" && asked.field("range").is_none();
+        (is_whole && asked.target.ends_with("/a")).then(|| Reply::status(400))
+    });
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB", "--max-object", "1000KiB"]);
+    let client = S3Client::anonymous(&mirror.node);
+    let read = |range| client.request("GET", "org/m/a", &[range]).body;
+    assert!(["range: bytes=0-1999999", "range: bytes=2000000-"].map(read).concat() == body);
+}
+
+#[test]
 fn a_stored_range_is_sent_without_a_copy() {
     let hub = Publisher::start();
     let body = random_bytes(1, 3 << 20);
