@@ -69,7 +69,11 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
         Some(value)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty.load(Ordering::Relaxed)
+    }
+
     fn hash_unless_empty(&self, key: impl Hash) -> Option<u64> {
-        (!self.is_empty.load(Ordering::Relaxed)).then(|| self.hasher.hash_one(key))
+        (!self.is_empty()).then(|| self.hasher.hash_one(key))
     }
 }

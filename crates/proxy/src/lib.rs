@@ -60,7 +60,7 @@ pub use reason::served::ProxyCacheOutcome;
 pub use reason::too_large::recommended_cache_size;
 pub use records::{RecordSource, RepositoryRecords, Revocation};
 pub use redact::redacted;
-pub use request::{ClientInfo, ProxyRequest, WARM_FOR_ANY_HOST, WARM_HEADER};
+pub use request::{ClientInfo, ProxyRequest, RangeClient, WARM_FOR_ANY_HOST, WARM_HEADER};
 pub use route::{Route, RouteId, Routes, reading};
 pub use signing::access_key_error;
 pub use store::attributes::is_response;

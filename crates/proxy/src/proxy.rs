@@ -373,11 +373,12 @@ impl Proxy {
         &self.commit_pins
     }
 
-    /// Loads the state of S3 downloads from `data_dir`: the commit that each client's branch is pinned to, and the checksums of byte
-    /// ranges. Later changes are saved there too. Blocks the calling thread.
+    /// Loads the state of unfinished downloads from `data_dir`: the commit that each S3 client's branch is pinned to, the checksums of byte
+    /// ranges, and the files that had a wrong digest. Later changes are saved there too. Blocks the calling thread.
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
         self.cache.range_trackers.open_journal(data_dir.join("range-sums"));
+        self.bodies().corrupt_deliveries.open_journal(data_dir.join("wrong-digests"));
     }
 
     /// Returns the table that remembers the first and last path on each page of a model hub's file list. S3 list requests use it to skip

@@ -16,11 +16,13 @@ use crate::reason::refusals::UnstoredResponseTable;
 use crate::reason::too_large::TooLargeWarnings;
 use crate::request::ProxyRequest;
 use crate::request::listed::IndexComparison;
+use crate::request::stripe::StripeRole;
 use crate::route::Route;
 use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::budget::MemoryBudget;
-use crate::shared::collapse::hints::{UrlHint, UrlHints};
+use crate::shared::collapse::hints::UrlHints;
 use crate::shared::collapse::in_flight::InFlightTable;
+use crate::shared::corrupt_deliveries::CorruptDeliveries;
 use crate::shared::transfer::fill_table::FillTable;
 use crate::store::key_locks::KeyLockGuard;
 use crate::store::responses::ResponseStore;
@@ -39,6 +41,7 @@ pub(crate) struct BodyService {
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) fills: FillTable,
     pub(crate) hints: Arc<UrlHints>,
+    pub(crate) corrupt_deliveries: CorruptDeliveries,
     pub(crate) refusals: UnstoredResponseTable,
     pub(crate) memory: MemoryBudget,
     pub(crate) background: BackgroundTasks,
@@ -71,6 +74,7 @@ impl BodyService {
             in_flight: Arc::default(),
             fills: FillTable::default(),
             hints: Arc::default(),
+            corrupt_deliveries: CorruptDeliveries::default(),
             refusals: UnstoredResponseTable::default(),
             memory: MemoryBudget::default(),
             background: BackgroundTasks::default(),
@@ -169,17 +173,19 @@ impl BodyService {
         OriginError::WrongDigest
     }
 
-    /// Records that clients may have received corrupt bytes of this body. This lets the node stop such a client from resuming with a range
-    /// request, which would leave it with a complete but corrupt file.
+    /// Records that clients may have received corrupt bytes of this body, so that they cannot resume and complete a corrupt file. Also
+    /// notifies the other members, because a client may resume at any of them.
     pub(crate) fn record_corrupt_delivery(&self, request: &ProxyRequest) {
-        for name in request.body_identifiers() {
-            self.hints.insert(&name, UrlHint::WrongDigest);
-        }
+        self.corrupt_deliveries.record(request.body_identifiers());
+        let mut call = request.for_range(None);
+        call.stripe_role = StripeRole::Damaged;
+        let origins = self.origins.clone();
+        self.background.spawn(async move { origins.notify_members(&call).await });
     }
 
     /// Whether clients may recently have received wrong bytes of this request's body.
     pub(crate) fn had_corrupt_delivery(&self, request: &ProxyRequest) -> bool {
-        request.body_identifiers().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
+        self.corrupt_deliveries.is_recent(request.body_identifiers())
     }
 
     /// Accepts a body that does not match its publisher's checksum file. The body or the checksum could be wrong, so the body is delivered,

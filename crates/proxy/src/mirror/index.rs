@@ -16,7 +16,6 @@ use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::{LocatedResource, MirrorRouting, Route, spelling};
-use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{OriginError, StatusClass, advisory_headers};
 
 /// Why the index cannot be read now.
@@ -62,8 +61,7 @@ pub(super) async fn find_entry<'a>(
     };
     let search = || async {
         // If the file recently failed its digest check, revalidate the index, because the cached index may have the wrong digest.
-        let must_revalidate =
-            mirrors.hints.has(&mirror_request.located.target.key, UrlHint::WrongDigest);
+        let must_revalidate = mirrors.bodies.corrupt_deliveries.is_recent([mirror_request.key()]);
         let listed_entry =
             Box::pin(mirrors.current_entry(request, mirror_request, must_revalidate))
                 .await

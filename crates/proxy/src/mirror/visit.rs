@@ -39,13 +39,11 @@ use crate::reason::Reason;
 use crate::reason::served::ProxyCacheOutcome;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, REQUESTER_VERIFIES_HEADER, SharedBodyId,
-    name_grants_access, set_header,
+    MirrorRequest, MirrorStep, ONLY_VERIFIED_HEADER, SharedBodyId, name_grants_access, set_header,
 };
 use crate::route::{
     CENTRE_PROBE_PATH, LocatedResource, MIRROR_URL_HEADER, MirrorRouting, spelling,
 };
-use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
 /// How long to wait for an unresponsive origin before serving a stale response. Some clients give up after ten seconds.
@@ -543,19 +541,7 @@ impl<'a> MirrorHandler<'a> {
             ),
         };
         self.client_request.map_public_conditions(&mut headers);
-        // After a digest mismatch has aborted a download, ignore `Range` and send the whole file. A resuming client would otherwise keep
-        // its corrupt bytes.
-        let had_wrong_digest = |key: &str| self.mirrors.hints.has(key, UrlHint::WrongDigest);
-        let is_checked = self.client_request.client.checks_no_digest
-            && matches!(step, MirrorStep::Body(SharedBodyId { digest: Some(_), len: Some(_), .. }));
-        let resumes_wrong_bytes = headers.get(RANGE).is_some_and(|range| {
-            (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
-                && !client_headers.contains_key(REQUESTER_VERIFIES_HEADER)
-                && !is_checked
-                && (had_wrong_digest(&located.target.key)
-                    || step.digest().is_some_and(|digest| had_wrong_digest(&digest.to_string())))
-        });
-        if resumes_wrong_bytes || matches!(located.resource.form, StorageForm::Document(_)) {
+        if matches!(located.resource.form, StorageForm::Document(_)) {
             headers.remove(RANGE);
         }
         headers

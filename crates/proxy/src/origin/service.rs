@@ -2,6 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use http::header::{CACHE_CONTROL, VIA};
 use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body::Body as _;
@@ -188,6 +189,25 @@ impl OriginService {
         let (_, route) = self.members.as_ref()?.name_and_route(member, &request.route.settings)?;
         let outgoing = request.to_member(&request.as_outgoing());
         self.find_stored_on_members(request, vec![((member, route), outgoing)], directive).await
+    }
+
+    /// Sends the control request `call` to all other reachable members, and ignores their answers. May run on any thread.
+    pub(crate) async fn notify_members(&self, call: &ProxyRequest) {
+        let Some(members) = &self.members else { return };
+        let client = &self.client_for(call).for_another_thread();
+        let calls =
+            members.other_members(&call.route.settings).into_iter().map(|member| async move {
+                let mut outgoing = call.to_member(&call.as_outgoing());
+                outgoing.headers_mut().remove(VIA);
+                outgoing.headers_mut().insert(CACHE_CONTROL, ONLY_CACHED_ANY_AGE);
+                let answer = timeout(
+                    MEMBER_LOOKUP_TIMEOUT,
+                    fetch_cached_from_member(members, client, &member, outgoing),
+                )
+                .await;
+                answer.unwrap_or(Err(OriginError::TimedOut)).ok_or_log("a member misses a notice");
+            });
+        join_all(calls).await;
     }
 
     /// Requests a fresh cached response from the members that owned the cache key before this member joined or returned. `outgoing` builds

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 
+use super::range_client::RangeClient;
 use crate::public_url::PublicUrl;
 
 /// What the server knows about the client of a request.
@@ -37,6 +38,8 @@ pub struct ClientInfo {
     /// If true, the mirror prevents a download with wrong bytes from completing, and returns 412 for a while after finding a mismatch. It
     /// also ignores all conditional headers on these range requests, except `If-Match`.
     pub checks_no_digest: bool,
+    /// How the client uses range requests.
+    pub range_client: RangeClient,
     /// An index into the mirror's former route paths. After the route's path is reconfigured, cached documents may still contain links with
     /// an old path. This is set only on internal requests for such a document.
     pub former_links: Option<u8>,

@@ -5,6 +5,8 @@ pub(crate) mod mirrored;
 mod own_fields;
 mod placement;
 mod public;
+mod range_client;
+mod ranged;
 mod s3_signature;
 mod settings;
 mod signed;
@@ -26,6 +28,7 @@ use straightway_caching::{
 use straightway_mirrors::{Hasher, Preset};
 
 pub use self::client::ClientInfo;
+pub use self::range_client::RangeClient;
 pub(crate) use self::signed::looks_signed;
 use self::signed::{is_signed, signature_covers_headers};
 use crate::redact::redacted;
@@ -126,8 +129,11 @@ impl ProxyRequest {
         method: Method,
         mut uri: Uri,
         mut headers: HeaderMap,
-        client: ClientInfo,
+        mut client: ClientInfo,
     ) -> Self {
+        if route.preset().is_some() && headers.contains_key(REQUESTER_VERIFIES_HEADER) {
+            client.range_client = RangeClient::Verifier;
+        }
         if route.preset().is_some_and(Preset::is_hub) {
             s3_signature::remove(&route, &method, &mut uri, &mut headers);
         }

@@ -107,7 +107,7 @@ impl JournalFile {
             if let Err(error) = write(&self.path, &lines, MAX_FILE_BYTES)
                 && !self.has_warned.swap(true, Ordering::Relaxed)
             {
-                tracing::warn!(path = %self.path.display(), %error, "a restart will forget what S3 clients are reading; check --data-dir");
+                tracing::warn!(path = %self.path.display(), %error, "a restart will forget the state of unfinished downloads; check --data-dir");
             }
             self.queue.send_modify(|queue| {
                 queue.finished_count = appended_count;

@@ -89,6 +89,21 @@ impl ResponseStore {
         self.update_head(&entry, &verified_head).await;
     }
 
+    /// Whether any stored slice of `body` has yet to pass the digest check.
+    pub(crate) async fn has_unverified_slice(&self, body: &SlicedBody) -> bool {
+        for index in 0..body.slice_count().min(MAX_SLICES) {
+            tokio::task::coop::consume_budget().await;
+            if self
+                .pin_slice(body, index)
+                .await
+                .is_some_and(|slice| !is_slice_verified(body, &slice))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
     /// The checksum of a slice, if it is stored and verified.
     pub(crate) async fn verified_checksum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
         tokio::task::coop::consume_budget().await;

@@ -26,7 +26,7 @@ pub(crate) struct PullCountSaver {
 }
 
 impl PullCountSaver {
-    /// Loads the pull counts and the journals of S3 downloads from `data_dir`, and starts the task that saves the pull counts. If there are
+    /// Loads the pull counts and the journals of downloads from `data_dir`, and starts the task that saves the pull counts. If there are
     /// no saved counts and `is_cache_empty` is true, records that the node is new, so no earlier pulls can be missing from the counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::reader::DeliveryReader;
 use crate::body::origin_stream::OriginStream;
@@ -39,6 +39,17 @@ impl Delivery {
         len: Option<u64>,
     ) -> Self {
         Self { bytes: Box::pin(bytes), len }
+    }
+
+    /// Wraps a stream that yields a body of `len` bytes in batches of chunks.
+    pub(crate) fn from_batches(
+        batches: impl Stream<Item = Result<Vec<Bytes>, ProxyError>> + Send + 'static,
+        len: u64,
+    ) -> Self {
+        Self::from_stream(
+            batches.map_ok(|chunks| stream::iter(chunks).map(Ok)).try_flatten(),
+            Some(len),
+        )
     }
 
     /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `closing_boundary`. `len` is the total

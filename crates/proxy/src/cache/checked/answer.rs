@@ -1,24 +1,26 @@
-//! Answers range requests for clients that verify no digest: from verified slices, with recorded block checksums, or with an error status.
+//! Answers a mirror's requests that need a check: from verified slices, with recorded block checksums, as a resumed download, or with an
+//! error status.
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
-use http::header::{CACHE_CONTROL, RANGE};
-use http::{Extensions, HeaderValue, Method, StatusCode};
+use futures_util::stream;
+use http::header::RANGE;
+use http::{HeaderValue, Method, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use tokio::time::Instant;
 
 use super::blocks::BlockReader;
+use super::decision::RangeCheck;
 use super::file::CheckedFile;
 use super::range::ChecksummedRange;
-use super::trickle::deliver_with_trickle;
+use super::resumed::ResumedDownload;
+use super::trickle::{RESERVE_BYTES, with_trickle};
+use super::verified::{PendingResponse, find_verified, with_fallback};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
-use crate::error::{ProxyError, miss_as_none};
+use crate::error::ProxyError;
 use crate::extent::content_range_of;
-use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::range_trackers::RangeTrackerId;
 use crate::upstream::OriginError;
@@ -26,19 +28,64 @@ use crate::upstream::OriginError;
 const CORRUPT_BYTES_MESSAGE: HeaderValue = HeaderValue::from_static(
     "the origin has sent wrong bytes of this file, so earlier ranges may be wrong; read all of it again in two minutes",
 );
+const CORRUPT_START_MESSAGE: HeaderValue = HeaderValue::from_static(
+    "the origin has sent wrong bytes of this file, so a partial download may be wrong; delete it, and download the file again",
+);
 const NO_QUORUM_MESSAGE: HeaderValue = HeaderValue::from_static(
     "this member cannot reach most of its cluster to verify earlier ranges; ask another one, or read the file without a range",
 );
 
 impl HttpCache {
-    /// Serves a mirrored file with integrity checks, for a client that does not verify digests itself. Returns `None` if the client needs
-    /// no checks or the file has no digest. `can_read_disk` is true if stored bodies can be read.
+    /// Serves a mirrored file with integrity checks. Returns `None` if the request needs none. `can_read_disk` is true if stored bodies can
+    /// be read.
     pub(crate) fn get_checked(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         can_read_disk: bool,
-    ) -> Option<BoxFuture<'static, Result<ProxyResponse, ProxyError>>> {
-        if !request.client.checks_no_digest || request.method != Method::GET {
+    ) -> Option<PendingResponse> {
+        if request.method != Method::GET {
+            return None;
+        }
+        let check = request.headers.get(RANGE).map_or(RangeCheck::None, |range| {
+            let corruption_age = self.bodies.corrupt_deliveries.age(request.body_identifiers());
+            RangeCheck::choose(
+                range.as_bytes(),
+                request.expected_len(),
+                request.client.range_client,
+                corruption_age,
+            )
+        });
+        if check != RangeCheck::Refuse
+            && let Some(response) = self.get_tracked(request, can_read_disk)
+        {
+            return Some(response);
+        }
+        let download =
+            || ResumedDownload { cache: self.clone(), request: request.clone(), can_read_disk };
+        match check {
+            // In a cluster, the member that serves the client verifies.
+            RangeCheck::Verify if !request.client.is_member => Some(Box::pin(download().respond())),
+            RangeCheck::Verify | RangeCheck::None => None,
+            RangeCheck::SendWhole => {
+                let mut whole = request.subrequest(Method::GET, request.headers.clone());
+                whole.headers.remove(RANGE);
+                Some(download().read(whole))
+            }
+            RangeCheck::Refuse => {
+                let refusal =
+                    error_response(request, StatusCode::PRECONDITION_FAILED, CORRUPT_START_MESSAGE);
+                Some(Box::pin(async { Ok(refusal) }))
+            }
+        }
+    }
+
+    /// Serves an S3 client, and records the unverified blocks that it gets. Returns `None` for other clients, or if the file has no digest.
+    fn get_tracked(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        can_read_disk: bool,
+    ) -> Option<PendingResponse> {
+        if !request.client.checks_no_digest {
             return None;
         }
         let digest = request.mirror_request.as_ref()?.step.digest();
@@ -64,13 +111,11 @@ impl HttpCache {
             }
             if can_read_disk
                 && (is_whole || !file.may_be_corrupt())
-                && let Some(response) = file
-                    .serve_verified_range(&byte_range)
-                    .await
-                    .ok_or_log("a stored response cannot be read")
-                    .flatten()
+                && let Some(response) = file.serve_verified_range(&byte_range).await
             {
-                return Ok(file.with_fallback(response, byte_range));
+                return Ok(with_fallback(response, byte_range, |rest| {
+                    Box::pin(ChecksummedRange::respond(file, rest))
+                }));
             }
             if file.abort_if_corrupt().await.is_err() {
                 return if is_whole {
@@ -91,27 +136,16 @@ impl HttpCache {
 
 impl CheckedFile {
     /// Answers a range from verified, stored bytes only. The body fails at the first byte that is not verified.
-    async fn serve_verified_range(
-        &self,
-        range: &Range<u64>,
-    ) -> Result<Option<ProxyResponse>, ProxyError> {
+    async fn serve_verified_range(&self, range: &Range<u64>) -> Option<ProxyResponse> {
         let is_whole = *range == (0..self.len);
-        let mut request = self.request_for(Some(range).filter(|_| !is_whole));
-        request.headers.append(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
-        request.needs_verified = true;
-        let Some(response) =
-            miss_as_none(self.cache.get(&Arc::new(request), Extensions::new).await)?
-        else {
-            return Ok(None);
-        };
+        let request = self.request.for_range(Some(range).filter(|_| !is_whole));
+        let response = find_verified(&self.cache, request).await?;
         if is_whole {
-            return Ok(Some(response).filter(|response| response.head.status() == StatusCode::OK));
+            return Some(response).filter(|response| response.head.status() == StatusCode::OK);
         }
-        let content_range = content_range_of(response.head.status(), response.head.headers());
-        if content_range.is_none_or(|content_range| content_range.bytes() != *range) {
-            return Ok(None);
-        }
-        Ok(self.may_finish_range(range.end == self.len).await.then_some(response))
+        let content_range = content_range_of(response.head.status(), response.head.headers())?;
+        (content_range.bytes() == *range && self.may_finish_range(range.end == self.len).await)
+            .then_some(response)
     }
 
     /// Serves the whole file after corruption was detected, by reading it twice. The first pass verifies the digest and records each
@@ -136,40 +170,12 @@ impl CheckedFile {
             },
         );
         Ok(ProxyResponse {
-            body: ProxyBody::Stream(deliver_with_trickle(chunks.boxed(), len)),
+            body: ProxyBody::Stream(with_trickle(
+                Delivery::from_batches(chunks, len),
+                RESERVE_BYTES,
+            )),
             ..response
         })
-    }
-
-    /// Adds a fallback to a response from [`Self::serve_verified_range`], whose body fails at the first unverified byte. After a failure,
-    /// the rest of the range is sent as a [`ChecksummedRange`], which sends unverified bytes and records their checksums.
-    fn with_fallback(self, response: ProxyResponse, range: Range<u64>) -> ProxyResponse {
-        let ProxyBody::Stream(body) = response.body else { return response };
-        let len = range.end - range.start;
-        let chunks = stream::try_unfold(
-            (body, range, Some(self)),
-            |(mut body, mut remaining, mut file)| async move {
-                let mut next = body.next().await.transpose();
-                if let Some(file) = file.take_if(|_| next.is_err() && !remaining.is_empty()) {
-                    let fallback_response =
-                        Box::pin(ChecksummedRange::respond(file, remaining.clone())).await?;
-                    let is_success = fallback_response.head.status().is_success();
-                    body = fallback_response
-                        .body
-                        .into_delivery()
-                        .filter(|_| is_success)
-                        .ok_or(OriginError::Replaced)?;
-                    next = body.next().await.transpose();
-                }
-                let Some(chunk) = next? else { return Ok(None) };
-                remaining.start += chunk.len() as u64;
-                Ok(Some((chunk, (body, remaining, file))))
-            },
-        );
-        ProxyResponse {
-            body: ProxyBody::Stream(Delivery::from_stream(chunks, Some(len))),
-            ..response
-        }
     }
 }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
-use http::header::{IF_RANGE, RANGE};
-use http::{Extensions, Method, StatusCode};
+use http::{Extensions, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,8 +18,7 @@ use crate::error::ProxyError;
 use crate::logged::LoggedResult as _;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
-use crate::ranges::range_header;
-use crate::request::{CONDITIONAL_HEADERS, ProxyRequest};
+use crate::request::ProxyRequest;
 use crate::shared::transfer::range_tracker::{
     BlockChecksums, MAX_CHECKSUMS_PER_CALL, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
     VERIFYING_BID,
@@ -78,23 +76,13 @@ impl CheckedFile {
         self.cache.block_permits.clone().try_acquire_owned().ok()
     }
 
-    /// Derives an unconditional `GET` for `range` from the client's request. `None` requests the whole file.
-    pub(super) fn request_for(&self, range: Option<&Range<u64>>) -> ProxyRequest {
-        let mut headers = self.request.headers.clone();
-        for name in CONDITIONAL_HEADERS.iter().chain(&[RANGE, IF_RANGE]) {
-            headers.remove(name);
-        }
-        headers.extend(range.map(|range| (RANGE, range_header(range))));
-        self.request.subrequest(Method::GET, headers)
-    }
-
     /// Requests a range, or the whole file, through the cache. The bytes are not memory-mapped, so this thread may read
     /// them.
     pub(super) async fn read(
         &self,
         range: Option<&Range<u64>>,
     ) -> Result<ProxyResponse, ProxyError> {
-        let mut request = self.request_for(range);
+        let mut request = self.request.for_range(range);
         request.client.takes_mapped = false;
         request.can_skip_hashing = range.is_some() && self.stage() != RangeTrackerStage::Verified;
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await

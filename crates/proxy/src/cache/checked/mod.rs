@@ -1,5 +1,8 @@
 //! Serves ranges to clients that assemble a file without checking its digest. Ensures that no such download completes with a corrupt byte.
 //!
+//! On the data listener, only the range with which a client resumes is checked. `decision.rs` recognizes it, and `resumed.rs` sends it. The
+//! rest of this comment is about S3 clients, which read many ranges in any order.
+//!
 //! Verified slices are sent like any other hit. An unverified block is sent only after its checksum is in the file's tracker, a record that
 //! the members share and save. This also applies to requests without a range, because the client may resume with one. Every download needs
 //! the file's last byte, so that byte is withheld until one member has verified the whole file against its digest and the recorded
@@ -10,7 +13,7 @@
 //! byte.
 //!
 //! ```text
-//!   answer --> cache/get.rs, for verified slices only
+//!   answer --> verified --> cache/get.rs, for verified slices only
 //!      +-----> range --> cache/get.rs, for whole blocks
 //!                +-----> file --> all members: checksums; cache/get.rs, for the whole file
 //!                +-----> trickle
@@ -20,6 +23,9 @@
 //! refused for a while, with a status that ends the download.
 mod answer;
 mod blocks;
+mod decision;
 mod file;
 mod range;
+mod resumed;
 mod trickle;
+mod verified;

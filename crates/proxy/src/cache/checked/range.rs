@@ -3,7 +3,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream;
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use tokio::sync::OwnedSemaphorePermit;
@@ -11,7 +11,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::blocks::BlockReader;
 use super::file::{CheckedFile, unverified_error};
-use super::trickle::deliver_with_trickle;
+use super::trickle::{RESERVE_BYTES, with_trickle};
+use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::extent::content_range_of;
@@ -78,7 +79,10 @@ impl ChecksummedRange {
         });
         Ok(ProxyResponse {
             head,
-            body: ProxyBody::Stream(deliver_with_trickle(chunks.boxed(), len)),
+            body: ProxyBody::Stream(with_trickle(
+                Delivery::from_batches(chunks, len),
+                RESERVE_BYTES,
+            )),
             result,
         })
     }

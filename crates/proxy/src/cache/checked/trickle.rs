@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::body::delivery::stream::Delivery;
 use crate::error::ProxyError;
@@ -15,39 +14,45 @@ use crate::error::ProxyError;
 const TRICKLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of bytes held back, so that they can be sent one at a time to prevent a client timeout while the source stalls. This is
 /// enough for more than four hours.
-const RESERVE_BYTES: usize = 64 << 10;
-
-/// A stream that yields a body in batches of chunks. No chunk is empty.
-type BatchStream = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
+pub(super) const RESERVE_BYTES: usize = 64 << 10;
 
 struct Trickle {
     /// The rest of the body. `None` after it has ended successfully.
-    source: Option<BatchStream>,
+    source: Option<Delivery>,
+    reserve_bytes: usize,
+    /// No chunk is empty.
     held_chunks: VecDeque<Bytes>,
     held_bytes: usize,
 }
 
-pub(super) fn deliver_with_trickle(source: BatchStream, len: u64) -> Delivery {
-    let trickle = Trickle { source: Some(source), held_chunks: VecDeque::new(), held_bytes: 0 };
+/// Passes on `source`, but stays at least `reserve_bytes` behind it until it ends.
+pub(super) fn with_trickle(source: Delivery, reserve_bytes: usize) -> Delivery {
+    let len = source.content_length();
+    let trickle = Trickle {
+        source: Some(source),
+        reserve_bytes,
+        held_chunks: VecDeque::new(),
+        held_bytes: 0,
+    };
     let bytes = stream::try_unfold(trickle, |mut trickle| async move {
         let Some(bytes) = trickle.next().await? else { return Ok(None) };
         trickle.held_bytes -= bytes.len();
         Ok(Some((bytes, trickle)))
     });
-    Delivery::from_stream(bytes, Some(len))
+    Delivery::from_stream(bytes, len)
 }
 
 impl Trickle {
     async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
+        let mut deadline = Instant::now() + TRICKLE_INTERVAL;
         while let Some(source) = &mut self.source
-            && self.held_bytes - self.held_chunks.front().map_or(0, Bytes::len) < RESERVE_BYTES
+            && self.held_bytes - self.held_chunks.front().map_or(0, Bytes::len) < self.reserve_bytes
         {
-            match timeout(TRICKLE_INTERVAL, source.next()).await {
-                Ok(Some(chunks)) => {
-                    for chunk in chunks? {
-                        self.held_bytes += chunk.len();
-                        self.held_chunks.push_back(chunk);
-                    }
+            match timeout_at(deadline, source.next()).await {
+                Ok(Some(chunk)) => {
+                    let chunk = chunk?;
+                    self.held_bytes += chunk.len();
+                    self.held_chunks.extend(Some(chunk).filter(|chunk| !chunk.is_empty()));
                 }
                 Ok(None) => self.source = None,
                 Err(_) if self.held_bytes > 1 => {
@@ -55,7 +60,7 @@ impl Trickle {
                     self.held_chunks.pop_front_if(|chunk| chunk.is_empty());
                     return Ok(byte);
                 }
-                Err(_) => {}
+                Err(_) => deadline += TRICKLE_INTERVAL,
             }
         }
         Ok(self.held_chunks.pop_front())
@@ -64,13 +69,27 @@ impl Trickle {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::{interval, timeout};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn a_slow_source_causes_no_silence_while_it_fills_the_reserve() {
+        let chunks = stream::unfold(interval(TRICKLE_INTERVAL / 2), |mut ticks| async move {
+            ticks.tick().await;
+            Some((Ok(Bytes::from_static(b"ab")), ticks))
+        });
+        let mut body = with_trickle(Delivery::from_stream(chunks, None), RESERVE_BYTES);
+        assert_eq!(
+            timeout(2 * TRICKLE_INTERVAL, body.next()).await.unwrap().unwrap().unwrap(),
+            "a"
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_silent_source_yields_all_but_its_last_byte_one_by_one() {
-        let pieces = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cd")];
-        let mut body =
-            deliver_with_trickle(stream::iter([Ok(pieces)]).chain(stream::pending()).boxed(), 4);
+        let chunks = stream::iter([Ok("ab".into()), Ok("cd".into())]).chain(stream::pending());
+        let mut body = with_trickle(Delivery::from_stream(chunks, Some(4)), RESERVE_BYTES);
         for byte in ["a", "b", "c"] {
             assert_eq!(
                 timeout(2 * TRICKLE_INTERVAL, body.next()).await.unwrap().unwrap().unwrap(),

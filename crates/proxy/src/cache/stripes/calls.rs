@@ -197,7 +197,9 @@ impl HttpCache {
         let bodies = &self.bodies;
         let store = self.store.uncounted();
         match call.stripe_role {
-            StripeRole::WrongDigest | StripeRole::Damaged => bodies.record_corrupt_delivery(call),
+            StripeRole::WrongDigest | StripeRole::Damaged => {
+                bodies.corrupt_deliveries.record(call.body_identifiers());
+            }
             StripeRole::Outdated => bodies.hints.insert(call.key(), UrlHint::NoStripes),
             _ => {}
         }

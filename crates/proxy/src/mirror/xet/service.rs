@@ -32,7 +32,6 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::set_header;
 use crate::route::Route;
-use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
 
 /// Maximum number of files whose Xet checksums are held in memory. Each byte range of a file costs 8 bytes.
@@ -333,7 +332,7 @@ impl XetService {
         let digest = format!("sha256:{}", etag.trim_matches('"'));
         move |error| {
             matches!(error, ProxyError::Origin(error) if matches!(**error, OriginError::WrongDigest))
-                || bodies.hints.has(&digest, UrlHint::WrongDigest)
+                || bodies.corrupt_deliveries.is_recent([&digest])
         }
     }
 

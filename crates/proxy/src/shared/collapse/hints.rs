@@ -5,7 +5,7 @@ use crate::bounded_table::BoundedTable;
 
 /// The time after which a [`UrlHint`] expires.
 const HINT_LIFETIME: Duration = Duration::from_mins(2);
-/// Maximum number of hints in one table.
+/// Maximum number of hints.
 const MAX_HINTS: usize = 64 * 1024;
 
 /// An observation about a URL's recent responses that changes how later requests for the URL are handled.
@@ -25,8 +25,6 @@ pub(crate) enum UrlHint {
     NoConditionalRequests,
     /// The origin rejects `HEAD` requests but accepts `GET`.
     NoHead,
-    /// A body failed its digest check, so a client may hold a corrupt partial download.
-    WrongDigest,
 }
 
 impl UrlHint {
@@ -37,51 +35,21 @@ impl UrlHint {
     }
 }
 
-/// The recent [`UrlHint`]s, indexed by a keyed hash of the URL and hint. A hash collision is harmless: at worst the node sends extra origin
-/// requests or ignores a client's `Range`.
+/// The recent [`UrlHint`]s, indexed by a keyed hash of the URL and hint. Clients can flood the table, so a hint may only save origin
+/// requests, and must not be needed for correctness.
 #[derive(Debug, Default)]
-pub(crate) struct UrlHints {
-    /// The hints that merely avoid wasted origin requests. Clients can flood this table, so it holds no hints needed for correctness.
-    optimizations: Table,
-    /// The [`UrlHint::WrongDigest`] hints, which stop clients from completing a corrupt file. Stored separately so that other hints cannot
-    /// evict them.
-    wrong_digests: Table,
-}
-
-type Table = BoundedTable<(), MAX_HINTS>;
+pub(crate) struct UrlHints(BoundedTable<(), MAX_HINTS>);
 
 impl UrlHints {
-    fn table(&self, hint: UrlHint) -> &Table {
-        if hint == UrlHint::WrongDigest { &self.wrong_digests } else { &self.optimizations }
-    }
-
     pub(crate) fn insert(&self, key: &str, hint: UrlHint) {
-        self.table(hint).insert((key, hint), ());
+        self.0.insert((key, hint), ());
     }
 
     pub(crate) fn has(&self, key: &str, hint: UrlHint) -> bool {
-        self.table(hint).get((key, hint)).is_some_and(|((), age)| age < HINT_LIFETIME)
+        self.0.get((key, hint)).is_some_and(|((), age)| age < HINT_LIFETIME)
     }
 
     pub(crate) fn forget(&self, key: &str, hint: UrlHint) {
-        self.table(hint).remove((key, hint));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn other_hints_do_not_displace_a_wrong_digest() {
-        let hints = UrlHints::default();
-        hints.insert("file", UrlHint::WrongDigest);
-        for number in 0..=MAX_HINTS {
-            hints.insert(&number.to_string(), UrlHint::ForwardClientRange);
-        }
-        let kept = (0..=MAX_HINTS)
-            .filter(|number| hints.has(&number.to_string(), UrlHint::ForwardClientRange));
-        assert_eq!(kept.count(), MAX_HINTS);
-        assert!(hints.has("file", UrlHint::WrongDigest));
+        self.0.remove((key, hint));
     }
 }

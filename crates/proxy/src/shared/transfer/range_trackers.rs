@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::range_tracker::{
     BlockChecksums, CHECKSUMS_PER_PAGE, RangeTracker, RangeTrackerStage, RangeTrackerSummary,
 };
+use crate::shared::corrupt_deliveries::stable_hash;
 use crate::store::journal_file::JournalFile;
 
 /// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
@@ -44,8 +44,7 @@ struct RangeTrackerTable {
 
 impl RangeTrackerId {
     pub(crate) fn new(key: &str, len: u64) -> Self {
-        let hash = Sha256::digest(key);
-        Self(hash.first_chunk().copied().map_or(0, u64::from_le_bytes), len)
+        Self(stable_hash(key), len)
     }
 }
 

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use straightway_caching::remove_hop_by_hop;
-use straightway_proxy::{ClientInfo, MEMBER_AUTH_HEADER, Proxy, ProxyRequest, Route};
+use straightway_proxy::{ClientInfo, MEMBER_AUTH_HEADER, Proxy, ProxyRequest, RangeClient, Route};
 
 use crate::config::groups::ListenerSettings;
 use crate::http::exchange::Exchange;
@@ -51,6 +51,7 @@ pub(in crate::http) fn build_request(
 ) -> Arc<ProxyRequest> {
     let is_websocket = tunnel::is_websocket_upgrade(&parts);
     let Parts { method, uri, mut headers, mut extensions, .. } = parts;
+    let range_client = RangeClient::from_headers(&headers);
     remove_hop_by_hop(&mut headers);
     if is_websocket {
         tunnel::add_upgrade_headers(&mut headers);
@@ -81,6 +82,7 @@ pub(in crate::http) fn build_request(
         worker: exchange.worker(),
         takes_mapped: !exchange.must_copy(),
         checks_no_digest: exchange.is_s3(),
+        range_client,
         former_links: None,
     };
 

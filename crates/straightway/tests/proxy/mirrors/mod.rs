@@ -26,6 +26,7 @@ mod private;
 mod protocols;
 mod public;
 mod repeats;
+mod resumes;
 mod rights;
 mod rotation;
 mod s3;

@@ -1,0 +1,100 @@
+//! A download that resumes ends with the right file or with an error. The proxy's model test has the clusters and the long waits.
+use straightway_testing::{random_bytes, wait_until};
+
+use super::node::Mirror;
+use crate::origins::is_hit;
+use crate::origins::kinds::Kind;
+use crate::origins::service::Service;
+
+const KINDS: [Kind; 3] = [Kind::HuggingFace, Kind::Docker, Kind::Npm];
+const LEN: usize = 3 << 20;
+/// Leaves out the second slice, after a download that has stored only the first.
+const REST: &str = "range: bytes=1048576-";
+
+/// A mirror whose slices have 512 KiB, and whose cache lacks the file.
+fn start(kind: Kind) -> (Service, Mirror, Vec<u8>) {
+    let body = random_bytes(1, LEN);
+    let service = Service::start(kind, &body);
+    let route = service.route() + "max_object = '16MiB'\n";
+    let mirror = Mirror::start(&route, &["--size", "64MiB", "--max-object", "1000KiB"]);
+    (service, mirror, body)
+}
+
+#[test]
+fn a_wrong_start_from_before_a_restart_cannot_be_completed() {
+    let by_aria2 = ["user-agent: aria2/1.36.0", "range: bytes=3000000-3145727"];
+    for (kind, fields) in KINDS.into_iter().zip([&[REST][..], &by_aria2, &[REST]]) {
+        let (service, mut mirror, body) = start(kind);
+        let path = service.path(0);
+        service.state().wrong_downloads = 1;
+        assert_ne!(mirror.get(&path, &["range: bytes=0-524287"]).body[0], body[0]);
+        mirror.restart();
+        assert!(mirror.try_get(&path, fields).is_err(), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_wrong_rest_that_is_never_stored_is_cut() {
+    let service = Service::start(Kind::HuggingFace, &random_bytes(1, LEN));
+    let mirror = Mirror::with(&service, "max_object = '1KiB'");
+    // After this, ranges go to the origin as they are.
+    mirror.get(&service.path(0), &["range: bytes=0-9"]);
+    service.state().wrong_downloads = 1;
+    assert!(mirror.try_get(&service.path(0), &[REST]).is_err());
+}
+
+#[test]
+fn a_wrong_digest_outlasts_a_restart_and_wget_gets_no_whole_file() {
+    for kind in KINDS {
+        let (service, mut mirror, body) = start(kind);
+        let path = service.path(0);
+        service.state().wrong_downloads = 1;
+        mirror.check_cut(&path);
+        mirror.restart();
+        mirror.check(&path, &["range: bytes=3145000-"], &body);
+        let disguised = [
+            REST,
+            "user-agent: Mozilla/5.0",
+            "accept: */*",
+            "accept-encoding: identity",
+            "connection: Keep-Alive",
+        ];
+        for wget in [&[REST, "user-agent: Wget/1.21.3"][..], &disguised] {
+            assert_eq!(mirror.get(&path, wget).status, 412, "{kind:?} {wget:?}");
+            mirror.check(&path, &wget[1..], &body);
+        }
+    }
+}
+
+#[test]
+fn a_right_rest_fetches_each_slice_once_and_is_then_sent_without_a_copy() {
+    for kind in KINDS {
+        let (service, mirror, body) = start(kind);
+        let resume = || {
+            let answer = mirror.get(&service.path(0), &[REST]);
+            assert!(answer.status == 206 && answer.body == body[1 << 20..], "{kind:?}");
+            answer
+        };
+        resume();
+        assert_eq!(service.downloads().len(), 6, "{kind:?}: {:?}", service.downloads());
+        let copied = || mirror.node.stats()["zero_copy"]["bytes_copied"].as_u64().unwrap();
+        wait_until("a hit without a copy", || {
+            let before = copied();
+            is_hit(&resume()) && copied() - before < 64 << 10
+        });
+    }
+}
+
+#[test]
+fn a_footer_fetches_only_its_slices() {
+    for kind in KINDS {
+        let (service, mirror, body) = start(kind);
+        assert!(mirror.get(&service.path(0), &["range: bytes=2097152-"]).body == body[2 << 20..]);
+        assert!(mirror.get(&service.path(0), &["range: bytes=-2097152"]).body == body[1 << 20..]);
+        let downloads = service.downloads();
+        assert!(
+            !downloads.iter().any(|range| range == "whole" || range.starts_with("bytes=0-")),
+            "{downloads:?}"
+        );
+    }
+}
