@@ -242,6 +242,11 @@ impl Ledger {
         self.catalog.tag_entries(&(repository.clone(), tag.into()))
     }
 
+    /// The branches and tags that point to the version `id` now, without those of its signatures.
+    pub fn tags_at<'a>(&'a self, id: &'a ItemId) -> impl Iterator<Item = &'a Text> {
+        self.catalog.version_tags_at(id).map(|(_, tag)| tag)
+    }
+
     /// Whether `repository` has a version that was imported from a local folder. Such a repository is never requested upstream, until `rm`
     /// removes its last imported version.
     pub fn is_own_name(&self, repository: &RepositoryId) -> bool {

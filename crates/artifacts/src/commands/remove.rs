@@ -6,17 +6,18 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
-    self as ledger, Action, Command, Discard, File, HistoryItem, HistoryNote, HistoryTarget, Item,
-    ItemId, Ledger, NamedDiscard, Removal,
+    self as ledger, Action, Addition, ChangeStamp, Command, Discard, File, HistoryItem,
+    HistoryNote, HistoryTarget, Item, ItemId, Ledger, NamedDiscard, NewTag, Removal, TagEntry,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
 
 use super::kept_names::KeptNames;
 use super::names::no_match_text;
+use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::inventory::{MissingMember, RemovalPlan};
-use crate::keep::add_removed;
+use crate::keep::{add_removed, versions_of};
 use crate::ledger::{Requester, cache_purges, ledger_purge};
 use crate::service::Artifacts;
 
@@ -41,6 +42,9 @@ pub struct ArtifactRemoval {
     /// removed version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_leave_parts: bool,
+    /// The branches and tags that have gone with a removed version, although the ledger has other versions of that name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_tags: BTreeSet<String>,
     /// The removed versions that had been kept.
     #[serde(flatten)]
     pub kept: KeptNames,
@@ -81,17 +85,17 @@ impl Artifacts {
             let has_matches = !plan.names.is_empty()
                 || !plan.artifacts.is_empty()
                 || !is_soft && !plan.records.is_empty();
+            let mut removal = Removal::default();
+            if !is_soft {
+                removal = Removal { as_of, ..removal_of(&ledger.read(), name, &mut plan) };
+            }
             if !has_matches && !plan.candidates.is_empty() {
                 let versions = plan.candidates.join(", ");
                 return Err(KeepError::Conflict(format!(
                     "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
                 )));
             }
-            let mut removal = if is_soft {
-                Removal::default()
-            } else {
-                Removal { as_of, ..removal_of(&ledger.read(), name, &plan) }
-            };
+            let removed_tags = removed_tags(&ledger.read(), name, &removal.items);
             let kept_names = KeptNames::from_removal(&ledger.read(), &removal);
             // If nothing is cached, report the names from the ledger. A keep whose files never arrived still reserves their space, so it
             // must be removable.
@@ -122,6 +126,7 @@ impl Artifacts {
                     .try_collect::<()>()
                     .await?;
             } else if has_ledger || has_items {
+                self.hand_over_signatures(name, &removal.items).await?;
                 let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
                 let effects =
                     ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
@@ -141,6 +146,7 @@ impl Artifacts {
                 missing_members,
                 is_leased,
                 may_leave_parts,
+                removed_tags,
                 kept: kept_names,
             })
         })
@@ -159,12 +165,30 @@ impl Artifacts {
             self.ledger.has_migrated().await?;
             let name = &self.expand_revision(name).await?;
             let target_name = name.clone();
-            let (plan, _) = self
+            let (mut plan, _) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&target_name, false))
                 .await?;
             let ledger = self.ledger.read();
-            Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &plan)))
+            Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &mut plan)))
         })
+    }
+
+    /// Gives the tag of each signature that `removed` share with another image to that image, because a tag goes with its last version.
+    /// Both still have a signature afterwards, so it does no harm if the removal then fails.
+    async fn hand_over_signatures(
+        &self,
+        name: &ArtifactName,
+        removed: &[ItemId],
+    ) -> Result<(), KeepError> {
+        let mut additions = LedgerAdditions::default();
+        if name.version.is_some() {
+            additions.entries = shared_signatures(&self.ledger.read(), removed);
+        }
+        if !additions.entries.is_empty() {
+            let stamp = ChangeStamp { time_ms: now_ms(), ..ChangeStamp::default() };
+            self.ledger.commit(stamp, Action::Commit(None, additions.into_command())).await?;
+        }
+        Ok(())
     }
 
     /// Builds a ledger instruction that makes the unreachable `members` remove the artifact `name` when they rejoin. The instruction uses
@@ -233,7 +257,7 @@ impl Artifacts {
 
 /// Converts `plan` into a ledger removal. The plan may be outdated by commit time, so the ledger makes the final decision on which keys are
 /// unused.
-fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Removal {
+fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &mut RemovalPlan) -> Removal {
     let mut removal = Removal::default();
     for records in &plan.records {
         removal.items.extend(records.items());
@@ -242,7 +266,10 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
         );
         removal.repositories.extend(name.version.is_none().then(|| records.repository.clone()));
     }
-    add_removed(&mut removal, ledger, name, &plan.artifacts);
+    let candidates = add_removed(&mut removal, ledger, name, plan);
+    if plan.candidates.is_empty() {
+        plan.candidates = candidates;
+    }
     with_discards(removal, ledger, plan)
 }
 
@@ -252,10 +279,11 @@ pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &Remova
     let discard = |purge: &Purge| match purge {
         // Purge a branch's or tag's key even if another version also lists that path, because the cached response points to the removed
         // version.
-        Purge::Key(key) if plan.tag_keys.contains(key) => {
-            Some(Discard::Purge(ledger::Purge::Key(key.as_str().into())))
-        }
-        Purge::Key(key) => Some(Discard::Key(key.as_str().into())),
+        Purge::Key(key) => Some(match plan.tag_keys.get(key) {
+            Some(true) => Discard::response_only(key),
+            Some(false) => Discard::Purge(ledger::Purge::Key(key.as_str().into())),
+            None => Discard::Key(key.as_str().into()),
+        }),
         Purge::Prefix(prefix) => Some(prefix.strip_suffix('#').map_or_else(
             || Discard::Folder(prefix.as_str().into()),
             |stem| Discard::Stem(stem.into()),
@@ -284,6 +312,36 @@ pub(super) fn note_of(name: Option<&ArtifactName>, plan: &RemovalPlan) -> Histor
     });
     let target = name.map(|name| HistoryTarget::Name(name.to_string().into()));
     HistoryNote { target, items: items.collect() }
+}
+
+fn shared_signatures(ledger: &Ledger, removed: &[ItemId]) -> Vec<Addition> {
+    let mut additions = Vec::new();
+    for repository in removed.iter().filter_map(ItemId::repository) {
+        let item_of = |entry: &TagEntry| repository.version(entry.version.clone());
+        for name in ledger.tags(repository) {
+            let mut entries = ledger.tag(repository, name).enumerate();
+            if let Some((1.., heir)) = entries.find(|(_, entry)| !removed.contains(&item_of(entry)))
+                && heir.signature.is_some()
+            {
+                let TagEntry { signature, keys, .. } = heir.clone();
+                let tags = vec![NewTag { name: name.clone(), signature, keys }];
+                additions.push(Addition { tags, ..Addition::to(item_of(heir)) });
+            }
+        }
+    }
+    additions
+}
+
+/// Returns the tags, apart from the named one, that go with `removed` while other versions of that model or image stay.
+fn removed_tags(ledger: &Ledger, name: &ArtifactName, removed: &[ItemId]) -> BTreeSet<String> {
+    let Some(named) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
+        return BTreeSet::new();
+    };
+    let others_stay = versions_of(ledger, name).any(|(id, _)| !removed.contains(id));
+    let is_sample = |id| ledger.item(id).is_some_and(Item::is_partial_and_unheld);
+    let items = removed.iter().filter(|id| others_stay && !is_sample(*id));
+    let tags = items.flat_map(|id| ledger.tags_at(id)).map(ToString::to_string);
+    tags.filter(|tag| tag != named).collect()
 }
 
 fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {

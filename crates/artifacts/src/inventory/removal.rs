@@ -1,5 +1,5 @@
 //! [`RemovalPlan`]: the purges that remove artifacts, while leaving files that other artifacts share.
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use straightway_cache::Purge;
 use straightway_ledger::{ItemId, MirrorId, RepositoryId};
@@ -14,6 +14,7 @@ use super::files::FileContent;
 use super::kept::{is_commit, pointer_in};
 use super::repository::StoredRepository;
 use super::service::Inventory;
+use super::tags::{recorded_target, tags_of_others};
 
 /// The cache purges and ledger changes needed to remove a set of artifacts.
 #[derive(Debug, Default)]
@@ -31,8 +32,9 @@ pub struct RemovalPlan {
     /// Suggestions for the error message if the requested branch or tag matches nothing. Lists the versions that were once kept under that
     /// branch or tag. Empty if there is a match.
     pub candidates: Vec<String>,
-    /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest.
-    pub(crate) tag_keys: HashSet<String>,
+    /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest. The value says whether
+    /// the URL stays in the ledger, because its tag belongs to another version there.
+    pub(crate) tag_keys: HashMap<String, bool>,
     /// The key prefixes that must not be removed: the remaining URLs of the selected repositories, and blobs that other URLs refer to.
     pub(crate) spared_stems: HashSet<String>,
     /// The revisions, tags and digests to remove, if a single version was requested. A member that is unreachable now uses this list to
@@ -152,7 +154,11 @@ impl Inventory<'_> {
                 shared_blobs,
                 purges_by_prefix,
             };
-            inventory.for_each_repository(scope, &mut |repository, versions| {
+            inventory.for_each_repository(scope, &mut |repository, mut versions| {
+                if !is_soft && name.kind.is_hub() {
+                    let branch = split_off_branch(repository, &mut versions, name);
+                    versions.extend(branch);
+                }
                 planner.add(repository, versions);
             })?;
             let RemovalPlanner { mut plan, shared_blobs, mut purges_by_prefix, .. } = planner;
@@ -296,8 +302,10 @@ impl RemovalPlanner<'_> {
             absent_keys.remove(key.url());
             self.spare(key);
         }
+        let spared_tags =
+            version.map(|named| tags_of_others(repository, &to_remove, named)).unwrap_or_default();
         let recorded_urls = if is_selected {
-            self.add_records(repository, &to_remove, &to_retain)
+            self.add_records(repository, &to_remove, &to_retain, &spared_tags)
         } else {
             HashSet::new()
         };
@@ -311,6 +319,7 @@ impl RemovalPlanner<'_> {
         let is_left_over = |key: &StoredKey| {
             recorded_urls.contains(key.url()) && !retained_keys.contains(&key.key)
         };
+        let tag_key = tag_key_classifier(repository, &to_retain, &spared_tags);
         for key in &repository.keys {
             let blob = blob_in_path(repository, key);
             if !removes_repository && !removed_keys.contains(&key.key) && !is_left_over(key) {
@@ -321,10 +330,7 @@ impl RemovalPlanner<'_> {
                 self.purges_for(repository, key, removes_repository)
                     .push(Purge::Key(key.key.clone()));
                 self.plan.blobs.extend(blob);
-                let subject = repository.preset.subject(&key.place());
-                let is_pointer = subject
-                    .is_some_and(|subject| pointer_in(repository.preset, &subject).is_some());
-                self.plan.tag_keys.extend(is_pointer.then(|| key.key.clone()));
+                self.plan.tag_keys.extend(tag_key(key));
                 self.plan.objects += 1;
             }
         }
@@ -382,6 +388,7 @@ impl RemovalPlanner<'_> {
         repository: &StoredRepository,
         to_remove: &[Artifact],
         to_retain: &[Artifact],
+        spared_tags: &HashSet<&str>,
     ) -> HashSet<String> {
         let mut urls = HashSet::new();
         let [removed_revisions, retained_revisions]: [HashSet<_>; 2] =
@@ -395,11 +402,12 @@ impl RemovalPlanner<'_> {
             })
             .cloned()
             .collect();
-        for StoredRecord { artifact, tags, .. } in &repository.records {
+        let unresolved_tag = self.name.version.as_ref().filter(|_| to_remove.is_empty());
+        let tagged_version = unresolved_tag.and_then(|tag| recorded_target(repository, tag));
+        for StoredRecord { artifact, .. } in &repository.records {
             let is_requested = self.pruned_revisions.is_none()
                 && self.name.version.as_ref().is_none_or(|version| {
-                    *version == artifact.version
-                        || repository.preset.has_blobs() && tags.contains_key(version)
+                    *version == artifact.version || tagged_version == Some(&artifact.version)
                 });
             if (is_requested || removed_revisions.contains(&artifact.version))
                 && !retained_revisions.contains(&artifact.version)
@@ -422,7 +430,8 @@ impl RemovalPlanner<'_> {
         let tags = to_remove
             .iter()
             .filter(|_| !repository.records.is_empty())
-            .flat_map(|artifact| artifact.pointers.clone());
+            .flat_map(|artifact| artifact.pointers.clone())
+            .filter(|tag| !spared_tags.contains(&**tag));
         self.plan.records.extend(RecordRemoval::for_repository(
             repository,
             versions,
@@ -453,6 +462,41 @@ impl RemovalPlanner<'_> {
             None => &mut self.plan.names,
         }
     }
+}
+
+/// If `name` is a branch of a commit that has further branches or tags in the ledger, makes it an artifact of its own, like each tag of an
+/// image. Its removal then leaves the commit to the others.
+fn split_off_branch(
+    repository: &StoredRepository,
+    versions: &mut [Artifact],
+    name: &ArtifactName,
+) -> Option<Artifact> {
+    let branch = name.version.as_ref()?;
+    let commit = versions.iter_mut().find(|commit| commit.pointers.contains(branch))?;
+    let mut recorded_tags = commit.records.iter().flat_map(|record| &record.tags);
+    if !recorded_tags.any(|tag| tag != branch && commit.pointers.contains(tag)) {
+        return None;
+    }
+    let needed_urls: HashSet<_> = body_urls(commit).collect();
+    let keys = repository.keys.iter().filter(|key| !needed_urls.contains(key.url()));
+    let keys = keys.filter(|key| tag_of(repository, key).as_ref() == Some(branch));
+    let keys: HashSet<_> = keys.map(|key| &key.key).collect();
+    Some(Artifact {
+        name: ArtifactName { version: Some(branch.clone()), ..commit.name.clone() },
+        pointers: commit.pointers.extract_if(.., |pointer| pointer == branch).collect(),
+        keys: commit.keys.extract_if(.., |key| keys.contains(key)).collect(),
+        ..repository.empty_artifact(commit.revision.clone())
+    })
+}
+
+/// The URLs under which the bodies of a version lie. For a small file of a model, that may be the URL by a branch.
+fn body_urls(artifact: &Artifact) -> impl Iterator<Item = &str> {
+    artifact.files.iter().flat_map(|file| &file.body_key).map(|key| ResponseKey::parse(key).url)
+}
+
+/// The branch or tag in the URL of `key`.
+fn tag_of(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
+    pointer_in(repository.preset, &repository.preset.subject(&key.place())?).map(str::to_owned)
 }
 
 /// The revision and the tags of a version, and for an image the digests of its manifests and layers.
@@ -498,4 +542,19 @@ fn repository_prefix(repository: &StoredRepository, key: &StoredKey) -> Option<S
     let name = repository.preset.repository(key.target())?;
     let (action, _) = key.target().strip_prefix(name)?.split_once('/')?;
     Some(format!("{}{name}{action}/", key.root()))
+}
+
+/// Returns a function that gives a removed key its entry in [`RemovalPlan::tag_keys`], if it has one.
+fn tag_key_classifier(
+    repository: &StoredRepository,
+    to_retain: &[Artifact],
+    spared_tags: &HashSet<&str>,
+) -> impl Fn(&StoredKey) -> Option<(String, bool)> {
+    let retained_bodies: HashSet<_> = to_retain.iter().flat_map(body_urls).collect();
+    move |key| {
+        let is_spared = spared_tags.contains(&*tag_of(repository, key)?);
+        // The node would fetch the removed files again if the ledger still listed their URLs by branch.
+        let is_file = repository.preset.subject(&key.place())?.file.is_some();
+        Some((key.key.clone(), is_spared && (!is_file || retained_bodies.contains(key.url()))))
+    }
 }

@@ -1,6 +1,6 @@
 //! Decides which version a branch or tag in the ledger points to. Both `ls` and the mirrors use this module.
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_mirrors::record::{RecordReason, TagTarget};
 
@@ -63,6 +63,39 @@ fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTa
     histories
 }
 
+/// Returns the version to which the ledger last pointed `tag`.
+pub(super) fn recorded_target<'a>(
+    repository: &'a StoredRepository,
+    tag: &String,
+) -> Option<&'a String> {
+    Some(&tag_histories(repository).get(tag)?.first()?.0.version)
+}
+
+/// Returns the ledger's tags that belong to other versions than `removed`, wherever the cached responses point. The tag that the operator
+/// has `named` also belongs to its earlier versions, because it may have fallen back to one.
+pub(super) fn tags_of_others<'a>(
+    repository: &'a StoredRepository,
+    removed: &[Artifact],
+    named: &str,
+) -> HashSet<&'a str> {
+    let samples: HashSet<_> = samples(repository).collect();
+    let removed: HashSet<_> = removed.iter().flat_map(|artifact| &artifact.revision).collect();
+    let mut histories = tag_histories(repository);
+    histories.retain(|tag, history| {
+        history.retain(|(target, _)| !samples.contains(&target.version));
+        history.truncate(if *tag == named { usize::MAX } else { 1 });
+        !history.is_empty() && !history.iter().any(|(target, _)| removed.contains(&target.version))
+    });
+    histories.into_keys().map(String::as_str).collect()
+}
+
+/// The commits that are not kept and of which only selected files were fetched. Such a sample must not take the branch from a kept commit.
+fn samples(repository: &StoredRepository) -> impl Iterator<Item = &String> {
+    let unkept = repository.records.iter().filter(|record| !record.is_kept);
+    let chosen = unkept.filter(|record| record.reason == RecordReason::Chosen);
+    chosen.map(|record| &record.artifact.version)
+}
+
 /// Returns the `(tag, version)` pairs for which the ledger's target takes precedence over cached origin responses. `sent_ms` has the time
 /// of each tag's latest origin response.
 ///
@@ -97,15 +130,8 @@ pub(super) fn assign_fallbacks(
             version.pointers.iter().chain(&version.revision).map(|name| (name.clone(), index)),
         );
     }
-    // Find the commits that are not kept and of which only selected files were fetched. Such a sample must not take the branch from a kept
-    // commit.
-    let partial_commits = repository
-        .records
-        .iter()
-        .filter(|record| record.reason == RecordReason::Chosen && !record.is_kept);
-    let mut partial_commits: Vec<_> = partial_commits
-        .filter_map(|record| index_by_name.get(&record.artifact.version).copied())
-        .collect();
+    let mut partial_commits: Vec<_> =
+        samples(repository).filter_map(|commit| index_by_name.get(commit).copied()).collect();
     partial_commits
         .retain(|index| versions[*index].files.iter().any(|file| file.missing.is_some()));
     for (tag, mut history) in tag_histories(repository) {

@@ -1,9 +1,9 @@
 //! Finds the holds (the ledger entries that keep a version) that a name refers to. It does no I/O.
-use straightway_ledger::{Hold, HoldOwner, HoldSelector, Item, ItemId, Ledger, Removal};
+use straightway_ledger::{Hold, HoldOwner, HoldSelector, Item, ItemId, Ledger, Removal, Text};
 use straightway_mirrors::ArtifactName;
 
 use super::views::versions_of;
-use crate::inventory::Artifact;
+use crate::inventory::{Artifact, RemovalPlan};
 use crate::ledger::tag_owner;
 
 /// Minimum number of hex digits in an abbreviated commit, as in git.
@@ -69,13 +69,15 @@ pub(super) fn holds_released_by(
 }
 
 /// Works out what the ledger must delete when the user removes `name`, and adds it to `removal`. This covers versions, paths and their
-/// protection from eviction. `to_remove` lists the stored artifacts that match `name`.
+/// protection from eviction. Returns the versions that `name` may mean if it is a tag that does not tell which one to remove.
 pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,
     name: &ArtifactName,
-    to_remove: &[Artifact],
-) {
+    plan: &RemovalPlan,
+) -> Vec<String> {
+    let to_remove = &plan.artifacts;
+    let mut tagged_items = Vec::new();
     let candidates: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
     for (id, item) in candidates {
         // Match the name against the ledger too. If no route serves a version's mirror any more, the version does not appear in
@@ -96,46 +98,59 @@ pub(crate) fn add_removed(
             removal.items.extend(is_same_repository(name, &kept_name).then(|| id.clone()));
         } else if to_remove.is_empty() {
             let name_text = name.to_string();
-            let matches_name = |hold: &Hold| {
-                [&hold.name]
-                    .into_iter()
-                    .chain(&hold.typed_names)
-                    .any(|other| is_same_name(other, &name_text))
-            };
-            removal.items.extend(item.holds().any(matches_name).then(|| id.clone()));
+            let mut typed_names = item.holds().flat_map(|hold| &hold.typed_names);
+            if item.holds().any(|hold| is_same_name(&hold.name, &name_text)) {
+                removal.items.push(id.clone());
+            } else if typed_names.any(|typed_name| is_same_name(typed_name, &name_text))
+                // A hold retains its typed names after their tags are removed.
+                && (!item.is_recorded() || has_had_tag(ledger, id, name))
+            {
+                tagged_items.push(id);
+            }
         } else if let Some(artifact) =
             to_remove.iter().find(|artifact| matches_artifact(&kept_name, artifact))
         {
-            removal.holds.extend(holds_of_artifact(
-                id,
-                item,
-                artifact,
-                name.version == kept_name.version,
-            ));
+            let stays = artifact.revision.iter().any(|version| !plan.references.contains(version));
+            if stays && name.version != kept_name.version {
+                removal.holds.extend(holds_of_tag(ledger, id, item, &artifact.name));
+            } else {
+                removal.holds.push(HoldSelector::Item(id.clone()));
+            }
         }
     }
+    if tagged_items.len() == 1 && !has_other_tag(ledger, tagged_items[0], name) {
+        removal.items.extend(tagged_items.pop().cloned());
+    }
+    tagged_items.into_iter().map(ToString::to_string).collect()
 }
 
-/// Selects the holds (the ledger entries that keep a version) to release when `artifact` is removed. Removing one tag of an image leaves
-/// the holds of its other tags. If the user named the exact version (`is_exact`), all holds are released.
-fn holds_of_artifact(
+/// Selects the holds that end with the branch or tag `tag` of a version that stays.
+fn holds_of_tag(
+    ledger: &Ledger,
     id: &ItemId,
     item: &Item,
-    artifact: &Artifact,
-    is_exact: bool,
+    tag: &ArtifactName,
 ) -> Vec<HoldSelector> {
-    if is_exact || artifact.name.version.is_none() {
-        return vec![HoldSelector::Item(id.clone())];
-    }
-    let tag = artifact.name.to_string();
-    let has_no_other_tag =
-        |hold: &&Hold| hold.typed_names.iter().all(|typed_name| is_same_name(typed_name, &tag));
-    let released_holds: Vec<_> = item.holds().filter(has_no_other_tag).collect();
-    // A hold that was created by digest applies to all tags, so release it only if no other tag still keeps the image.
-    let has_other_hold = released_holds.len() < item.holds().count();
-    let released_holds =
-        released_holds.into_iter().filter(|hold| !has_other_hold || !hold.typed_names.is_empty());
-    released_holds.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
+    let is_tag = |name: &Text| is_same_name(name, &tag.to_string());
+    let ends = |hold: &&Hold| match &hold.owner {
+        HoldOwner::Name(name) => is_tag(name),
+        HoldOwner::Exact => false,
+        // An owner such as a bundle holds the version for all its tags.
+        _ => hold.typed_names.iter().any(is_tag) && !has_other_tag(ledger, id, tag),
+    };
+    let holds = item.holds().filter(ends);
+    holds.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
+}
+
+fn has_other_tag(ledger: &Ledger, id: &ItemId, tag: &ArtifactName) -> bool {
+    ledger.tags_at(id).any(|other| tag.version.as_deref() != Some(other))
+}
+
+fn has_had_tag(ledger: &Ledger, id: &ItemId, tag: &ArtifactName) -> bool {
+    let (ItemId::Version(repository, version), Some(tag)) = (id, &tag.version) else {
+        return false;
+    };
+    ledger.tag(repository, tag).any(|entry| entry.version == *version)
 }
 
 pub(super) fn matches_artifact(name: &ArtifactName, artifact: &Artifact) -> bool {

@@ -67,6 +67,14 @@ pub struct Revocation {
     pub suffix: Text,
 }
 
+impl Discard {
+    /// Deletes the response `key` even if the ledger uses it. Unlike a purge, this takes no file and no tag out of the ledger.
+    pub fn response_only(key: &str) -> Self {
+        // Members of the previous release could not read a new variant, and this one has the same effect.
+        Self::Login(Revocation { prefix: key.into(), suffix: key.into() })
+    }
+}
+
 impl Purge {
     pub(crate) fn covers(&self, file: &File) -> bool {
         match self {

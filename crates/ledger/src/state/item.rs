@@ -159,7 +159,7 @@ impl Item {
     }
 
     /// Whether the `warm` command fetched only some of this version's files, and those files are unprotected from eviction.
-    pub(crate) fn is_partial_and_unheld(&self) -> bool {
+    pub fn is_partial_and_unheld(&self) -> bool {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
 

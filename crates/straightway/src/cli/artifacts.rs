@@ -273,6 +273,12 @@ pub(super) async fn remove(
             "warning: a member is away, so parts of {name} may stay under their commits or digests; rm {all_versions} removes all versions"
         );
     }
+    for tag in &removal.removed_tags {
+        eprintln!(
+            "warning: {} has gone with {name}; to give it to another version, import or warm that one again",
+            escape_controls(tag)
+        );
+    }
     if removal.is_leased {
         eprintln!(
             "warning: a running command uses files of {name}; they go when it ends, unless it keeps them"

@@ -124,3 +124,31 @@ fn manifests_and_layers_may_be_named_by_sha512() {
     let image = repository.image(Sha512, "linux");
     repository.assert_travels("1", &image, &[]);
 }
+
+#[test]
+fn the_signature_of_a_shared_platform_outlasts_either_image() {
+    let mut repository = Repository::default();
+    let [shared, other, signature] =
+        ["linux", "windows", "signature"].map(|os| repository.image(Sha256, os));
+    let signature_tag = shared["digest"].as_str().unwrap().replace(':', "-") + ".sig";
+    let one = repository.index(std::slice::from_ref(&shared), None);
+    let two = repository.index(&[shared, other], None);
+    let path_of = |tag: &str| format!("/v2/team/app/manifests/{tag}");
+    for (tag, root) in [("1", one), ("2", two), (&signature_tag, signature)] {
+        repository.0.insert(path_of(tag), repository.0[&path("manifests", &root)].clone());
+    }
+    let registry = repository.serve();
+    let dir = folder();
+    let dir = dir.path();
+    let mirror = ["--mirror".into(), format!("docker={}", registry.url())];
+    let first = start(dir, "first", "32MiB", &mirror);
+    let names = ["docker:team/app:1", "docker:team/app:2"];
+    done(run(&first, dir, &["warm", names[0], names[1], "--platform", "linux/amd64"], b""));
+    let bundle = done(run(&first, dir, &["export", "docker:", "-o", "-"], b""));
+    let second = start(dir, "second", "32MiB", &offline(&registry.url()));
+    for name in names {
+        done(run(&second, dir, &["import", "-", "--keep", "forever"], &bundle));
+        done(run(&second, dir, &["rm", name], b""));
+        assert_eq!(second.client().get(&path_of(&signature_tag)).unwrap().status, 200, "{name}");
+    }
+}

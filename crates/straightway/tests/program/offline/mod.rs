@@ -6,6 +6,7 @@ mod ledger;
 mod losses;
 mod months;
 mod records;
+mod removals;
 
 use crate::origins::releases::{Release, Services, Source};
 use crate::origins::site::Site;
