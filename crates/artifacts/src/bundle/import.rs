@@ -22,6 +22,7 @@ use straightway_proxy::transfer::{
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 
+use super::conflicts::{check_bundle, check_records};
 use super::destination::{ImportDestination, place_bodies};
 use super::input::BundleInput;
 use super::reuse::{
@@ -147,6 +148,9 @@ impl<'a> OpenBundle<'a> {
             skip_removed(&ledger, &digest, &mut artifacts, &reused_blobs, &sources, skips_missing)
         };
         let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
+        if mode == ImportMode::Artifacts {
+            Box::pin(check_bundle(keeps, &import.holders, &artifacts)).await?;
+        }
         Ok(Self {
             artifacts,
             digest,
@@ -176,8 +180,19 @@ impl<'a> OpenBundle<'a> {
             let blob = BundleBlob { hex, len: document.len() as u64 };
             import.store_blob(&blob, stream_from_bytes(document.into()).1, unfinished_key).await?;
         }
+        let packages = packages_by_blob(artifacts);
         while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
-            import.store_blob(&blob, input.next_bytes(blob.len), unfinished_key).await?;
+            // Another command may keep the package while the bundle is under way, so check again before the last byte replaces its file.
+            let mut remaining = blob.len;
+            let bytes = input.next_bytes(blob.len).map(|chunk| {
+                let chunk = chunk?;
+                remaining -= chunk.len() as u64;
+                if let Some(package) = packages.get(&blob.hex).filter(|_| remaining == 0) {
+                    check_records(&import.keeps, package)?;
+                }
+                Ok(chunk)
+            });
+            import.store_blob(&blob, bytes.boxed(), unfinished_key).await?;
             self.reader = Some(input.advance(reader).await?);
         }
         let mut destinations: Vec<_> = import.bodies.values().flatten().cloned().collect();
@@ -366,7 +381,8 @@ impl Import {
         }
         let mut running_stores = FuturesUnordered::new();
         let mut destinations = Vec::new();
-        for (site, record) in artifacts {
+        for artifact @ (site, record) in artifacts {
+            check_records(&self.keeps, artifact)?;
             for file in &record.files {
                 if running_stores.len() == MAX_CONCURRENT_CALLS {
                     destinations.extend(running_stores.try_next().await?);
@@ -523,6 +539,15 @@ fn body_destinations(
             .extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }
     destinations
+}
+
+fn packages_by_blob(artifacts: &[RecordWithMirror]) -> BTreeMap<&String, &RecordWithMirror> {
+    let mut packages = BTreeMap::new();
+    for artifact @ (_, record) in artifacts {
+        let files = record.files.iter().filter(|_| record.kind.shape() == ArtifactShape::Package);
+        packages.extend(files.flat_map(|file| &file.blob).map(|hex| (hex, artifact)));
+    }
+    packages
 }
 
 fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {

@@ -1,4 +1,5 @@
 //! Imports and exports bundles, without contacting an origin.
+mod conflicts;
 mod describe;
 mod destination;
 mod export;
@@ -12,3 +13,4 @@ pub use export::BundleExport;
 pub(crate) use export::prepare;
 pub(crate) use import::OpenBundle;
 pub use import::{ImportReport, ImportedArtifact};
+pub(crate) use update::repository_of;

@@ -170,7 +170,7 @@ fn is_held_by(item: Option<&Item>, lock: &str) -> bool {
     item.into_iter().flat_map(Item::holds).any(|hold| hold.owner == owner)
 }
 
-fn repository_of(site: &TransferMirror, record: &ArtifactRecord) -> RepositoryId {
+pub(crate) fn repository_of(site: &TransferMirror, record: &ArtifactRecord) -> RepositoryId {
     let mirror = MirrorId::new(record.kind.name(), &site.route().root().unwrap_or_default());
     let name = image_name(site, record);
     RepositoryId::new(mirror, name.as_deref().unwrap_or(&record.repository))

@@ -1,4 +1,5 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
+mod conflicts;
 mod folders;
 mod image_shapes;
 mod needed;
@@ -88,8 +89,13 @@ fn model_bundle(name: &str, files: &[impl AsRef<[u8]>]) -> Vec<u8> {
         let file = RecordedFile::new(at.to_string(), files[at].as_ref().len() as u64, digest);
         model.files.push(RecordedFile { blob: Some(hex.clone()), ..file });
     }
+    bundle_of(model, files)
+}
+
+fn bundle_of(record: ArtifactRecord, files: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let digests: Vec<_> = files.iter().map(|body| sha256(body.as_ref())).collect();
     let mut layout = LayoutWriter::default();
-    layout.add_artifact(model).unwrap();
+    layout.add_artifact(record).unwrap();
     let contents = layout.finish().unwrap();
     let mut bundle = contents.head();
     for blob in contents.blobs {
