@@ -4,8 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold,
-    Precondition, RepositoryId,
+    Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeasePhase, Ledger, NewHold, Precondition,
 };
 use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
@@ -15,7 +14,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::records::{LedgerAdditions, normalize_name, paths_of};
-use crate::bundle::{ImportReport, OpenBundle};
+use crate::bundle::{ImportReport, OpenBundle, repository_of};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
 use crate::keep::{CommandLease, IncompleteBodyPolicy, ResolvedPaths, WantedPaths, resolve};
@@ -77,14 +76,21 @@ impl Artifacts {
                 ));
             }
             self.give_main_to_new_models(&mut bundle);
-            let (mut lease, keep_error) =
+            let (mut lease, mut keep_error) =
                 self.lease_bundle(&wanted_paths(&bundle), request).await?;
-            let keep = request.keep.filter(|_| keep_error.is_none());
-            let outcome = Box::pin(self.import_with_lease(&mut lease, bundle, keep)).await;
+            if let Some(error) = keep_error.take_if(|_| self.hides_kept_model(&bundle)) {
+                lease.end().await;
+                return Err(error.prefixed_with("nothing is imported"));
+            }
+            let import =
+                self.import_with_lease(&mut lease, bundle, request.keep, keep_error.is_some());
+            let outcome = Box::pin(import).await;
             lease.end().await;
             let outcome = outcome?;
             keep_error.map_or(Ok(outcome), |error| {
-                Err(error.prefixed_with("the bundle is imported, but not kept"))
+                Err(error.prefixed_with(
+                    "the bundle is imported, but not kept, and takes no tag from a kept version",
+                ))
             })
         })
     }
@@ -127,7 +133,9 @@ impl Artifacts {
         lease: &mut CommandLease,
         mut bundle: OpenBundle<'_>,
         keep: Option<KeepDuration>,
+        lacks_room: bool,
     ) -> Result<(ImportReport, KeepList), KeepError> {
+        let keep = keep.filter(|_| !lacks_room);
         if keep.is_none() {
             bundle
                 .preconditions
@@ -163,6 +171,9 @@ impl Artifacts {
                 record,
                 RecordReason::Imported,
             );
+            if lacks_room {
+                leave_tags_of_kept_versions(&self.keeps.ledger.read(), addition);
+            }
             addition.files = paths.files.into_values().collect();
             let lock_additions = hold
                 .as_ref()
@@ -176,6 +187,15 @@ impl Artifacts {
         Ok((report, self.commit_with_lease(lease, additions, &keys_with_bodies).await?))
     }
 
+    /// Whether the bundle has an own model whose name would hide kept versions of the service, with all their tags.
+    fn hides_kept_model(&self, bundle: &OpenBundle<'_>) -> bool {
+        let ledger = self.keeps.ledger.read();
+        bundle.artifacts.iter().filter(|(_, model)| model.is_own).any(|(site, model)| {
+            let name = repository_of(site, model);
+            !ledger.is_own_name(&name) && ledger.versions(&name).any(|(_, item)| item.is_held())
+        })
+    }
+
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
     /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
@@ -185,14 +205,23 @@ impl Artifacts {
         let mut seen_names: HashSet<_> =
             tagged_models.map(|(_, model)| model.repository.to_ascii_lowercase()).collect();
         for (site, model) in bundle.artifacts.iter_mut().filter(|(_, model)| model.is_own) {
-            let mirror = MirrorId::new(model.kind.name(), &site.route().root().unwrap_or_default());
             if seen_names.insert(model.repository.to_ascii_lowercase())
-                && !ledger.is_own_name(&RepositoryId::new(mirror, &model.repository))
+                && !ledger.is_own_name(&repository_of(site, model))
             {
                 model.tags.insert(HubRequest::MAIN.to_owned());
             }
         }
     }
+}
+
+/// Drops the tags that lead or fall back to another version that is kept, so that clients do not come to depend on evictable files.
+fn leave_tags_of_kept_versions(ledger: &Ledger, Addition { item, tags, .. }: &mut Addition) {
+    let Some(repository) = item.repository() else { return };
+    tags.retain(|tag| {
+        let entries = ledger.tag(repository, &tag.name);
+        let mut versions = entries.map(|entry| repository.version(entry.version.clone()));
+        !versions.any(|id| id != *item && ledger.item(&id).is_some_and(Item::is_held))
+    });
 }
 
 fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {

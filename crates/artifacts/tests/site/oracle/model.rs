@@ -130,8 +130,18 @@ impl Model {
             }
             _ => vec![stored.iter().map(|version| (*version, 1)).collect()],
         };
-        let changed: Vec<_> =
+        let mut changed: Vec<_> =
             effects.iter().map(|kept| unchanged.with_effect(ended, kept)).collect();
+        if ended.outcome == Outcome::NoRoom {
+            // A kept version retains its tag.
+            let unmoved =
+                changed.iter().map(|model| Self { tags: self.tags.clone(), ..model.clone() });
+            changed.extend(unmoved.collect::<Vec<_>>());
+            let is_kept = |version| self.held(version, ended.began_ms, ended.ended_ms) == Held::Yes;
+            for (name, version) in self.tags.iter().filter(|(_, version)| is_kept(**version)) {
+                changed.retain(|model| model.tags.get(name) == Some(version));
+            }
+        }
         [vec![unchanged], changed].concat()
     }
 

@@ -1,4 +1,6 @@
 //! Imports into a cache whose space is claimed by keeps.
+use std::fs;
+
 use straightway_testing::Node;
 
 use super::sample::offline;
@@ -48,4 +50,32 @@ fn a_bundle_beyond_the_share_of_keeps_is_imported_but_not_kept() {
         let path = format!("/huggingface/org/m/resolve/main/{name}");
         assert_eq!(node.client().get(&path).unwrap().body.len(), FILE_BYTES);
     }
+}
+
+#[test]
+fn an_import_without_room_leaves_main_with_the_kept_version() {
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    let import = |words: &[&str], bundle: &[u8]| {
+        run(&node, dir, &[&["import", "--keep", "forever"], words].concat(), bundle)
+    };
+    let is_kept = |name| {
+        let path = format!("/huggingface/org/{name}/resolve/main/0");
+        node.client().get(&path).unwrap().body == b"kept"
+    };
+    fs::create_dir(dir.join("own")).unwrap();
+    fs::write(dir.join("own/0"), "kept").unwrap();
+    done(import(&["own", "--as", "huggingface:org/own"], b""));
+    done(import(&["-"], &model_bundle("org/m", &["kept"])));
+    let (bundle, count) = model(&node, "org/m", 101);
+    assert_refused(&import(&["-"], &bundle), "imported, but not kept");
+    assert!(is_kept("m"));
+    for at in 0..count {
+        fs::write(dir.join(format!("own/{at}")), pattern(101_000 + at, FILE_BYTES)).unwrap();
+    }
+    assert_refused(&import(&["own", "--as", "huggingface:org/own"], b""), "but not kept");
+    assert_refused(&import(&["own", "--as", "huggingface:org/m"], b""), "nothing is imported");
+    assert!(is_kept("own") && is_kept("m"));
 }
