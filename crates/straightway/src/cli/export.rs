@@ -26,7 +26,7 @@ use crate::artifacts::export_fields::{
     EXPORTED_COUNT_HEADER, LEFT_OUT_COUNT_HEADER, LEFT_OUT_NAME_HEADER, MISSING_MEMBERS_HEADER,
     WARNING_HEADER,
 };
-use crate::client::{ClientError, Progress as _, Reply, authority_of};
+use crate::client::{ClientError, Progress as _, Reply, authority_of, open_locked, with_suffix};
 use crate::config::units::human_bytes;
 use crate::shown::count_with_noun;
 
@@ -226,9 +226,7 @@ async fn write_atomically(
     listing: &mut BundleListing,
 ) -> Result<(), CommandFailure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let mut part_path = path.clone().into_os_string();
-    part_path.push(".part");
-    let mut file = File::create(&part_path).await.map_err(write_error(path))?;
+    let (mut file, part_path) = create_part_file(path).await.map_err(write_error(path))?;
     let write_and_rename = async {
         copy(response, &mut file, path, bar, listing).await?;
         file.sync_all().await.map_err(write_error(path))?;
@@ -239,6 +237,23 @@ async fn write_atomically(
         drop(tokio::fs::remove_file(&part_path).await);
     }
     result
+}
+
+/// Opens an empty file beside `path` that no other command writes. Its name is fixed, so that it replaces the leftover of a killed export.
+async fn create_part_file(path: &Path) -> io::Result<(File, PathBuf)> {
+    let part_path = with_suffix(path, ".part");
+    match open_locked(&part_path).await {
+        Ok(file) => file.set_len(0).await.map(|()| (file, part_path)),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::Error::other(
+            "another command is writing this file; wait until it ends, or give -o another file",
+        )),
+        // Some network file systems have no locks, so only a unique name is safe there.
+        Err(_) => {
+            let number = getrandom::u32().unwrap_or_else(|_| std::process::id());
+            let part_path = with_suffix(path, &format!(".{number:08x}.part"));
+            Ok((File::create_new(&part_path).await?, part_path))
+        }
+    }
 }
 
 async fn copy(

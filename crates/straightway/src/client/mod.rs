@@ -20,5 +20,5 @@ pub use transfer::{
     Fetched, Progress, PutOptions, STANDARD_OUTPUT, digest_of_file, fetch_to_file, fetch_to_writer,
     put_file, put_stdin,
 };
-pub(crate) use transfer::{download_to_file, download_to_writer};
+pub(crate) use transfer::{download_to_file, download_to_writer, open_locked, with_suffix};
 pub(crate) use url::{address_of, admin_url_of, authority_of};

@@ -252,7 +252,7 @@ pub(crate) async fn download_to_file(
 }
 
 /// Creates or opens a file and locks it. Fails if another process holds the lock.
-async fn open_locked(path: &Path) -> std::io::Result<File> {
+pub(crate) async fn open_locked(path: &Path) -> std::io::Result<File> {
     loop {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path).await?;
@@ -555,7 +555,7 @@ async fn hash_existing_bytes(file: &mut File, hasher: &mut Sha256) -> std::io::R
     }
 }
 
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)

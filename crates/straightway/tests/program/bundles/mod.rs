@@ -3,6 +3,7 @@ mod conflicts;
 mod folders;
 mod image_shapes;
 mod needed;
+mod output_file;
 mod routes;
 mod sample;
 mod space;
