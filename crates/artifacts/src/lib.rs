@@ -24,7 +24,7 @@ mod units;
 pub mod warm;
 
 pub use error::KeepError;
-pub use ledger::{DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, spared_on_disk};
+pub use ledger::{DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, disk_policy};
 pub use service::{Artifacts, LocalMember};
 pub use storage::KeepStorage;
 pub use units::human_bytes;

@@ -8,13 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
-use straightway_artifacts::KeepStorage;
+use straightway_artifacts::{KeepStorage, disk_policy};
 use straightway_buffer::PoolStats;
 use straightway_cache::{
-    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
-    Disks, Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, RawDiskCache,
-    ReadPath, RetainPredicate, SegmentInfo, SendOutcome, StoreOptions, ZeroCopyConfig,
-    ZeroCopyManager, ZeroCopyStats,
+    CacheBuilder, CacheError, CacheInfo, CacheStats, DiskReport, DiskWalk, DiskWatch, Disks,
+    Expect, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, RawDiskCache, ReadPath,
+    SegmentInfo, SendOutcome, StoreOptions, ZeroCopyConfig, ZeroCopyManager, ZeroCopyStats,
 };
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{MissedPurgeCause, ResponseStore, TimedWriter};
@@ -119,12 +118,10 @@ impl Storage {
         Disk::builder(&storage_settings.path).block_size(storage_settings.block_size)
     }
 
-    /// Opens or creates the cache files. `spare_test` selects the objects that survive when a disk rejoins after an absence, during which
-    /// it may have missed purges. See [`DiskPolicy::spared`].
+    /// Opens or creates the cache files.
     pub(crate) async fn open_files(
         settings: &Settings,
         observer: Arc<dyn Observer>,
-        spare_test: fn(&[Keep], &[Keep]) -> RetainPredicate,
     ) -> Result<Self, CacheError> {
         let Settings { storage: storage_settings, cluster, live, .. } = settings;
         let is_member = cluster.is_some();
@@ -140,9 +137,8 @@ impl Storage {
             .iter()
             .map(|disk| opener.builder(disk, storage_settings))
             .collect();
-        let mut policy = DiskPolicy::default();
+        let mut policy = disk_policy();
         policy.is_stopgap = ResponseStore::is_withdrawal;
-        policy.spared = spare_test;
         // `has_other_record` lets a single-disk member start without its records of kept files. That is safe because the cluster also
         // stores them, and the member detects a replaced disk.
         policy.has_other_record = is_member && storage_settings.disks.len() == 1;

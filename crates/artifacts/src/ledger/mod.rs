@@ -45,5 +45,5 @@ pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_k
 pub(crate) use selection::ItemSelection;
 pub(crate) use service::run_detached;
 pub use service::{Requester, SiteLedger};
-pub use spared::unpurged_on_disk as spared_on_disk;
+pub use spared::disk_policy;
 pub use watermark::MemberFolder;

@@ -5,11 +5,21 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use straightway_cache::{Keep, RetainPredicate};
+use straightway_cache::{DiskPolicy, Keep, RetainPredicate};
 use straightway_ledger::{File, Lease, Ledger, Text};
 
 use super::found::{LoadedKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
+use super::store::{HEAD_RECORD, LedgerHead, copy_names};
+
+/// Returns the policy by which a cache finds the disks whose ledger is outdated, and decides which responses they retain.
+pub fn disk_policy() -> DiskPolicy {
+    let mut policy = DiskPolicy::default();
+    policy.spared = unpurged_on_disk;
+    policy.sequence_keeps = || copy_names(HEAD_RECORD);
+    policy.sequence_of = |keep| LedgerHead::decode(&keep.note).ok().map(|head| head.sequence);
+    policy
+}
 
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
 /// between `old_ledger` and `new_ledger`.
@@ -59,7 +69,7 @@ pub(super) fn all_files_of(ledger: &Ledger) -> RetainPredicate {
 /// Builds a predicate that selects the responses that a reconnected disk may retain. These are the responses that were not purged while the
 /// disk was offline. To find them, compares the ledger stored on that disk (`old_keeps`) with the ledger stored on the other disks
 /// (`new_keeps`).
-pub fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
+fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
     let [old_keeps, new_keeps] = [old_keeps, new_keeps].map(|keeps| {
         let mut found_keeps = LoadedKeeps::default();
         keeps.iter().cloned().for_each(|keep| found_keeps.add(keep));

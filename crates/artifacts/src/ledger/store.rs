@@ -18,7 +18,7 @@ use crate::storage::KeepStorage;
 const FORMAT: u32 = 2;
 /// The name prefix of the durable cache entries that store the ledger. Operators cannot create such names.
 const PREFIX: &str = "\u{1}ledger/";
-const HEAD_RECORD: &str = "head";
+pub(super) const HEAD_RECORD: &str = "head";
 /// The name of the marker record, which proves that a ledger existed even if the ledger itself is lost. The marker's content says whether
 /// any models were imported from local folders. Ordinary ledger changes do not rewrite the marker.
 const MARKER_RECORD: &str = "mark";
@@ -53,7 +53,7 @@ pub(super) struct LedgerStore {
 pub(super) struct LedgerHead {
     format: u32,
     /// Incremented on each write. If the two stored copies of this record differ, the higher sequence number wins.
-    sequence: u64,
+    pub(super) sequence: u64,
     runs: Vec<PieceRun>,
     /// The average size in bytes of one ledger entry in the last snapshot, used to estimate the size of the next snapshot.
     unit_bytes: u64,
@@ -432,7 +432,7 @@ impl LedgerHead {
         [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
     }
 
-    fn decode(content: &[u8]) -> serde_json::Result<Self> {
+    pub(super) fn decode(content: &[u8]) -> serde_json::Result<Self> {
         let Some(json_len) = content.iter().position(|byte| *byte == b'\n') else {
             return Err(serde_json::Error::custom("the head has no line end"));
         };
@@ -516,7 +516,7 @@ fn snapshot_bytes_per_unit(snapshot_bytes: u64, stored_size: usize) -> u64 {
     (snapshot_bytes / (stored_size as u64 + 1)).max(MIN_UNIT_BYTES)
 }
 
-fn copy_names(record: &str) -> [String; 2] {
+pub(super) fn copy_names(record: &str) -> [String; 2] {
     COPY_SUFFIXES.map(|suffix| format!("{PREFIX}{record}{suffix}"))
 }
 

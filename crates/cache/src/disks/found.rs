@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::policy::DiskPolicy;
 use super::purges::PendingPurges;
-use super::roster::Roster;
+use super::roster::{DiskProgress, Roster};
 use super::set::DiskSlot;
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
@@ -12,6 +12,8 @@ use crate::error::CacheError;
 pub(super) struct FoundDisk {
     pub(super) slot: DiskSlot,
     pub(super) roster: Option<Roster>,
+    /// The numbers in the [`DiskPolicy::sequence_keeps`], if one of them is readable.
+    pub(super) sequence: Option<DiskProgress>,
     pub(super) builder: CacheBuilder,
 }
 
@@ -39,7 +41,12 @@ impl FoundDisk {
         let roster = read_result.map_err(|_| CacheError::Closed)??;
         let mut slot = DiskSlot::new(cache, source);
         slot.id = roster.as_ref().and_then(|roster| roster.disk_id).unwrap_or(slot.seed);
-        Ok(Self { slot, roster, builder })
+        let sequence = if is_one_of_several { read_sequence(&slot, policy).await } else { None };
+        Ok(Self { slot, roster, sequence, builder })
+    }
+
+    pub(super) fn stamp(&self) -> DiskProgress {
+        self.roster.as_ref().map(|roster| roster.stamp).unwrap_or_default()
     }
 
     pub(super) fn has_objects(&self) -> bool {
@@ -86,4 +93,11 @@ impl FoundDisk {
         drop(slot);
         Self::open(builder, purges, policy, true).await
     }
+}
+
+async fn read_sequence(slot: &DiskSlot, policy: DiskPolicy) -> Option<DiskProgress> {
+    let [first, second] = (policy.sequence_keeps)()
+        .map(|name| async move { (policy.sequence_of)(&slot.cache.read_keep(&name).await.ok()??) });
+    let confirmed = second.await;
+    Some(DiskProgress { reached: first.await.max(confirmed)?, confirmed: confirmed.unwrap_or(0) })
 }

@@ -14,7 +14,7 @@ use super::purges::PendingPurges;
 use super::returning::{JoinContext, read_keeps};
 use super::roster::Roster;
 use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, run_concurrently};
-use super::verdict::{RosterEvidence, damaged_roster_error, missing_disks_error};
+use super::verdict::{RosterEvidence, damaged_roster_error, is_restored, missing_disks_error};
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::frames::pools::MemoryPools;
@@ -80,6 +80,10 @@ impl Disks {
         if has_several_disks || file_roster.members.len() + file_roster.departed.len() > 1 {
             merged_roster.merge(&file_roster);
         }
+        for disk in found_disks.iter().filter(|disk| is_restored(disk, &found_disks)) {
+            tracing::warn!(path = %disk.slot.path().display(), "a disk is older than another one, as from a backup, so only its kept files count; to go back to a backup, restore all disks");
+            merged_roster.merge(&Roster { departed: vec![disk.slot.id], ..Roster::default() });
+        }
         let evidence = RosterEvidence {
             merged_roster: &merged_roster,
             file_roster: &file_roster,
@@ -103,6 +107,9 @@ impl Disks {
         } else {
             let is_outdated = evidence.outdated_flags(&found_disks)?;
             let keeps = evidence.resolve_keeps(&found_disks).await?;
+            if is_outdated.contains(&true) {
+                record_departures(&found_disks, &evidence).await;
+            }
             write_roster_to_departed(&found_disks, &Roster { secret, ..merged_roster.clone() })
                 .await;
             let join_context = JoinContext { keeps: &keeps, purges: &purges, policy };
@@ -126,7 +133,9 @@ impl Disks {
         for (path, error) in faults {
             disks.report_absent(path, &format_with_source(&error));
         }
-        if !is_single_disk || file_roster.kept_until_ms.max(disks.kept_until_ms()) > 0 {
+        if !is_single_disk {
+            disks.raise_stamp(&mut *disks.0.roster.lock().await).await;
+        } else if file_roster.kept_until_ms.max(disks.kept_until_ms()) > 0 {
             disks.write_roster_file(&roster).await;
         }
         Ok((disks, is_same_first))
@@ -145,7 +154,7 @@ impl Disks {
         }
         let was_absent = self.0.absent_disks.lock().iter().any(|(absent, _)| *absent == path);
         match self.admit(builder, &mut roster).await {
-            Ok(()) => {}
+            Ok(()) => self.raise_stamp(&mut roster).await,
             Err(error) if was_absent => {
                 tracing::warn!(path = %path.display(), why = format_with_source(&error), "a disk is still not usable");
                 return Ok(());
@@ -166,6 +175,12 @@ impl Disks {
     /// Closes all disks. Errors from disks that were already taken out of service are ignored.
     pub async fn close(&self) -> Result<(), CacheError> {
         let active_mask = self.active_mask();
+        // A disk that hangs while it joins holds the lock, and must not hold up the stop.
+        if active_mask.count_ones() > 1
+            && let Ok(mut roster) = self.0.roster.try_lock()
+        {
+            self.raise_stamp(&mut roster).await;
+        }
         let [close_active, close_retired]: [Vec<_>; 2] = [active_mask, !active_mask]
             .map(|mask| self.slots_in(mask).map(|slot| slot.cache.close()).collect());
         join(
@@ -179,8 +194,7 @@ impl Disks {
 
     /// Writes `roster`, the list of member disks, to the disks in `mask` and to the file that holds its extra copy.
     pub(super) async fn write_roster(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
-        let work: Vec<_> = self.slots_in(mask).map(|slot| write_roster_to(slot, roster)).collect();
-        run_concurrently(work).await?;
+        self.write_roster_to_disks(mask, roster).await?;
         self.write_roster_file(roster).await;
         Ok(())
     }
@@ -188,6 +202,26 @@ impl Disks {
     pub(super) fn report_absent(&self, path: PathBuf, why: &str) {
         tracing::error!(path = %path.display(), why, "the node goes on without a disk; its kept files are back when it returns, and its other objects are lost");
         self.0.absent_disks.lock().push((path, why.to_owned()));
+    }
+
+    async fn write_roster_to_disks(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
+        let work: Vec<_> = self.slots_in(mask).map(|slot| write_roster_to(slot, roster)).collect();
+        run_concurrently(work).await.map(drop)
+    }
+
+    /// Makes all earlier copies of the disks recognisable. The stamp follows the clock, so that none repeats after all disks are restored.
+    async fn raise_stamp(&self, roster: &mut Roster) {
+        let now_ms = self.first().engine().catalog.clock.now_ms();
+        roster.stamp.reached = now_ms.max(roster.stamp.reached.saturating_add(1));
+        let both_rounds = async {
+            self.write_roster_to_disks(self.active_mask(), roster).await?;
+            roster.stamp.confirmed = roster.stamp.reached;
+            self.write_roster_to_disks(self.active_mask(), roster).await
+        };
+        if let Err(error) = both_rounds.await {
+            tracing::warn!(%error, "the next start may not notice a disk from a backup; check the disk");
+        }
+        self.write_roster_file(roster).await;
     }
 
     async fn admit(
@@ -351,6 +385,20 @@ pub(super) fn format_with_source(error: &CacheError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
+    }
+}
+
+/// Records on the current disks that the missing and restored ones have left. If an outdated disk recorded that first, a crash would make
+/// it look as if it had run without the others.
+async fn record_departures(found_disks: &[FoundDisk], evidence: &RosterEvidence<'_>) {
+    let current_disks: Vec<_> =
+        found_disks.iter().filter(|disk| !evidence.has_left(disk)).collect();
+    for disk in &current_disks {
+        let Some(roster) = &disk.roster else { continue };
+        let mut members = roster.members.clone();
+        members.retain(|id| current_disks.iter().any(|current| current.slot.id == *id));
+        // A disk that fails is taken out of service at the next write of the roster.
+        drop(write_roster_to(&disk.slot, &roster.with_members(members)).await);
     }
 }
 

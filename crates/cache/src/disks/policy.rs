@@ -25,6 +25,11 @@ pub struct DiskPolicy {
     /// Whether the [`Keep`] records, which protect objects from eviction, are also stored outside the cache. If so, the cache may start
     /// even if every disk that stored them is missing.
     pub has_other_record: bool,
+    /// The names of two keeps with a rising sequence number, which reveals a restored disk. The caller writes a number to the second keep
+    /// only after it has written it to the first one.
+    pub sequence_keeps: fn() -> [String; 2],
+    /// Reads the number in one of the `sequence_keeps`.
+    pub sequence_of: fn(&Keep) -> Option<u64>,
     /// The function that opens a disk. The simulator replaces it.
     pub(crate) open: fn(CacheBuilder) -> BoxFuture<'static, Result<RawDiskCache, CacheError>>,
 }
@@ -35,6 +40,8 @@ impl Default for DiskPolicy {
             spared: retain_unchanged_keeps,
             is_stopgap: |_| false,
             has_other_record: false,
+            sequence_keeps: Default::default,
+            sequence_of: |_| None,
             open: |builder| Box::pin(builder.open()),
         }
     }

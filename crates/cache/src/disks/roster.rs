@@ -28,6 +28,17 @@ pub(super) struct Roster {
     /// The time until which at least one object is protected from eviction, in milliseconds since the Unix epoch. 0 if no object is
     /// protected. Only the external copy of the disk list, written by [`Self::write_file`], sets this field.
     pub(super) kept_until_ms: u64,
+    /// Rises at each start and stop, which tells a disk from its backup.
+    pub(super) stamp: DiskProgress,
+}
+
+/// One disk's copy of a rising number that is written to all disks in two rounds. A crash leaves no disk's `reached` below another one's
+/// `confirmed`, so only a restored disk can be that far behind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct DiskProgress {
+    pub(super) reached: u64,
+    /// A number that all disks in use have reached.
+    pub(super) confirmed: u64,
 }
 
 impl Roster {
@@ -36,6 +47,7 @@ impl Roster {
     pub(super) fn merge(&mut self, other: &Self) {
         add_new(&mut self.members, &other.members);
         add_new(&mut self.departed, &other.departed);
+        self.stamp.reached = self.stamp.reached.max(other.stamp.reached);
     }
 
     /// Returns a copy with `members` as its member disks. Previous members that are not in `members` are marked as departed.
@@ -43,7 +55,7 @@ impl Roster {
         let mut departed = self.departed.clone();
         add_new(&mut departed, self.members.iter().filter(|id| !members.contains(id)));
         departed.drain(..departed.len().saturating_sub(MAX_DEPARTED));
-        Self { secret: self.secret, members, departed, ..Self::default() }
+        Self { secret: self.secret, members, departed, stamp: self.stamp, ..Self::default() }
     }
 
     /// Whether a disk is a member, or has been one.
@@ -102,10 +114,11 @@ impl Roster {
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
     }
 
-    /// Computes the checksum of all fields except `secret`. In the external copy of the disk list, this checksum takes the place of
-    /// `secret`. Older releases ignore that field when they read the external copy.
+    /// Computes the checksum of the external copy of the disk list, where it takes the place of `secret`. It leaves out `stamp`, because
+    /// releases without that field would take the file for damaged.
     fn checksum(&self) -> [u8; 16] {
-        u128::from(crc32c(&self.encode()[self.secret.len()..])).to_le_bytes()
+        let bytes = Self { stamp: DiskProgress::default(), ..self.clone() }.encode();
+        u128::from(crc32c(&bytes[self.secret.len()..])).to_le_bytes()
     }
 
     fn decode_file(bytes: &[u8]) -> Result<Self, FormatError> {
@@ -125,6 +138,11 @@ impl Roster {
         }
         bytes.extend(self.disk_id.unwrap_or(0).to_le_bytes());
         bytes.extend(self.kept_until_ms.to_le_bytes());
+        if self.stamp.reached > 0 {
+            let DiskProgress { reached, confirmed } = self.stamp;
+            // The third number checks the others, because the file's checksum leaves them out.
+            bytes.extend([reached, confirmed, reached ^ confirmed].map(u64::to_le_bytes).concat());
+        }
         bytes
     }
 
@@ -139,12 +157,18 @@ impl Roster {
         let departed = read_list()?;
         let (disk_id, kept_until_ms) =
             if reader.is_empty() { (0, 0) } else { (reader.u64()?, reader.u64()?) };
+        let (reached, confirmed) =
+            if reader.is_empty() { (0, 0) } else { (reader.u64()?, reader.u64()?) };
+        if reached > 0 && reader.u64()? != reached ^ confirmed {
+            return Err(FormatError::Checksum { what: "the list of disks" });
+        }
         Ok(Self {
             secret,
             members,
             departed,
             disk_id: (disk_id != 0).then_some(disk_id),
             kept_until_ms,
+            stamp: DiskProgress { reached, confirmed },
         })
     }
 }

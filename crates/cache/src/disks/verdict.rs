@@ -32,13 +32,17 @@ impl RosterEvidence<'_> {
 
     /// Whether `found_disks` hold the same cache as the previous run. True if one of them was used in that run. Also true if one of them
     /// lists a disk of that run as a current or former member, and is not itself recorded as a former member. The second case arises if a
-    /// disk got a new ID while the node used another data directory.
+    /// disk got a new ID while the node used another data directory. Restored disks count only if no disk of that run is missing,
+    /// because a missing one may have newer keeps.
     pub(super) fn has_successor(&self, found_disks: &[FoundDisk]) -> bool {
+        let is_found = |id: &u64| found_disks.iter().any(|disk| disk.slot.id == *id);
+        let is_complete = self.file_roster.members.iter().all(is_found);
         let is_successor = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
         };
         found_disks
             .iter()
+            .filter(|disk| is_complete || disk.stamp().reached >= self.file_roster.stamp.confirmed)
             .any(|disk| self.file_roster.members.iter().any(|id| is_successor(disk, *id)))
     }
 
@@ -118,6 +122,25 @@ impl RosterEvidence<'_> {
         }
         Ok(keeps)
     }
+}
+
+/// Whether another disk proves that `disk` has been put back to an earlier state, as from a backup.
+pub(super) fn is_restored(disk: &FoundDisk, found_disks: &[FoundDisk]) -> bool {
+    let id = disk.slot.id;
+    let is_ahead = |other: &FoundDisk| match (disk.sequence, other.sequence) {
+        // The other disk has lost its keeps, so this one may have the only copy.
+        (Some(_), None) => false,
+        (Some(sequence), Some(later)) if sequence.reached < later.confirmed => true,
+        _ => disk.stamp().reached < other.stamp().confirmed,
+    };
+    // A backup beside its original is refused as a copy. They share an ID, so both would count as departed.
+    found_disks.iter().filter(|other| other.slot.id == id).count() == 1
+        && found_disks
+            .iter()
+            .filter(|other| {
+                other.roster.as_ref().is_some_and(|roster| roster.members.contains(&id))
+            })
+            .any(is_ahead)
 }
 
 /// Whether `disk` has every change that is on `departed_disk`, judging by their membership lists. `disk` must list `departed_disk` as a

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
-use straightway_artifacts::{Artifacts, KeepError, MemberFolder, SiteLedger, spared_on_disk};
+use straightway_artifacts::{Artifacts, KeepError, MemberFolder, SiteLedger};
 use straightway_cache::{CacheError, CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
 use straightway_proxy::PublicUrl;
@@ -290,7 +290,7 @@ async fn open_storage(
     settings: &Settings,
     observer: Arc<dyn Observer>,
 ) -> Result<Storage, NodeError> {
-    let opened = Storage::open_files(settings, observer, spared_on_disk).boxed().await;
+    let opened = Storage::open_files(settings, observer).boxed().await;
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use straightway_artifacts::cluster::ClusterLink;
 use straightway_artifacts::{
-    Artifacts, KeepStorage, LocalMember, MemberFolder, SiteLedger, spared_on_disk,
+    Artifacts, KeepStorage, LocalMember, MemberFolder, SiteLedger, disk_policy,
 };
-use straightway_cache::{DiskPolicy, Disks, IoMode, RawDiskCache};
+use straightway_cache::{Disks, IoMode, RawDiskCache};
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{MissedPurgeCause, OriginClient, Proxy, ResponseStore, Routes, tls_config};
@@ -130,9 +130,8 @@ async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError
         // Without the mapping, whose page tables are slow to read in shared memory.
         .io(IoMode::Portable)
         .clock(Arc::new(settings.clock));
-    let mut policy = DiskPolicy::default();
+    let mut policy = disk_policy();
     policy.is_stopgap = ResponseStore::is_withdrawal;
-    policy.spared = spared_on_disk;
     policy.has_other_record = settings.cluster.is_some();
     let file = |name| settings.data_dir.join(name);
     let (disks, _) = Disks::open_with(vec![builder], file("disks"), weighted_rank, policy).await?;

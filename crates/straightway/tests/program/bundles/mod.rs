@@ -4,6 +4,7 @@ mod folders;
 mod image_shapes;
 mod needed;
 mod output_file;
+mod restored_disks;
 mod routes;
 mod sample;
 mod space;
