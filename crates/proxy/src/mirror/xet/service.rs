@@ -219,9 +219,7 @@ impl XetService {
             }
         };
         let check = self.get_or_create_verifier(file_id(&request.route, &file.tag), file.layout);
-        let list_id = match id
-            .filter(|_| range.start > 0)
-        {
+        let list_id = match id.filter(|_| range.start > 0) {
             Some(id) => {
                 let round = check.round_for(id).await.map_err(|reason| match reason {
                     MissingChecksums::Lost => UNVERIFIED,

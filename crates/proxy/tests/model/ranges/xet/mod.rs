@@ -91,8 +91,8 @@ async fn play_steps(site: &Arc<Site>, scenario: &XetScenario, random: &mut Rando
 async fn assert_recovery(site: &Site, scenario: &XetScenario, random: &mut Random) {
     // After wrong bytes, renewed tokens are refused for two minutes of the real clock.
     let habits = ClientHabits { renews_token: false, ..scenario.clients[0] };
-    // Wrong slices and wrong checksums may be left, and it can take one download to reveal each.
-    let attempts = if scenario.has_faulty_hub() { 3 } else { 1 };
+    // A wrong slice or checksum may be left, and it takes a download to reveal it.
+    let attempts = if scenario.has_faulty_hub() { 2 } else { 1 };
     for attempt in 1..=attempts {
         println!("  attempt {attempt} after the trouble");
         settle(site).await;

@@ -73,7 +73,7 @@ impl XetScenario {
         for _ in 0..=random.below(2) {
             steps.extend(random_episode(random, members));
         }
-        // A token from after a restart cannot be told from that of a new client, which the manual states.
+        // A token from after a restart cannot be told from that of a new client. That is a known gap.
         let may_renew = !steps.iter().filter_map(|step| step.event()).any(SiteEvent::kills);
         let clients = (0..=random.below(2)).map(|_| ClientHabits {
             connections: random.one_of(&[1, 1, 2, 2, 3, 6]),
