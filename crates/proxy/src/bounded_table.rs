@@ -1,6 +1,7 @@
 //! [`BoundedTable`]: recent facts about keys that clients choose, in bounded memory.
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -75,5 +76,16 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
 
     fn hash_unless_empty(&self, key: impl Hash) -> Option<u64> {
         (!self.is_empty()).then(|| self.hasher.hash_one(key))
+    }
+}
+
+impl<T, const MAX: usize> BoundedTable<Weak<T>, MAX> {
+    /// Returns the value that another caller still holds for this key, or else a new one. Callers that race may each make their own.
+    pub(crate) fn share(&self, key: impl Hash, make: impl FnOnce() -> T) -> Arc<T> {
+        self.get(&key).and_then(|(value, _)| value.upgrade()).unwrap_or_else(|| {
+            let value = Arc::new(make());
+            self.insert(key, Arc::downgrade(&value));
+            value
+        })
     }
 }

@@ -1,9 +1,11 @@
 //! [`HttpCache`]: the layer that decides which response answers a request, and what a response does to the stored ones.
 use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
+use http::Response;
 use parking_lot::Mutex;
 use straightway_cache::Purge;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 
 use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
@@ -12,6 +14,7 @@ use crate::origin::membership::PurgeScope;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::records::RecordSource;
+use crate::request::ProxyRequest;
 use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::hints::UrlHints;
 use crate::shared::collapse::in_flight::InFlightTable;
@@ -20,6 +23,9 @@ use crate::shared::transfer::range_trackers::RangeTrackers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::responses::ResponseStore;
 use crate::store::soft_purges::pointer_rule;
+
+/// The first bytes of a range, once they have been requested. `None` if that has failed.
+type SharedLead = OnceCell<Option<Response<Bytes>>>;
 
 /// The HTTP cache for origin responses. Its methods are spread over the sibling modules, one for each step of a request.
 #[derive(Debug)]
@@ -39,6 +45,10 @@ pub(crate) struct HttpCache {
     /// Limits the memory of range responses that buffer blocks of a file in order to record each block's checksum. Each response may buffer
     /// one block, and needs a permit for each further block. The permits add up to 32 MiB.
     pub(super) block_permits: Arc<Semaphore>,
+    /// The first bytes of the ranges that are waiting for their slices. See `checked/lead.rs`.
+    pub(super) leads: BoundedTable<Weak<SharedLead>, 4096>,
+    /// For each file and network thread, the request that fetches those bytes and remembers the origin's redirect.
+    pub(super) lead_senders: BoundedTable<Weak<ProxyRequest>, 256>,
     /// The eviction-protected models, images and URLs for which the node has recently warned that the origin removed them. Prevents
     /// repeated warnings. Holds up to 1,024 entries.
     pub(super) withdrawal_warnings: Mutex<BoundedTable<(), 1024>>,
@@ -58,6 +68,8 @@ impl HttpCache {
             delegate_plans: BoundedTable::default(),
             range_trackers: RangeTrackers::default(),
             block_permits: Arc::new(Semaphore::new(128)),
+            leads: BoundedTable::default(),
+            lead_senders: BoundedTable::default(),
             store: bodies.store.clone(),
             origins: bodies.origins.clone(),
             in_flight: bodies.in_flight.clone(),

@@ -150,7 +150,7 @@ impl CheckedFile {
 
     /// Marks the file as having unverified blocks, and sends the block checksums in `block_sums` to the other members. Returns whether a
     /// quorum received them.
-    async fn share_checksums(&self, block_sums: &BlockChecksums) -> bool {
+    pub(super) async fn share_checksums(&self, block_sums: &BlockChecksums) -> bool {
         self.tracker.send_modify(RangeTracker::mark_sending_unverified);
         for delay_ms in QUORUM_RETRY_DELAYS_MS {
             if delay_ms > 0 {

@@ -16,6 +16,7 @@
 //!   answer --> verified --> cache/get.rs, for verified slices only
 //!      +-----> range --> cache/get.rs, for whole blocks
 //!                +-----> file --> all members: checksums; cache/get.rs, for the whole file
+//!                +-----> lead --> the origin, for the first bytes of a range that waits
 //!                +-----> trickle
 //! ```
 //!
@@ -25,6 +26,7 @@ mod answer;
 mod blocks;
 mod decision;
 mod file;
+mod lead;
 mod range;
 mod resumed;
 mod trickle;

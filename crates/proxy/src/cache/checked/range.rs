@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::blocks::BlockReader;
 use super::file::{CheckedFile, unverified_error};
+use super::lead::with_lead;
 use super::trickle::{RESERVE_BYTES, with_trickle};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
@@ -39,6 +40,17 @@ pub(super) struct ChecksummedRange {
 impl ChecksummedRange {
     /// Builds the response for the range `requested_bytes`. An error response from the origin is passed through.
     pub(super) async fn respond(
+        file: CheckedFile,
+        requested_bytes: Range<u64>,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let response = Box::pin(Self::open(file.clone(), requested_bytes.clone()));
+        let response = with_lead(file, requested_bytes, response).await?;
+        let ProxyBody::Stream(body) = response.body else { return Ok(response) };
+        Ok(ProxyResponse { body: ProxyBody::Stream(with_trickle(body, RESERVE_BYTES)), ..response })
+    }
+
+    /// Like [`Self::respond`], but the body yields all its bytes before it waits for the verification.
+    async fn open(
         file: CheckedFile,
         requested_bytes: Range<u64>,
     ) -> Result<ProxyResponse, ProxyError> {
@@ -79,10 +91,7 @@ impl ChecksummedRange {
         });
         Ok(ProxyResponse {
             head,
-            body: ProxyBody::Stream(with_trickle(
-                Delivery::from_batches(chunks, len),
-                RESERVE_BYTES,
-            )),
+            body: ProxyBody::Stream(Delivery::from_batches(chunks, len)),
             result,
         })
     }
