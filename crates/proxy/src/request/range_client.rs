@@ -33,4 +33,14 @@ impl RangeClient {
             _ => Self::Ordinary,
         }
     }
+
+    /// Like [`Self::from_headers`], for the S3 listener. SDKs leave their last range open too, and S3 cannot answer a range with the whole
+    /// file. So only curl counts as resuming with such a range, and is refused like wget.
+    pub fn from_s3_headers(headers: &HeaderMap) -> Self {
+        let is_curl =
+            headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"curl/"));
+        let is_open_ended =
+            headers.get(RANGE).is_some_and(|range| range.as_bytes().ends_with(b"-"));
+        if is_curl && is_open_ended { Self::Wget } else { Self::from_headers(headers) }
+    }
 }

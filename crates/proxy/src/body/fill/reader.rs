@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use super::digest;
 use super::error::SliceError;
 use super::interest::FillRegistration;
 use crate::body::service::BodyService;
-use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
+use crate::request::{ProxyRequest, RangeClient};
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceState;
 use crate::shared::transfer::shared_body::SharedBody;
@@ -155,7 +156,10 @@ impl SliceReader {
         let may_continue = self.request.stripe_role.is_slice()
             && range.end.is_multiple_of(self.body.slices.len)
             && range.end < self.body.len;
-        if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !may_continue {
+        // Bytes that go past the cache are never hashed, and aria2c builds a file from its short ranges.
+        let is_assembled = self.request.client.range_client == RangeClient::Aria2;
+        if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !may_continue && !is_assembled
+        {
             self.register().outlives_reader = true;
             return Ok(SliceSource::PassThrough);
         }
@@ -290,18 +294,33 @@ impl SliceReader {
             OpenSlice::Stored(object)
         } else {
             let fill = self.register().fill.clone();
-            let settings = self.request.settings();
-            let fetch_timeout =
-                settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
-            timeout(fetch_timeout, self.fetch(&fill, index))
-                .await
-                .map_err(|_| SliceError::TimedOut)??
+            self.fetch_in_time(&fill, index).await?
         };
         self.remaining.start = index + 1;
         if !self.pinned_slices.is_empty() {
             self.pin_ahead().await;
         }
         Ok((slice, self.body.slice_range(index).start))
+    }
+
+    /// Like [`Self::fetch`], with a timeout. A client that is kept alive meanwhile waits for as long as other slices arrive, because its own
+    /// request would share the same link, and its bytes would have to be fetched again for the digest.
+    async fn fetch_in_time(&self, fill: &SliceFill, index: u64) -> Result<OpenSlice, SliceError> {
+        let settings = self.request.settings();
+        let max_wait =
+            settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
+        let mut fetch = pin!(self.fetch(fill, index));
+        loop {
+            let received_bytes = fill.state.lock().received_bytes;
+            if let Ok(result) = timeout(max_wait, &mut fetch).await {
+                return result;
+            }
+            if !self.request.client.checks_no_digest
+                || fill.state.lock().received_bytes == received_bytes
+            {
+                return Err(SliceError::TimedOut);
+            }
+        }
     }
 
     /// Waits for the shared download `fill` to provide slice `index`. The reader must already have registered with `fill` for that slice.

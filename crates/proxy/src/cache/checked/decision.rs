@@ -35,12 +35,19 @@ impl RangeCheck {
         if client == RangeClient::Verifier || is_single && range.starts_with(b"bytes=0-") {
             return Self::None;
         }
-        let may_resume = is_single && (range.ends_with(b"-") || client == RangeClient::Aria2);
+        // No client with wrong bytes has the whole length, so one that asks for more only learns that its file is complete.
+        if len.is_some_and(|len| decide(range, len) == Decision::Unsatisfiable) {
+            return Self::None;
+        }
+        let may_resume = is_single && (range.ends_with(b"-") || client != RangeClient::Ordinary);
         // The length does not matter here, because a download with a wrong digest is cut just before its end.
         if corruption_age.is_some_and(|age| may_resume || age < RETRY_PERIOD) {
             return if client == RangeClient::Wget { Self::Refuse } else { Self::SendWhole };
         }
-        let completes = |len| matches!(decide(range, len), Decision::Single(bytes) if completes_download(&bytes, len, client));
+        let completes = |len| match decide(range, len) {
+            Decision::Single(bytes) => completes_download(&bytes, len, client),
+            _ => false,
+        };
         if may_resume && len.is_none_or(completes) { Self::Verify } else { Self::None }
     }
 }
@@ -66,7 +73,7 @@ mod tests {
             ("9-", Verifier, [Plain; 3]),
             ("1048575-", Ordinary, [Verify, SendWhole, SendWhole]),
             ("1048576-", Ordinary, [Plain, SendWhole, SendWhole]),
-            ("9999999-", Ordinary, [Plain, SendWhole, SendWhole]),
+            ("2097152-", Wget, [Plain; 3]),
             ("9-2097151", Ordinary, [Plain, SendWhole, Plain]),
             ("-2000000", Ordinary, [Plain, SendWhole, Plain]),
             ("0-1,9-", Ordinary, [Plain, SendWhole, Plain]),

@@ -104,22 +104,24 @@ impl ResumedDownload {
         download.verify_alongside(response, rest).await
     }
 
-    /// Starts reading the whole file, and makes the end of `response` wait for that. If the origin refuses, returns its response instead.
+    /// Starts reading the whole file, and makes the end of `response` wait for that.
     async fn verify_alongside(
         self,
         response: ProxyResponse,
         range: DigestedRange,
     ) -> Result<ProxyResponse, ProxyError> {
-        let whole = self.read_unmapped(self.request.for_range(None)).await?;
-        if !whole.head.status().is_success() {
-            return Ok(whole);
-        }
-        if whole.head.headers().get(DIGEST_HEADER) != Some(&range.digest) {
-            return Err(OriginError::Replaced.into());
+        let mut whole = self.read_unmapped(self.request.for_range(None));
+        // If slices are missing and may not be fetched, fail now, so that the mirror can choose another source.
+        if self.request.directives().only_if_cached {
+            let found = whole.await?;
+            if !found.head.status().is_success() {
+                return Ok(found);
+            }
+            whole = Box::pin(async { Ok(found) });
         }
         let len = range.bytes.end - range.bytes.start;
         let mut whole_read = JoinSet::new();
-        whole_read.spawn(checksum_of_range(successful_body(whole)?, range.bytes));
+        whole_read.spawn(checksum_of_range(whole, range));
         let body = response.body.into_delivery().ok_or(OriginError::Replaced)?;
         let compared =
             Box::new(ComparedRange { download: self, body, checksum: new_checksum(), whole_read });
@@ -184,15 +186,23 @@ impl ComparedRange {
     }
 }
 
-/// Reads `file` to its end, where its digest is checked, and returns the checksum of `range`.
-async fn checksum_of_range(mut file: Delivery, range: Range<u64>) -> Result<u64, ProxyError> {
+/// Reads the file `whole` to its end, where its digest is checked, and returns the checksum of `range`.
+async fn checksum_of_range(
+    whole: PendingResponse,
+    range: DigestedRange,
+) -> Result<u64, ProxyError> {
+    let whole = whole.await?;
+    if whole.head.headers().get(DIGEST_HEADER) != Some(&range.digest) {
+        return Err(OriginError::Replaced.into());
+    }
+    let mut file = successful_body(whole)?;
     let mut checksum = new_checksum();
     let mut offset = 0;
     while let Some(chunk) = file.next().await.transpose()? {
         let index = |bound: u64| {
             chunk.len().min(usize::try_from(bound.saturating_sub(offset)).unwrap_or(usize::MAX))
         };
-        checksum.update(&chunk[index(range.start)..index(range.end)]);
+        checksum.update(&chunk[index(range.bytes.start)..index(range.bytes.end)]);
         offset += chunk.len() as u64;
         tokio::task::coop::consume_budget().await;
     }

@@ -313,8 +313,9 @@ impl MirrorHandler<'_> {
             let headers = self.range_and_conditions(&step);
             self.request_for_client(reader, path, step, headers)
         };
-        let is_usable =
-            |body: &ProxyResponse| matches!(body.head.status().as_u16(), 200 | 206 | 304 | 416);
+        let is_usable = |body: &ProxyResponse| {
+            matches!(body.head.status().as_u16(), 200 | 206 | 304 | 412 | 416)
+        };
         let Some(name) = SharedBodyId::from_headers(name_entry.head.headers()) else {
             let whole_request = request(reader.anonymous(), paths.first()?, MirrorStep::Whole);
             return reader.get_stored_for(whole_request).await.filter(is_usable);

@@ -51,7 +51,7 @@ pub(in crate::http) fn build_request(
 ) -> Arc<ProxyRequest> {
     let is_websocket = tunnel::is_websocket_upgrade(&parts);
     let Parts { method, uri, mut headers, mut extensions, .. } = parts;
-    let range_client = RangeClient::from_headers(&headers);
+    let range_client = extensions.remove().unwrap_or_else(|| RangeClient::from_headers(&headers));
     remove_hop_by_hop(&mut headers);
     if is_websocket {
         tunnel::add_upgrade_headers(&mut headers);

@@ -13,6 +13,7 @@ use straightway_caching::CACHE_STATUS;
 use straightway_caching::conditional::Current;
 use straightway_mirrors::HubRequest;
 use straightway_proxy::Commit;
+use straightway_proxy::RangeClient;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::ranges::{content_range, range_header};
 use straightway_proxy::read_plan::ReadPlan;
@@ -57,7 +58,7 @@ pub(super) async fn handle(
     };
     let has_body = parts.method == Method::GET && status.is_success();
     let mut response = if has_body {
-        fetch_range(bucket, &file, &range).await?
+        fetch_range(bucket, &file, &range, RangeClient::from_s3_headers(&parts.headers)).await?
     } else {
         Response::new(Body::Empty)
     };
@@ -109,11 +110,13 @@ async fn fetch_range(
     bucket: &MirrorBucket<'_>,
     file: &FileHead,
     range: &Range<u64>,
+    client: RangeClient,
 ) -> Result<Response<Body>, S3Error> {
     let mut parts = bucket.build_parts(Method::GET, &file.target)?;
     let is_partial = *range != (0..file.len);
     if is_partial {
         parts.headers.insert(RANGE, range_header(range));
+        parts.extensions.insert(client);
     }
     let route = bucket.route_of(&parts)?;
     let response_future = Box::pin(proxied::handle(

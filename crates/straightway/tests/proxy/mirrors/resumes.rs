@@ -98,3 +98,13 @@ fn a_footer_fetches_only_its_slices() {
         );
     }
 }
+
+#[test]
+fn a_short_range_of_aria2c_does_not_go_past_the_cache() {
+    let service = Service::start(Kind::HuggingFace, &random_bytes(1, 12 << 20));
+    let mirror = Mirror::start(&service.route(), &["--size", "512MiB"]);
+    for range in ["range: bytes=0-9", "range: bytes=11000000-11000009"] {
+        assert_eq!(mirror.get(&service.path(0), &[range, "user-agent: aria2/1.36.0"]).status, 206);
+    }
+    assert_eq!(service.downloads(), ["bytes=0-8388607", "bytes=8388608-12582911"]);
+}

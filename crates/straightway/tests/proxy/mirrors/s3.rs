@@ -5,6 +5,7 @@ use straightway_testing::{random_bytes, wait_until};
 use tempfile::TempDir;
 
 use super::node::{ALWAYS_ASKS, Mirror};
+use crate::origins::kinds::sha256;
 use crate::origins::publisher::Publisher;
 use crate::origins::s3::{S3Client, elements};
 use crate::origins::site::{Site, wait_until_idle};
@@ -104,16 +105,33 @@ fn ranges_are_refused_after_wrong_bytes() {
     drop(mirror.try_get(&target, &[]));
     let answer = S3Client::anonymous(&mirror.node).request("GET", "org/m/a", &["range: bytes=1-"]);
     assert_eq!(elements(&answer, "Code"), ["PreconditionFailed"]);
+    // Unlike an SDK, these clients keep a partial file, so waiting does not help them.
+    for agent in ["user-agent: Wget/1.21.3", "user-agent: curl/8.0.0"] {
+        let answer = S3Client::anonymous(&mirror.node).request(
+            "GET",
+            "org/m/a",
+            &["range: bytes=1-", agent],
+        );
+        assert!(elements(&answer, "Message").concat().contains("delete it"), "{agent}");
+    }
 }
 
 #[test]
 fn a_file_that_the_cache_cannot_hold_is_read_from_a_hub_that_demands_ranges() {
     let hub = Publisher::start();
     let body = random_bytes(1, 3 << 20);
-    hub.push_model("org/m", &[("a", &body)]);
-    hub.intercept(|asked| {
-        let is_whole = asked.method == "GET" && asked.field("range").is_none();
-        (is_whole && asked.target.ends_with("/a")).then(|| Reply::status(400))
+    let commit = hub.push_model("org/m", &[("a", &body)]);
+    let file = body.clone();
+    let etag = format!("etag: \"{}\"", sha256(&body));
+    hub.intercept(move |asked| {
+        (asked.method == "GET" && asked.target.ends_with("/a")).then(|| {
+            match asked.field("range") {
+                None => Reply::status(400),
+                range => Reply::ranged(range, file.len(), |part| file[part].to_vec())
+                    .with(etag.clone())
+                    .with(format!("x-repo-commit: {commit}")),
+            }
+        })
     });
     let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB", "--max-object", "1000KiB"]);
     let client = S3Client::anonymous(&mirror.node);
