@@ -1,6 +1,8 @@
 //! Clients that put a file together from ranges, on one node and across members. They repeat a range that fails, and check no digest.
 mod fleet;
+mod resumed;
 mod site;
+mod waiting;
 mod xet;
 
 use std::ops::Range;

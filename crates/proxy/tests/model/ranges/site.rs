@@ -30,7 +30,8 @@ use straightway_caching::range::{Decision, decide};
 use straightway_proxy::route::RouteSettings;
 use straightway_proxy::{
     ClientInfo, MEMBER_AUTH_HEADER, Membership, OriginClient, PeerMember, Proxy, ProxyCall,
-    ProxyError, ProxyRequest, ProxyResponse, PurgeScope, ResponseStore, Routes, tls_config,
+    ProxyError, ProxyRequest, ProxyResponse, PurgeScope, RangeClient, ResponseStore, Routes,
+    tls_config,
 };
 use straightway_testing::random_bytes;
 use tokio::net::TcpListener;
@@ -305,7 +306,9 @@ impl Site {
             .expect("a route")
             .clone();
         let is_member = parts.headers.remove(MEMBER_AUTH_HEADER).is_some();
-        let client = ClientInfo { is_member, checks_no_digest, ..ClientInfo::default() };
+        let range_client = RangeClient::from_headers(&parts.headers);
+        let client =
+            ClientInfo { is_member, checks_no_digest, range_client, ..ClientInfo::default() };
         let request =
             ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, client);
         let answer = Box::pin(proxy.get(&Arc::new(request), Extensions::new)).await;
