@@ -242,6 +242,7 @@ async fn write_atomically(
 /// Opens an empty file beside `path` that no other command writes. Its name is fixed, so that it replaces the leftover of a killed export.
 async fn create_part_file(path: &Path) -> io::Result<(File, PathBuf)> {
     let part_path = with_suffix(path, ".part");
+    let is_new = part_path.symlink_metadata().is_err();
     match open_locked(&part_path).await {
         Ok(file) => file.set_len(0).await.map(|()| (file, part_path)),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::Error::other(
@@ -249,6 +250,9 @@ async fn create_part_file(path: &Path) -> io::Result<(File, PathBuf)> {
         )),
         // Some network file systems have no locks, so only a unique name is safe there.
         Err(_) => {
+            if is_new {
+                drop(tokio::fs::remove_file(&part_path).await);
+            }
             let number = getrandom::u32().unwrap_or_else(|_| std::process::id());
             let part_path = with_suffix(path, &format!(".{number:08x}.part"));
             Ok((File::create_new(&part_path).await?, part_path))
