@@ -16,6 +16,7 @@ use super::store::{HEAD_RECORD, LedgerHead, copy_names};
 pub fn disk_policy() -> DiskPolicy {
     let mut policy = DiskPolicy::default();
     policy.spared = unpurged_on_disk;
+    policy.spared_if_restored = unremoved_on_disk;
     policy.sequence_keeps = || copy_names(HEAD_RECORD);
     policy.sequence_of = |keep| LedgerHead::decode(&keep.note).ok().map(|head| head.sequence);
     policy
@@ -70,11 +71,7 @@ pub(super) fn all_files_of(ledger: &Ledger) -> RetainPredicate {
 /// disk was offline. To find them, compares the ledger stored on that disk (`old_keeps`) with the ledger stored on the other disks
 /// (`new_keeps`).
 fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
-    let [old_keeps, new_keeps] = [old_keeps, new_keeps].map(|keeps| {
-        let mut found_keeps = LoadedKeeps::default();
-        keeps.iter().cloned().for_each(|keep| found_keeps.add(keep));
-        found_keeps
-    });
+    let [old_keeps, new_keeps] = [old_keeps, new_keeps].map(load);
     // If a newer release wrote either ledger, retain everything. That is safe, because the node refuses to start with a ledger that it
     // cannot read.
     let (Ok(old_state), Ok(new_state)) = (old_keeps.rebuild_ledger(), new_keeps.rebuild_ledger())
@@ -94,6 +91,44 @@ fn unpurged_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
     })
 }
 
+/// Builds a predicate for the responses that a disk from a backup retains. Without two sound ledgers to compare, it retains all.
+fn unremoved_on_disk(old_keeps: &[Keep], new_keeps: &[Keep]) -> RetainPredicate {
+    match [old_keeps, new_keeps].map(|keeps| load(keeps).rebuild_ledger()) {
+        [Ok(old), Ok(new)] if !is_salvaged(&old.ledger) && !is_salvaged(&new.ledger) => {
+            unremoved_between(&old.ledger, &new.ledger)
+        }
+        _ => Arc::new(|_, _| true),
+    }
+}
+
+/// Builds a predicate that rejects only revoked responses and the files that have left the ledger since `old_ledger`. A file that was
+/// added again may have other bytes, so it is accepted only if its digest is the same.
+fn unremoved_between(old_ledger: &Ledger, new_ledger: &Ledger) -> RetainPredicate {
+    let generations: HashSet<_> =
+        files(old_ledger).map(|file| (&file.key, file.generation)).collect();
+    let blobs: HashSet<_> = files(old_ledger).map(|file| (&file.key, &file.blob)).collect();
+    let mut stays: HashMap<Text, bool> =
+        files(old_ledger).flat_map(File::keys).map(|(stem, _)| (stem.clone(), false)).collect();
+    for file in files(new_ledger) {
+        let is_unchanged = generations.contains(&(&file.key, file.generation))
+            || file.blob.is_some() && blobs.contains(&(&file.key, &file.blob));
+        *stays.entry(file.key.clone()).or_insert(true) |= is_unchanged;
+        stays.extend(file.blob.clone().map(|blob| (blob, true)));
+    }
+    let revocations: Vec<_> =
+        new_ledger.revocations_unknown_to(old_ledger.position()).cloned().collect();
+    Arc::new(move |key, _| {
+        Keep::stems_of(key).filter_map(|stem| stays.get(stem).copied()).max().unwrap_or(true)
+            && !revocations.iter().any(|revocation| revocation.covers(key))
+    })
+}
+
+fn load(keeps: &[Keep]) -> LoadedKeeps {
+    let mut loaded_keeps = LoadedKeeps::default();
+    keeps.iter().cloned().for_each(|keep| loaded_keeps.add(keep));
+    loaded_keeps
+}
+
 fn files(ledger: &Ledger) -> impl Iterator<Item = &File> {
     let item_files = ledger.items().flat_map(|(_, item)| item.all_files());
     item_files.chain(ledger.leases().values().flat_map(Lease::files))
@@ -109,9 +144,13 @@ mod tests {
     use super::*;
 
     fn keep() -> Command {
+        keep_with(Some("o/#sha256:1"))
+    }
+
+    fn keep_with(blob: Option<&str>) -> Command {
         let file = File {
             key: "o/a".into(),
-            blob: Some("o/#sha256:1".into()),
+            blob: blob.map(Into::into),
             purge_tags: ["known".into()].into(),
             ..File::default()
         };
@@ -144,6 +183,26 @@ mod tests {
                 .unwrap();
         }
         ledger
+    }
+
+    #[test]
+    fn a_backup_loses_only_the_files_that_were_removed_or_may_have_other_bytes() {
+        let purge =
+            || Command::Purge { purges: vec![Purge::Tag("known".into())], tagged_keys: Vec::new() };
+        let other_digest = keep_with(Some("o/#sha256:2"));
+        for (what, before, missed, is_retained) in [
+            ("kept later", vec![], vec![keep_with(None)], true),
+            ("kept all along", vec![keep_with(None)], vec![], true),
+            ("purged", vec![keep()], vec![purge()], false),
+            ("the same digest", vec![keep()], vec![purge(), keep()], true),
+            ("another digest", vec![keep()], vec![purge(), other_digest], false),
+            ("no digest", vec![keep_with(None)], vec![purge(), keep_with(None)], false),
+        ] {
+            let earlier = after(Ledger::new(LedgerId(1)), before);
+            let stays = unremoved_between(&earlier, &after(earlier.clone(), missed));
+            assert_eq!(stays("o/a#name", &[]), is_retained, "{what}");
+            assert!(stays("o/never-kept", &[]), "{what}");
+        }
     }
 
     #[test]

@@ -80,10 +80,6 @@ impl Disks {
         if has_several_disks || file_roster.members.len() + file_roster.departed.len() > 1 {
             merged_roster.merge(&file_roster);
         }
-        for disk in found_disks.iter().filter(|disk| is_restored(disk, &found_disks)) {
-            tracing::warn!(path = %disk.slot.path().display(), "a disk is older than another one, as from a backup, so only its kept files count; to go back to a backup, restore all disks");
-            merged_roster.merge(&Roster { departed: vec![disk.slot.id], ..Roster::default() });
-        }
         let evidence = RosterEvidence {
             merged_roster: &merged_roster,
             file_roster: &file_roster,
@@ -107,9 +103,6 @@ impl Disks {
         } else {
             let is_outdated = evidence.outdated_flags(&found_disks)?;
             let keeps = evidence.resolve_keeps(&found_disks).await?;
-            if is_outdated.contains(&true) {
-                record_departures(&found_disks, &evidence).await;
-            }
             write_roster_to_departed(&found_disks, &Roster { secret, ..merged_roster.clone() })
                 .await;
             let join_context = JoinContext { keeps: &keeps, purges: &purges, policy };
@@ -388,20 +381,6 @@ pub(super) fn format_with_source(error: &CacheError) -> String {
     }
 }
 
-/// Records on the current disks that the missing and restored ones have left. If an outdated disk recorded that first, a crash would make
-/// it look as if it had run without the others.
-async fn record_departures(found_disks: &[FoundDisk], evidence: &RosterEvidence<'_>) {
-    let current_disks: Vec<_> =
-        found_disks.iter().filter(|disk| !evidence.has_left(disk)).collect();
-    for disk in &current_disks {
-        let Some(roster) = &disk.roster else { continue };
-        let mut members = roster.members.clone();
-        members.retain(|id| current_disks.iter().any(|current| current.slot.id == *id));
-        // A disk that fails is taken out of service at the next write of the roster.
-        drop(write_roster_to(&disk.slot, &roster.with_members(members)).await);
-    }
-}
-
 /// Writes the merged list of member disks to each returning disk, meaning a disk in `found_disks` that had left the set. Call this before
 /// erasing any disk, because the disk to be erased may hold the only record that another disk had left.
 async fn write_roster_to_departed(found_disks: &[FoundDisk], merged_roster: &Roster) {
@@ -413,7 +392,7 @@ async fn write_roster_to_departed(found_disks: &[FoundDisk], merged_roster: &Ros
     drop(join_all(work).await);
 }
 
-/// Removes stale objects from each disk whose flag in `is_outdated` is set, and copies the current eviction protection records to all
+/// Removes stale objects from restored disks and from those whose flag in `is_outdated` is set, and copies the current keeps to all
 /// disks. Returns the usable disks in their original order, and adds failing disks to `faults`.
 async fn bring_up_to_date(
     found_disks: Vec<FoundDisk>,
@@ -421,8 +400,10 @@ async fn bring_up_to_date(
     join_context: &JoinContext<'_>,
     faults: &mut FailedDisks,
 ) -> Result<Vec<DiskSlot>, CacheError> {
+    let is_from_backup: Vec<_> =
+        found_disks.iter().map(|disk| is_restored(disk, &found_disks)).collect();
     let mut found_disks: Vec<_> = found_disks.into_iter().enumerate().collect();
-    found_disks.sort_by_key(|(index, _)| is_outdated[*index]);
+    found_disks.sort_by_key(|(index, _)| (is_outdated[*index], is_from_backup[*index]));
     let mut ready_slots = BTreeMap::new();
     for (index, mut disk) in found_disks {
         let path = disk.builder.path.clone();
@@ -430,6 +411,8 @@ async fn bring_up_to_date(
             if is_outdated[index] {
                 (disk, _) =
                     join_context.prepare_returning(disk, ready_slots.values().collect()).await?;
+            } else if is_from_backup[index] {
+                join_context.prepare_restored(&disk.slot, ready_slots.values().collect()).await?;
             }
             join_context.copy_keeps(&disk.slot).await.map(|()| disk.slot)
         };

@@ -5,7 +5,7 @@
 //! 1. **A key changes only on the disk that has it** (`one_key.rs`), so that disk's journal orders all its versions. Only a key that no
 //!    disk has is placed, by its rank. A further disk therefore moves nothing and hides nothing.
 //! 2. **No change is made without a disk before the others have recorded that it has left** (`roster.rs`, `membership.rs`). If it
-//!    returns, it loses all but what the keeps vouch for (`verdict.rs`, `returning.rs`). So does a disk from a backup.
+//!    returns, it loses all but what the keeps vouch for (`verdict.rs`, `returning.rs`).
 //!
 //! The headers of a large response have a backup copy (a *spare*) on the next disk in the key's placement order. The spare is removed
 //! durably before the key changes and is recreated afterwards, so no crash leaves two versions. Purges of many objects go to all disks

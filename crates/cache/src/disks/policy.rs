@@ -19,6 +19,8 @@ pub struct DiskPolicy {
     /// the disk's and the cache's [`Keep`] records (exemptions from eviction). By default, an object survives if its record has the same
     /// `note` field in both lists. So change the record before purging a protected object, or a rejoining disk could bring the object back.
     pub spared: fn(&[Keep], &[Keep]) -> RetainPredicate,
+    /// Like `spared`, but for a disk that was put back from a backup. By default, all its objects survive.
+    pub spared_if_restored: fn(&[Keep], &[Keep]) -> RetainPredicate,
     /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
     /// the placeholder although it is older.
     pub is_stopgap: fn(&Object) -> bool,
@@ -38,6 +40,7 @@ impl Default for DiskPolicy {
     fn default() -> Self {
         Self {
             spared: retain_unchanged_keeps,
+            spared_if_restored: |_, _| Arc::new(|_, _| true),
             is_stopgap: |_| false,
             has_other_record: false,
             sequence_keeps: Default::default,

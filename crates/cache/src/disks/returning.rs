@@ -45,46 +45,86 @@ impl JoinContext<'_> {
             .retain("the node has run without the disk", Arc::new(spare_and_record))
             .await?;
         let spared_keys = std::mem::take(&mut *spared_keys.lock());
-        let mut keys = Vec::new();
+        let keys = self.remove_duplicates(&disk.slot, &other_disks, spared_keys).await?;
+        disk.slot.id = getrandom::u64().map_err(|_| CacheError::Closed)?.max(1);
+        Ok((disk, keys))
+    }
+
+    /// Prepares a disk from a backup for use. Its objects may be the only copies, so it loses only those that the current keeps or
+    /// `other_disks` show to be outdated.
+    pub(super) async fn prepare_restored(
+        &self,
+        slot: &DiskSlot,
+        other_disks: Vec<&DiskSlot>,
+    ) -> Result<(), CacheError> {
+        tracing::warn!(path = %slot.path().display(), "a disk is older than another one, as from a backup, so the newer keeps hold; repeat the purges and deletions since the backup");
+        let is_spared =
+            (self.policy.spared_if_restored)(&read_keeps(vec![slot]).await?, self.keeps);
+        let other_caches: Vec<_> = other_disks.iter().map(|other| other.cache.clone()).collect();
+        let duplicate_keys = Arc::new(Mutex::new(Vec::new()));
+        let shared_keys = duplicate_keys.clone();
+        let spare_and_record = move |key: &str, tags: &[&str]| {
+            let stays = is_spared(key, tags);
+            if stays && other_caches.iter().any(|other| other.may_contain(key)) {
+                shared_keys.lock().push(key.to_owned());
+            }
+            stays
+        };
+        slot.cache.retain("the disk is from a backup", Arc::new(spare_and_record)).await?;
+        let duplicate_keys = std::mem::take(&mut *duplicate_keys.lock());
+        self.remove_duplicates(slot, &other_disks, duplicate_keys).await.map(drop)
+    }
+
+    /// Leaves only the newest version of each of `keys`. Returns those that remain on `slot`.
+    async fn remove_duplicates(
+        &self,
+        slot: &DiskSlot,
+        other_disks: &[&DiskSlot],
+        keys: Vec<String>,
+    ) -> Result<Vec<String>, CacheError> {
+        let mut remaining_keys = Vec::new();
         let mut replaced_keys = Vec::new();
-        for key in spared_keys {
-            if supersede_older_copies(&disk.slot, &other_disks, &key, self.policy).await? {
-                keys.push(key);
+        for key in keys {
+            if supersede_older_copies(slot, other_disks, &key, self.policy).await? {
+                remaining_keys.push(key);
             } else {
                 replaced_keys.push(key);
             }
         }
-        disk.slot.cache.discard(&replaced_keys).await?;
-        disk.slot.cache.sync().await?;
-        disk.slot.id = getrandom::u64().map_err(|_| CacheError::Closed)?.max(1);
-        Ok((disk, keys))
+        slot.cache.discard(&replaced_keys).await?;
+        slot.cache.sync().await?;
+        Ok(remaining_keys)
     }
 
     /// Replaces the `Keep` records (exemptions from eviction) on the disk `slot` with the current ones. Every disk needs all records,
     /// because it may be the only up-to-date disk when an outdated disk returns.
     pub(super) async fn copy_keeps(&self, slot: &DiskSlot) -> Result<(), CacheError> {
-        for keep in self.keeps {
-            if !slot
-                .cache
-                .read_keep_after_updates(&keep.name)
-                .await?
-                .is_some_and(|stored| stored.eq_ignoring_stems(keep))
-            {
-                let unlimited_bytes =
-                    stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
-                let disk_keep =
-                    DiskCharge::measure(slot, &unlimited_bytes).await?.applied_to(keep.clone());
-                slot.cache.keep_with_limit(disk_keep, u64::MAX).await?;
-            }
-        }
+        // The sequence numbers come last, so that a restored disk is still recognised after a crash in between.
+        let sequence_names = (self.policy.sequence_keeps)();
+        let (sequence_keeps, other_keeps): (Vec<_>, Vec<_>) =
+            self.keeps.iter().partition(|keep| sequence_names.contains(&keep.name));
+        write_keeps(slot, other_keeps).await?;
         let names: HashSet<&str> = self.keeps.iter().map(|keep| &*keep.name).collect();
         for summary in slot.cache.keeps() {
             if !names.contains(&*summary.name) {
                 slot.cache.release(&summary.name).await?;
             }
         }
-        Ok(())
+        write_keeps(slot, sequence_keeps).await
     }
+}
+
+async fn write_keeps(slot: &DiskSlot, keeps: Vec<&Keep>) -> Result<(), CacheError> {
+    for keep in keeps {
+        let stored = slot.cache.read_keep_after_updates(&keep.name).await?;
+        if !stored.is_some_and(|stored| stored.eq_ignoring_stems(keep)) {
+            let unlimited_bytes = stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
+            let disk_keep =
+                DiskCharge::measure(slot, &unlimited_bytes).await?.applied_to(keep.clone());
+            slot.cache.keep_with_limit(disk_keep, u64::MAX).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Reads the eviction protection records from the disks in `slots`, sorted and deduplicated by name.

@@ -47,8 +47,9 @@ impl RosterEvidence<'_> {
     }
 
     /// Chooses the reference disk (*anchor*), whose membership list decides which other disks belong to the cache. Prefers a disk of the
-    /// previous run, then one that protects objects from eviction, then the one that lists the most other disks in `found_disks`, then one
-    /// with objects. Skips empty disks and those that the node has run without, and returns `None` if no disk remains.
+    /// previous run, then one that protects objects from eviction, then one that is not from a backup, then the one that lists the most
+    /// other disks in `found_disks`, then one with objects. Skips empty disks and those that the node has run without, and returns `None`
+    /// if no disk remains.
     pub(super) fn choose_anchor<'a>(&self, found_disks: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let candidates = found_disks
             .iter()
@@ -57,7 +58,14 @@ impl RosterEvidence<'_> {
             let others = found_disks.iter().filter(|other| other.slot.id != disk.slot.id);
             let related_count = others.filter(|other| disk.has_in_roster(other.slot.id)).count();
             let was_in_last_run = self.file_roster.members.contains(&disk.slot.id);
-            Reverse((was_in_last_run, disk.has_keeps(), related_count, disk.has_objects()))
+            let is_latest = !is_restored(disk, found_disks);
+            Reverse((
+                was_in_last_run,
+                disk.has_keeps(),
+                is_latest,
+                related_count,
+                disk.has_objects(),
+            ))
         })
     }
 
@@ -88,8 +96,9 @@ impl RosterEvidence<'_> {
         found_disks: &[FoundDisk],
     ) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.choose_anchor(found_disks);
-        let (mut returning_disks, mut current_disks): (Vec<_>, Vec<_>) =
-            found_disks.iter().partition(|disk| self.has_left(disk));
+        let (mut returning_disks, mut current_disks): (Vec<_>, Vec<_>) = found_disks
+            .iter()
+            .partition(|disk| self.has_left(disk) || is_restored(disk, found_disks));
         current_disks.retain(|disk| anchor.is_none_or(|anchor| is_in_same_set(disk, anchor)));
         let is_covered = |disk: &&FoundDisk| {
             !disk.has_keeps()
@@ -133,14 +142,10 @@ pub(super) fn is_restored(disk: &FoundDisk, found_disks: &[FoundDisk]) -> bool {
         (Some(sequence), Some(later)) if sequence.reached < later.confirmed => true,
         _ => disk.stamp().reached < other.stamp().confirmed,
     };
-    // A backup beside its original is refused as a copy. They share an ID, so both would count as departed.
-    found_disks.iter().filter(|other| other.slot.id == id).count() == 1
-        && found_disks
-            .iter()
-            .filter(|other| {
-                other.roster.as_ref().is_some_and(|roster| roster.members.contains(&id))
-            })
-            .any(is_ahead)
+    found_disks
+        .iter()
+        .filter(|other| other.roster.as_ref().is_some_and(|roster| roster.members.contains(&id)))
+        .any(is_ahead)
 }
 
 /// Whether `disk` has every change that is on `departed_disk`, judging by their membership lists. `disk` must list `departed_disk` as a

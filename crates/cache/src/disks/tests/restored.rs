@@ -41,7 +41,7 @@ async fn changed_since_backup() -> TempDir {
 async fn assert_current(disks: &Disks) {
     assert_eq!(disks.keep_names(), ["all", "later"]);
     assert_eq!(count(disks, 1).await, 60);
-    assert_eq!(count_purged(disks).await, 0);
+    assert!((1..60).contains(&count_purged(disks).await));
 }
 
 async fn count_purged(disks: &Disks) -> u64 {
@@ -58,7 +58,7 @@ async fn open_with(dir: &Path, names: &str, policy: DiskPolicy) -> Disks {
 }
 
 #[tokio::test]
-async fn restored_disks_retain_only_the_objects_that_the_others_keep() {
+async fn restored_disks_retain_their_objects_and_get_the_newer_keeps() {
     for (restored, order) in [("a", "abc"), ("a", "cba"), ("bc", "bac")] {
         let dir = changed_since_backup().await;
         restore(dir.path(), restored);
@@ -79,7 +79,8 @@ async fn disks_that_are_restored_together_lose_nothing() {
 async fn an_interrupted_start_with_two_restored_disks_is_repeated() {
     let dir = changed_since_backup().await;
     restore(dir.path(), "ab");
-    let policy = DiskPolicy { spared: |_, _| panic!("interrupted"), ..DiskPolicy::default() };
+    let policy =
+        DiskPolicy { spared_if_restored: |_, _| panic!("interrupted"), ..DiskPolicy::default() };
     let start = AssertUnwindSafe(open_with(dir.path(), "abc", policy));
     assert!(start.catch_unwind().await.is_err());
     assert_current(&open(dir.path(), "abc").await).await;
@@ -112,12 +113,15 @@ async fn a_sequence_number_outdates_a_disk_only_once_it_is_confirmed() {
     for (names, number, is_outdated) in
         [(&["first"][..], 5, false), (&["first", "second"], 6, true)]
     {
+        disks.keep(keep_of("released", 0)).await.expect("kept");
+        disks.first().release("released").await.expect("released");
         for name in names {
             disks.first().keep(numbered(name, number)).await.expect("kept");
         }
         disks.close().await.expect("closed");
         drop(disks);
         disks = open_with(dir.path(), "ab", policy).await;
-        assert_eq!(count(&disks, 1).await < 60, is_outdated);
+        assert_eq!(disks.is_kept("released"), !is_outdated);
+        assert_eq!(count(&disks, 1).await, 60);
     }
 }
