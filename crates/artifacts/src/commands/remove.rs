@@ -85,15 +85,13 @@ impl Artifacts {
             let has_matches = !plan.names.is_empty()
                 || !plan.artifacts.is_empty()
                 || !is_soft && !plan.records.is_empty();
+            let is_tag_lost = !plan.candidates.is_empty();
             let mut removal = Removal::default();
             if !is_soft {
                 removal = Removal { as_of, ..removal_of(&ledger.read(), name, &mut plan) };
             }
             if !has_matches && !plan.candidates.is_empty() {
-                let versions = plan.candidates.join(", ");
-                return Err(KeepError::Conflict(format!(
-                    "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
-                )));
+                return Err(unclear_tag_error(name, &plan.candidates, is_tag_lost));
             }
             let removed_tags = removed_tags(&ledger.read(), name, &removal.items);
             let kept_names = KeptNames::from_removal(&ledger.read(), &removal);
@@ -253,6 +251,18 @@ impl Artifacts {
             .await
             .map(drop)
     }
+}
+
+fn unclear_tag_error(name: &ArtifactName, versions: &[String], is_lost: bool) -> KeepError {
+    let reason = match versions {
+        _ if is_lost => "that branch or tag is lost or has moved",
+        [_] => "its version is also kept under another branch or tag",
+        _ => "several kept versions have had that branch or tag",
+    };
+    KeepError::Conflict(format!(
+        "{name} is not removed, because {reason}; name a version that was kept by it: {}",
+        versions.join(", ")
+    ))
 }
 
 /// Converts `plan` into a ledger removal. The plan may be outdated by commit time, so the ledger makes the final decision on which keys are

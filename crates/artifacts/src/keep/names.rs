@@ -118,7 +118,7 @@ pub(crate) fn add_removed(
             }
         }
     }
-    if tagged_items.len() == 1 && !has_other_tag(ledger, tagged_items[0], name) {
+    if tagged_items.len() == 1 && !is_kept_under_other_tag(ledger, tagged_items[0], name) {
         removal.items.extend(tagged_items.pop().cloned());
     }
     tagged_items.into_iter().map(ToString::to_string).collect()
@@ -140,6 +140,16 @@ fn holds_of_tag(
     };
     let holds = item.holds().filter(ends);
     holds.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
+}
+
+fn is_kept_under_other_tag(ledger: &Ledger, id: &ItemId, tag: &ArtifactName) -> bool {
+    if tag.kind.has_blobs() {
+        return has_other_tag(ledger, id, tag);
+    }
+    // A package's record has all tags of the registry, so only its holds tell which ones were asked for.
+    let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
+    let tag = tag.to_string();
+    holds.any(|hold| matches!(&hold.owner, HoldOwner::Name(name) if !is_same_name(name, &tag)))
 }
 
 fn has_other_tag(ledger: &Ledger, id: &ItemId, tag: &ArtifactName) -> bool {

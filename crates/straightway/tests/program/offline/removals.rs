@@ -1,9 +1,12 @@
 //! `rm` takes no tag and no hold from a version that it does not name.
 use std::fs;
 
+use serde_json::json;
+
 use super::{KEEP, rows, second_site, start};
 use crate::origins::releases::Source;
 use crate::origins::site::Site;
+use crate::origins::{Origin, Reply};
 
 #[track_caller]
 fn assert_only_a_kept_version(site: &Site, name: &str) {
@@ -107,4 +110,28 @@ fn a_tag_does_not_stand_for_all_versions_that_were_imported_under_it() {
         site.serves(release);
     }
     assert!(warning.contains("warning: main has gone"), "{warning}");
+}
+
+#[test]
+fn a_package_goes_by_its_tag_unless_another_tag_keeps_it() {
+    let registry = Origin::start();
+    let tarball = format!("{}/p/-/p-1.0.0.tgz", registry.url());
+    let page = json!({
+        "dist-tags": { "latest": "1.0.0", "next": "1.0.0" },
+        "versions": { "1.0.0": { "dist": { "tarball": tarball } } },
+    });
+    registry.otherwise(move |asked| match &*asked.target {
+        "/p" => Reply::ok(page.to_string()).with("content-type: application/json"),
+        "/p/-/p-1.0.0.tgz" => Reply::ok("1234"),
+        _ => Reply::status(404),
+    });
+    let site =
+        Site::connected(&format!("[[route]]\nmirror = 'npm'\norigin = '{}'\n", registry.url()));
+    site.warm("npm:p@latest", KEEP);
+    assert!(site.run(&["rm", "npm:p@latest"]).contains("npm:p@1.0.0: removed"));
+    site.warm("npm:p@latest", KEEP);
+    site.warm("npm:p@next", KEEP);
+    let error = String::from_utf8(site.try_run(&["rm", "npm:p@next"]).stderr).unwrap();
+    assert!(error.contains("also kept under another"), "{error}");
+    assert_only_a_kept_version(&site, "npm:");
 }
