@@ -1,53 +1,108 @@
-//! Refuses a bundle that has other bytes for a file in the ledger.
+//! [`Conflicts`]: the files in the ledger for which a bundle has other bytes.
 //!
 //! The key of a package's file, or of the name of a model's file, is its URL. Storing it takes effect at once, so an import that failed
 //! later would already have destroyed what may be the only copy.
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-use futures_util::TryStreamExt as _;
-use straightway_ledger::Item;
-use straightway_mirrors::Hasher;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use straightway_ledger::{Item, Text};
+use straightway_mirrors::bundle::BundleBlob;
 use straightway_mirrors::record::{ArtifactShape, RecordedFile};
+use straightway_mirrors::{Algorithm, Hasher};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, EntrySelector, HolderCall, HolderClient, TransferError, TransferMirror,
+    TransferStream,
 };
 
-use super::reuse::{RecordWithMirror, name_list};
+use super::reuse::RecordWithMirror;
 use super::update::repository_of;
 use crate::keep::Keeps;
 
-/// Checks all files of a bundle.
-pub(super) async fn check_bundle(
-    keeps: &Keeps,
-    holders: &HolderClient,
-    artifacts: &[RecordWithMirror],
-) -> Result<(), TransferError> {
-    let mut names = Vec::new();
-    for artifact @ (site, record) in artifacts {
-        let unrecorded_files = check_records(keeps, artifact);
-        let mut differs = unrecorded_files.is_err();
-        for file in unrecorded_files.unwrap_or_default() {
-            differs |= has_other_body(keeps, holders, site, &record.path_of(file), file).await?;
-            tokio::task::consume_budget().await;
-        }
-        names.extend(differs.then(|| record.name()));
-        tokio::task::consume_budget().await;
-    }
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(TransferError::OtherBytes(name_list(names.iter().collect())))
+/// What an import would replace.
+#[derive(Default)]
+pub(super) struct Conflicts {
+    /// The hex digests of the blobs that would be stored under the URL of such a file.
+    pub(super) blobs: HashSet<String>,
+    /// The keys of those files that are kept.
+    pub(super) kept_keys: HashSet<Text>,
+    /// For each other blob of a package, the positions of its artifacts in the bundle.
+    packages: BTreeMap<String, Vec<usize>>,
 }
 
-/// Compares the files of a version with its records in the ledger. Returns those for which no record has a digest of the same algorithm.
-pub(super) fn check_records<'a>(
+impl Conflicts {
+    pub(super) async fn find(
+        keeps: &Keeps,
+        holders: &HolderClient,
+        artifacts: &[RecordWithMirror],
+    ) -> Self {
+        let mut conflicts = Self::default();
+        for (position, artifact @ (site, record)) in artifacts.iter().enumerate() {
+            let is_package = record.kind.shape() == ArtifactShape::Package;
+            for (file, differs) in compare_with_records(keeps, artifact) {
+                let Some(hex) = file.blob.clone() else { continue };
+                let path = record.path_of(file);
+                let kept_key = KeepablePath::relative_to(site.route(), &path)
+                    .map(|path| Text::from(path.stem()))
+                    .filter(|key| keeps.ledger.read().is_held(key));
+                let differs = match (differs, &kept_key) {
+                    (None, Some(key)) => has_other_body(keeps, holders, site, (&path, key), file)
+                        .await
+                        .unwrap_or(true),
+                    _ => differs == Some(true),
+                };
+                if differs {
+                    conflicts.kept_keys.extend(kept_key);
+                    // A model's body with a SHA-256 is stored under that digest, where it replaces nothing.
+                    if is_package || file.digest.algorithm() != Algorithm::Sha256 {
+                        conflicts.blobs.insert(hex);
+                    }
+                } else if is_package {
+                    conflicts.packages.entry(hex).or_default().push(position);
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
+        conflicts
+    }
+
+    /// Makes `bytes` fail before their end replaces a package's file that another command has recorded since [`Self::find`].
+    pub(super) fn guard<'a>(
+        &'a self,
+        keeps: &'a Keeps,
+        artifacts: &'a [RecordWithMirror],
+        blob: &'a BundleBlob,
+        bytes: TransferStream<'a>,
+    ) -> TransferStream<'a> {
+        let Some(positions) = self.packages.get(&blob.hex) else { return bytes };
+        let mut remaining = blob.len;
+        let checked = bytes.map(move |chunk| {
+            let chunk = chunk?;
+            remaining -= chunk.len() as u64;
+            if remaining > 0 {
+                return Ok(chunk);
+            }
+            for package in positions.iter().map(|position| &artifacts[*position]) {
+                for (file, differs) in compare_with_records(keeps, package) {
+                    if differs == Some(true) && file.blob.as_ref() == Some(&blob.hex) {
+                        return Err(TransferError::Overtaken(package.1.name()));
+                    }
+                }
+            }
+            Ok(chunk)
+        });
+        checked.boxed()
+    }
+}
+
+/// Tells for each file of a version whether the ledger records another digest. `None` if it records none of the same algorithm.
+fn compare_with_records<'a>(
     keeps: &Keeps,
     (site, record): &'a RecordWithMirror,
-) -> Result<Vec<&'a RecordedFile>, TransferError> {
+) -> Vec<(&'a RecordedFile, Option<bool>)> {
     // Each URL of an image contains its digest.
     if record.kind.shape() == ArtifactShape::Image {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let id = repository_of(site, record).version(record.version.as_str());
     let mut digests = HashMap::new();
@@ -55,31 +110,23 @@ pub(super) fn check_records<'a>(
         digests
             .extend(known.chosen_files().map(|file| (record.path_of(file), file.digest.clone())));
     }
-    let mut unrecorded_files = Vec::new();
-    for file in record.files.iter().filter(|file| file.blob.is_some()) {
+    let compare = |file: &'a RecordedFile| {
         let known = digests.get(&record.path_of(file));
-        match known.filter(|digest| digest.algorithm() == file.digest.algorithm()) {
-            Some(digest) if *digest == file.digest => {}
-            Some(_) => return Err(TransferError::OtherBytes(record.name())),
-            None => unrecorded_files.push(file),
-        }
-    }
-    Ok(unrecorded_files)
+        let known = known.filter(|digest| digest.algorithm() == file.digest.algorithm());
+        (file, known.map(|digest| *digest != file.digest))
+    };
+    record.files.iter().map(compare).collect()
 }
 
-/// Whether `path` is kept with other bytes than those of `file`. A body that breaks off does not count, because the import mends it.
+/// Whether `path` is stored with other bytes than those of `file`. A body that breaks off does not count, because the import mends it.
 async fn has_other_body(
     keeps: &Keeps,
     holders: &HolderClient,
     site: &TransferMirror,
-    path: &str,
+    (path, key): (&str, &Text),
     file: &RecordedFile,
 ) -> Result<bool, TransferError> {
-    let stem = KeepablePath::relative_to(site.route(), path).map(|path| path.stem());
-    let Some(stem) = stem.filter(|stem| keeps.ledger.read().is_held(&stem.as_str().into())) else {
-        return Ok(false);
-    };
-    let stored = keeps.contents(&[stem]).await.pop().unwrap_or_default();
+    let stored = keeps.contents(&[key.to_string()]).await.pop().unwrap_or_default();
     let digest = stored.digest.and_then(|digest| digest.parse().ok());
     let form =
         digest.map_or(EntrySelector::Any, |digest| EntrySelector::Bytes(digest, stored.bytes));

@@ -8,75 +8,33 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
-use serde::Serialize;
-use straightway_ledger::Precondition;
+use straightway_ledger::{Precondition, Text};
 use straightway_mirrors::bundle::{
     BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
     ReusedBlob,
 };
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
-use straightway_mirrors::{Algorithm, Preset};
+use straightway_mirrors::{Algorithm, Digest, Preset};
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, EntrySelector, HolderCall, HolderClient, TransferError,
     TransferMirror, TransferStream, file_headers,
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 
-use super::conflicts::{check_bundle, check_records};
+use super::conflicts::Conflicts;
 use super::destination::{ImportDestination, place_bodies};
 use super::input::BundleInput;
+use super::report::{ImportReport, ImportedArtifact};
 use super::reuse::{
     RecordWithMirror, ReuseSource, find_sources, image_name, missing_files_error, needed_sources,
     site_for,
 };
+use super::staging::Staging;
 use super::update::skip_removed;
 use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
 const MAX_CONCURRENT_CALLS: usize = 16;
-
-/// What an import has stored.
-#[derive(Debug, Serialize)]
-pub struct ImportReport {
-    /// The imported artifacts. Empty if only blobs were imported.
-    pub artifacts: Vec<ImportedArtifact>,
-    /// The number of different files.
-    pub files: usize,
-    /// The total length of the files in bytes.
-    pub bytes: u64,
-    /// For an incremental bundle, how many of `files` were already stored by earlier bundles.
-    pub reused_files: usize,
-    /// The total length of the reused files in bytes.
-    pub reused_bytes: u64,
-    /// For an incremental bundle, the versions that were skipped because they depend on earlier bundles and the node does not have them.
-    pub skipped: BTreeSet<String>,
-}
-
-/// One artifact of an [`ImportReport`].
-#[derive(Debug, Serialize)]
-pub struct ImportedArtifact {
-    /// The artifact's name, as `KIND:NAME`.
-    pub name: String,
-    /// The artifact's commit, digest or version.
-    pub revision: String,
-    /// The branches and tags that now point to the artifact.
-    pub tags: Vec<String>,
-    /// The total size of the artifact's files in the bundle.
-    pub bytes: u64,
-    /// Whether the bundle contains all files of the artifact, except those that were deliberately omitted.
-    pub complete: bool,
-    /// Whether this is a model that was imported from a local folder and exists at no origin.
-    #[serde(skip)]
-    pub is_own: bool,
-    /// The number of files that were deliberately omitted, such as the layers of other platforms.
-    pub omitted_files: usize,
-    /// The number of signatures and OCI referrers attached to an image.
-    pub attachments: usize,
-    /// For a package, the URL folder of the package index that lists it. `None` means the default index.
-    pub index: Option<String>,
-    /// The URL path of the mirror from which the artifact was exported, or `None` if that mirror used the default path.
-    pub mirror: Option<String>,
-}
 
 struct Import {
     holders: HolderClient,
@@ -87,6 +45,7 @@ struct Import {
     is_for_one_route: bool,
     /// The responses to store for each blob, keyed by the blob's hex digest.
     bodies: BTreeMap<String, Vec<ImportDestination>>,
+    conflicts: Conflicts,
 }
 
 /// A bundle in the middle of an import: its artifact list has been read, but its files are not stored yet.
@@ -98,6 +57,9 @@ pub(crate) struct OpenBundle<'a> {
     pub(crate) preconditions: Vec<Precondition>,
     skipped_versions: BTreeSet<String>,
     import: Import,
+    staging: Staging,
+    /// The total length of the distinct blobs.
+    total_bytes: u64,
     mode: ImportMode,
     input: BundleInput<'a>,
     /// The bundle parser, and the item that it has reached: a blob or the end.
@@ -133,6 +95,7 @@ impl<'a> OpenBundle<'a> {
             // A blobs-only import needs no restriction, because it stores no URL mappings and so gives clients no new access.
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
+            conflicts: Conflicts::default(),
         };
         let mut artifacts = find_sites(proxy, operator, artifacts)?;
         import.record_known_keys(&artifacts, mode).await;
@@ -149,7 +112,7 @@ impl<'a> OpenBundle<'a> {
         };
         let reused_blobs = needed_sources(&artifacts, reused_blobs, sources)?;
         if mode == ImportMode::Artifacts {
-            Box::pin(check_bundle(keeps, &import.holders, &artifacts)).await?;
+            import.conflicts = Box::pin(Conflicts::find(keeps, &import.holders, &artifacts)).await;
         }
         Ok(Self {
             artifacts,
@@ -157,6 +120,8 @@ impl<'a> OpenBundle<'a> {
             preconditions,
             skipped_versions,
             import,
+            staging: Staging::new(keeps),
+            total_bytes: 0,
             mode,
             input,
             reader: Some((reader, step)),
@@ -165,46 +130,60 @@ impl<'a> OpenBundle<'a> {
         })
     }
 
-    /// Stores the bundle's files. Returns once they would survive a crash of the process.
-    pub(crate) async fn store(
+    /// The keys of the kept files that [`Self::finish`] replaces.
+    pub(crate) fn replaced_keys(&self) -> &HashSet<Text> {
+        &self.import.conflicts.kept_keys
+    }
+
+    /// Verifies the rest of the bundle, and stores the bodies that replace no kept or imported file.
+    pub(crate) async fn receive(
         &mut self,
         unfinished_key: &UnfinishedKey,
-    ) -> Result<ImportReport, TransferError> {
-        let Self { artifacts, import, mode, input, reused_blobs: reused, .. } = self;
-        let bytes = import.plan(artifacts, *mode).await?;
+    ) -> Result<(), TransferError> {
+        let Self { artifacts, import, staging, mode, input, reused_blobs: reused, .. } = self;
+        self.total_bytes = import.plan(artifacts, *mode).await?;
         // Copy the reused files first, because storing the new files could evict the cached copies.
         for (blob, source) in &*reused {
-            Box::pin(import.reuse(blob, source, unfinished_key)).await?;
+            Box::pin(import.reuse(blob, source, staging, unfinished_key)).await?;
         }
         for (hex, document) in self.documents.drain(..) {
             let blob = BundleBlob { hex, len: document.len() as u64 };
-            import.store_blob(&blob, stream_from_bytes(document.into()).1, unfinished_key).await?;
+            let (_, bytes) = stream_from_bytes(document.into());
+            import.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
         }
-        let packages = packages_by_blob(artifacts);
         while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
-            // Another command may keep the package while the bundle is under way, so check again before the last byte replaces its file.
-            let mut remaining = blob.len;
-            let bytes = input.next_bytes(blob.len).map(|chunk| {
-                let chunk = chunk?;
-                remaining -= chunk.len() as u64;
-                if let Some(package) = packages.get(&blob.hex).filter(|_| remaining == 0) {
-                    check_records(&import.keeps, package)?;
-                }
-                Ok(chunk)
-            });
-            import.store_blob(&blob, bytes.boxed(), unfinished_key).await?;
+            let bytes = input.next_bytes(blob.len);
+            let bytes = import.conflicts.guard(&import.keeps, artifacts, &blob, bytes);
+            import.store_or_stage(&blob, bytes, staging, unfinished_key).await?;
             self.reader = Some(input.advance(reader).await?);
+        }
+        let mut destinations = Vec::new();
+        for (hex, blob_destinations) in &import.bodies {
+            if !import.conflicts.blobs.contains(hex) {
+                destinations.extend_from_slice(blob_destinations);
+            }
+        }
+        import.confirm_stored(&destinations).await
+    }
+
+    /// Stores the staged bodies and the names of a received bundle. Returns once they would survive a crash of the process.
+    pub(crate) async fn finish(
+        &mut self,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<ImportReport, TransferError> {
+        let Self { artifacts, import, staging, mode, reused_blobs: reused, .. } = self;
+        while let Some((blob, bytes)) = staging.pop().await? {
+            import.store_blob(&blob, bytes, unfinished_key).await?;
         }
         let mut destinations: Vec<_> = import.bodies.values().flatten().cloned().collect();
         let mut report = ImportReport {
             artifacts: Vec::new(),
             files: import.bodies.len(),
-            bytes,
+            bytes: self.total_bytes,
             reused_files: reused.len(),
             reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
             skipped: std::mem::take(&mut self.skipped_versions),
         };
-        import.confirm_stored(&destinations).await?;
         if *mode == ImportMode::Artifacts {
             destinations.extend(import.store_names(artifacts).await?);
             import.confirm_stored(&destinations).await?;
@@ -289,6 +268,7 @@ impl Import {
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
         source: &ReuseSource,
+        staging: &mut Staging,
         unfinished_key: &UnfinishedKey,
     ) -> Result<(), TransferError> {
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
@@ -299,7 +279,8 @@ impl Import {
                 source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
             // A 400 means that the bytes were wrong or too few. They came from the cache, so report a missing earlier file instead of a
             // damaged bundle.
-            return self.store_blob(blob, bytes, unfinished_key).await.map_err(|error| {
+            let outcome = self.store_or_stage(blob, bytes, staging, unfinished_key).await;
+            return outcome.map_err(|error| {
                 if error.status() == StatusCode::BAD_REQUEST {
                     missing_files_error(files)
                 } else {
@@ -308,6 +289,26 @@ impl Import {
             });
         }
         Ok(())
+    }
+
+    async fn store_or_stage(
+        &self,
+        blob: &BundleBlob,
+        bytes: TransferStream<'_>,
+        staging: &mut Staging,
+        unfinished_key: &UnfinishedKey,
+    ) -> Result<(), TransferError> {
+        if !self.conflicts.blobs.contains(&blob.hex) {
+            return self.store_blob(blob, bytes, unfinished_key).await;
+        }
+        // Make all checks of `store_blob` now, so that none fails after another file is replaced.
+        let mut digests = vec![blob.digest().ok_or(BundleError::Truncated)?];
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            let EntrySelector::Bytes(digest, _) = &destination.form else { continue };
+            self.has_intact_copy(destination).await?;
+            add_digests(&mut digests, digest, &self.request(destination)?);
+        }
+        staging.push(blob, &digests, bytes).await
     }
 
     /// Verifies a blob, and stores it under each of its cache keys that lacks an intact copy. The first write consumes the `bytes` stream,
@@ -337,14 +338,8 @@ impl Import {
                 }
                 (None, None) => return Err(TransferError::Interrupted),
             };
-            let path_digest = TransferMirror::digest_in(&request);
             let mut digests = vec![blob_digest.clone()];
-            digests.extend(
-                [digest.clone()]
-                    .into_iter()
-                    .chain(path_digest)
-                    .filter(|digest| *digest != blob_digest),
-            );
+            add_digests(&mut digests, digest, &request);
             let mut headers = file_headers(digest, blob.len);
             if !request.is_for_shared_body() {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -381,8 +376,7 @@ impl Import {
         }
         let mut running_stores = FuturesUnordered::new();
         let mut destinations = Vec::new();
-        for artifact @ (site, record) in artifacts {
-            check_records(&self.keeps, artifact)?;
+        for (site, record) in artifacts {
             for file in &record.files {
                 if running_stores.len() == MAX_CONCURRENT_CALLS {
                     destinations.extend(running_stores.try_next().await?);
@@ -541,35 +535,16 @@ fn body_destinations(
     destinations
 }
 
-fn packages_by_blob(artifacts: &[RecordWithMirror]) -> BTreeMap<&String, &RecordWithMirror> {
-    let mut packages = BTreeMap::new();
-    for artifact @ (_, record) in artifacts {
-        let files = record.files.iter().filter(|_| record.kind.shape() == ArtifactShape::Package);
-        packages.extend(files.flat_map(|file| &file.blob).map(|hex| (hex, artifact)));
+/// Adds the digests that a file's record and its URL state, unless `digests` has them.
+fn add_digests(digests: &mut Vec<Digest>, recorded: &Digest, request: &ProxyRequest) {
+    for digest in [recorded.clone()].into_iter().chain(TransferMirror::digest_in(request)) {
+        if !digests.contains(&digest) {
+            digests.push(digest);
+        }
     }
-    packages
 }
 
 fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {
     let len = bytes.len() as u64;
     (len, stream::iter((len > 0).then_some(Ok(bytes))).boxed())
-}
-
-impl ImportedArtifact {
-    /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
-    pub fn of(artifact: &ArtifactRecord) -> Self {
-        let bundled_files = || artifact.files.iter().filter(|file| file.blob.is_some());
-        Self {
-            name: format!("{}:{}", artifact.kind.name(), artifact.repository),
-            revision: artifact.version.clone(),
-            tags: artifact.tags.iter().cloned().collect(),
-            bytes: bundled_files().map(|file| file.size).sum(),
-            omitted_files: artifact.files.len() - artifact.chosen_files().count(),
-            attachments: artifact.signatures.len() + artifact.referrers.len(),
-            is_own: artifact.is_own,
-            index: artifact.index.clone(),
-            mirror: artifact.mirror.clone(),
-            complete: artifact.chosen_files().all(|file| file.blob.is_some()),
-        }
-    }
 }

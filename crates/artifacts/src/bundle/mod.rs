@@ -5,12 +5,14 @@ mod destination;
 mod export;
 mod import;
 mod input;
+mod report;
 mod reuse;
+mod staging;
 mod update;
 
 pub(crate) use describe::ArtifactReader;
 pub use export::BundleExport;
 pub(crate) use export::prepare;
 pub(crate) use import::OpenBundle;
-pub use import::{ImportReport, ImportedArtifact};
+pub use report::{ImportReport, ImportedArtifact};
 pub(crate) use update::repository_of;

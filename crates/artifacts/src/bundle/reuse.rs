@@ -129,15 +129,11 @@ pub(super) fn needed_sources(
 pub(super) fn missing_files_error<'a>(
     files: impl IntoIterator<Item = &'a EarlierFile>,
 ) -> TransferError {
-    TransferError::NoEarlierFiles(name_list(files.into_iter().map(|file| &file.artifact).collect()))
-}
-
-/// Joins the first names of `artifacts` for an error message.
-pub(super) fn name_list(artifacts: BTreeSet<&String>) -> String {
+    let artifacts: BTreeSet<_> = files.into_iter().map(|file| &file.artifact).collect();
     let omitted_count = artifacts.len().saturating_sub(MAX_NAMES_IN_ERROR);
     let mut names: Vec<_> = artifacts.into_iter().take(MAX_NAMES_IN_ERROR).cloned().collect();
     names.extend((omitted_count > 0).then(|| format!("and {omitted_count} more")));
-    names.join(", ")
+    TransferError::NoEarlierFiles(names.join(", "))
 }
 
 impl ReuseSource {

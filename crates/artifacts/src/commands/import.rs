@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{
-    Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeasePhase, Ledger, NewHold, Precondition,
+    Action, Addition, File, HoldEnd, HoldOwner, Item, ItemId, LeaseId, LeasePhase, Ledger, NewHold,
+    Precondition,
 };
 use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
@@ -70,15 +71,17 @@ impl Artifacts {
             ))
             .await?;
             if request.mode == ImportMode::Blobs {
-                return Ok((
-                    Box::pin(bundle.store(&parking_lot::Mutex::default())).await?,
-                    KeepList::default(),
-                ));
+                let unfinished_key = parking_lot::Mutex::default();
+                Box::pin(bundle.receive(&unfinished_key)).await?;
+                return Ok((Box::pin(bundle.finish(&unfinished_key)).await?, KeepList::default()));
             }
             self.give_main_to_new_models(&mut bundle);
             let (mut lease, mut keep_error) =
                 self.lease_bundle(&wanted_paths(&bundle), request).await?;
-            if let Some(error) = keep_error.take_if(|_| self.hides_kept_model(&bundle)) {
+            let replaces_kept_files = !bundle.replaced_keys().is_empty();
+            if let Some(error) =
+                keep_error.take_if(|_| replaces_kept_files || self.hides_kept_model(&bundle))
+            {
                 lease.end().await;
                 return Err(error.prefixed_with("nothing is imported"));
             }
@@ -148,7 +151,11 @@ impl Artifacts {
             if keep.is_some() {
                 Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodyPolicy::Drop)).await?;
             }
-            let report = Box::pin(bundle.store(&lease.unfinished_key)).await?;
+            Box::pin(bundle.receive(&lease.unfinished_key)).await?;
+            if !bundle.replaced_keys().is_empty() {
+                Box::pin(self.rehearse_commit(lease.id, &mut bundle)).await?;
+            }
+            let report = Box::pin(bundle.finish(&lease.unfinished_key)).await?;
             let resolved_paths =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
                     .await;
@@ -185,6 +192,32 @@ impl Artifacts {
         }
         additions.preconditions = bundle.preconditions;
         Ok((report, self.commit_with_lease(lease, additions, &keys_with_bodies).await?))
+    }
+
+    /// Fails if the commit of `bundle` would be refused now. The reference is exclusive because the bundle's stream is not `Sync`.
+    async fn rehearse_commit(
+        &self,
+        lease: LeaseId,
+        bundle: &mut OpenBundle<'_>,
+    ) -> Result<(), KeepError> {
+        let wanted_paths = wanted_paths(bundle);
+        let resolved_paths = resolve(None, &self.keeps.routes(), &wanted_paths).await;
+        let mut additions = LedgerAdditions::default();
+        additions.preconditions.clone_from(&bundle.preconditions);
+        let mut kept_files = Vec::new();
+        for ((site, record), paths) in bundle.artifacts.iter().zip(resolved_paths) {
+            let item = repository_of(site, record).version(record.version.as_str());
+            let files: Vec<_> = paths.files.into_values().collect();
+            let is_replaced = |file: &&File| bundle.replaced_keys().contains(&file.key);
+            kept_files.extend(files.iter().filter(is_replaced).cloned());
+            additions.entries.push(Addition { files, ..Addition::to(item) });
+        }
+        // The new bytes inherit the holds of the old ones, so they need room even without `--keep`.
+        let room = self.keeps.check_capacity(LeasePhase::Storing, &kept_files).await;
+        room.map_err(|error| error.prefixed_with("nothing is imported"))?;
+        self.keeps.ledger.require_current().await?;
+        let commit = Action::Commit(Some(lease), additions.into_command());
+        Ok(self.keeps.ledger.read().check(&commit)?)
     }
 
     /// Whether the bundle has an own model whose name would hide kept versions of the service, with all their tags.

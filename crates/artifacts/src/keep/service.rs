@@ -326,7 +326,11 @@ impl Keeps {
     }
 
     /// Checks that there is room for `files`. Checks them together, so that the error message can suggest a cache size that fits them all.
-    async fn check_capacity(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
+    pub(crate) async fn check_capacity(
+        &self,
+        phase: LeasePhase,
+        files: &[File],
+    ) -> Result<(), KeepError> {
         let ledger_bytes = LEDGER_BYTES_PER_COMMAND + files.len() as u64 * LEDGER_BYTES_PER_FILE;
         let capacity_error = match &self.replicator {
             _ if files.is_empty() => None,

@@ -63,11 +63,11 @@ pub enum TransferError {
         "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since. If you have removed them on purpose, import the rest with --skip-missing"
     )]
     NoEarlierFiles(String),
-    /// The bundle would replace files of kept or imported versions, whose names this holds.
+    /// While the import ran, another command has recorded other bytes for the version with this name.
     #[error(
-        "the bundle has other bytes for {0} than the node has kept or imported; to replace a version, rm it, release any keep of its paths, and import again"
+        "another command has kept or imported other bytes for {0} meanwhile; to replace them, import again"
     )]
-    OtherBytes(String),
+    Overtaken(String),
     /// A file cannot be exported, because it is not stored or cannot be read.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
     Unreadable(String),
@@ -91,7 +91,7 @@ impl TransferError {
             | Self::SharedRoute(..)
             | Self::NotServed(_)
             | Self::NoEarlierFiles(_)
-            | Self::OtherBytes(_)
+            | Self::Overtaken(_)
             | Self::Unreadable(_) => StatusCode::CONFLICT,
             Self::NoSpace(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
             Self::Cache(..) | Self::Unverifiable(..) | Self::Interrupted => {

@@ -7,7 +7,7 @@ use straightway_mirrors::{Algorithm, Digest};
 use straightway_testing::wait_until;
 
 use super::sample::{COMMIT, offline, sha256};
-use super::{assert_refused, bundle_of, done, folder, run, start};
+use super::{assert_refused, bundle_of, done, folder, model_bundle, run, start};
 use crate::origins::{Origin, Reply};
 
 const IMPORT: &[&str] = &["import", "-", "--keep", "forever"];
@@ -34,7 +34,7 @@ fn tarball(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_rebuilt_file_replaces_a_kept_one_only_after_its_removal() {
+fn a_rebuilt_file_replaces_a_kept_one_only_if_its_bundle_is_sound() {
     let dir = folder();
     let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
@@ -48,32 +48,51 @@ fn a_rebuilt_file_replaces_a_kept_one_only_after_its_removal() {
     ] {
         let (record, rebuilt) = build(kind, new, b"new");
         let path = format!("/{kind}/{}", record.path_of(&record.files[0]));
-        let remove = || done(run(&node, dir.path(), &["rm", &record.name()], b""));
-        done(import(&build(kind, old, b"old").1));
-        for bundle in [&rebuilt[..rebuilt.len() - 1], &rebuilt] {
-            let output = import(bundle);
-            assert_eq!(node.client().get(&path).unwrap().text(), "old", "{kind} {old:?}");
-            assert_refused(&output, &format!("other bytes for {}", record.name()));
+        let served = || node.client().get(&path).unwrap().body;
+        let backup = build(kind, old, b"old").1;
+        done(import(&backup));
+        assert!(!import(&rebuilt[..rebuilt.len() - 1]).status.success());
+        assert_eq!(served(), b"old", "{kind} {old:?}");
+        for (bundle, body) in [(&rebuilt, b"new"), (&backup, b"old")] {
+            done(import(bundle));
+            assert_eq!(served(), body, "{kind} {old:?}");
         }
-        done(import(&build(kind, new, b"old").1));
-        remove();
-        done(import(&rebuilt));
-        assert_eq!(node.client().get(&path).unwrap().text(), "new");
-        remove();
+        done(run(&node, dir.path(), &["rm", &record.name()], b""));
     }
 }
 
 #[test]
-fn a_file_that_is_kept_by_its_path_is_not_replaced() {
+fn a_file_that_is_kept_by_its_path_is_replaced_only_by_a_sound_bundle() {
     let dir = folder();
     let dir = dir.path();
     let origin = Origin::answering(|_| Reply::ok("old"));
     let node = start(dir, "cache", "32MiB", &["--mirror".into(), format!("npm={}", origin.url())]);
     done(run(&node, dir, &["warm", TARBALL, "--keep", "forever"], b""));
-    assert_refused(&run(&node, dir, IMPORT, &tarball(b"new")), "other bytes");
+    let rebuilt = tarball(b"new");
+    assert!(!run(&node, dir, IMPORT, &rebuilt[..rebuilt.len() - 1]).status.success());
     assert_eq!(node.client().get(TARBALL).unwrap().text(), "old");
-    done(run(&node, dir, &["warm", TARBALL, "--keep", "0"], b""));
-    done(run(&node, dir, IMPORT, &tarball(b"new")));
+    done(run(&node, dir, IMPORT, &rebuilt));
+    assert_eq!(node.client().get(TARBALL).unwrap().text(), "new");
+}
+
+#[test]
+fn a_rebuilt_file_that_cannot_be_kept_replaces_nothing() {
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    done(run(&node, dir, IMPORT, &tarball(b"old")));
+    for number in 0.. {
+        let model = model_bundle(&format!("org/m{number}"), &[vec![number; 2 << 20]]);
+        if !run(&node, dir, IMPORT, &model).status.success() {
+            break;
+        }
+    }
+    std::fs::write(dir.join("rebuilt"), tarball(&vec![255; 3 << 20])).unwrap();
+    for args in [&["import", "rebuilt", "--keep", "forever"][..], &["import", "rebuilt"]] {
+        assert_refused(&run(&node, dir, args, b""), "nothing is imported");
+        assert!(node.client().get(TARBALL).unwrap().body == b"old", "other bytes");
+    }
 }
 
 #[test]

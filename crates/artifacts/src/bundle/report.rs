@@ -1,0 +1,67 @@
+//! [`ImportReport`]: the answer to an import.
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use straightway_mirrors::record::ArtifactRecord;
+
+/// What an import has stored.
+#[derive(Debug, Serialize)]
+pub struct ImportReport {
+    /// The imported artifacts. Empty if only blobs were imported.
+    pub artifacts: Vec<ImportedArtifact>,
+    /// The number of different files.
+    pub files: usize,
+    /// The total length of the files in bytes.
+    pub bytes: u64,
+    /// For an incremental bundle, how many of `files` were already stored by earlier bundles.
+    pub reused_files: usize,
+    /// The total length of the reused files in bytes.
+    pub reused_bytes: u64,
+    /// For an incremental bundle, the versions that were skipped because they depend on earlier bundles and the node does not have them.
+    pub skipped: BTreeSet<String>,
+}
+
+/// One artifact of an [`ImportReport`].
+#[derive(Debug, Serialize)]
+pub struct ImportedArtifact {
+    /// The artifact's name, as `KIND:NAME`.
+    pub name: String,
+    /// The artifact's commit, digest or version.
+    pub revision: String,
+    /// The branches and tags that now point to the artifact.
+    pub tags: Vec<String>,
+    /// The total size of the artifact's files in the bundle.
+    pub bytes: u64,
+    /// Whether the bundle contains all files of the artifact, except those that were deliberately omitted.
+    pub complete: bool,
+    /// Whether this is a model that was imported from a local folder and exists at no origin.
+    #[serde(skip)]
+    pub is_own: bool,
+    /// The number of files that were deliberately omitted, such as the layers of other platforms.
+    pub omitted_files: usize,
+    /// The number of signatures and OCI referrers attached to an image.
+    pub attachments: usize,
+    /// For a package, the URL folder of the package index that lists it. `None` means the default index.
+    pub index: Option<String>,
+    /// The URL path of the mirror from which the artifact was exported, or `None` if that mirror used the default path.
+    pub mirror: Option<String>,
+}
+
+impl ImportedArtifact {
+    /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
+    pub fn of(artifact: &ArtifactRecord) -> Self {
+        let bundled_files = || artifact.files.iter().filter(|file| file.blob.is_some());
+        Self {
+            name: format!("{}:{}", artifact.kind.name(), artifact.repository),
+            revision: artifact.version.clone(),
+            tags: artifact.tags.iter().cloned().collect(),
+            bytes: bundled_files().map(|file| file.size).sum(),
+            omitted_files: artifact.files.len() - artifact.chosen_files().count(),
+            attachments: artifact.signatures.len() + artifact.referrers.len(),
+            is_own: artifact.is_own,
+            index: artifact.index.clone(),
+            mirror: artifact.mirror.clone(),
+            complete: artifact.chosen_files().all(|file| file.blob.is_some()),
+        }
+    }
+}
