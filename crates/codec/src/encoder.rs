@@ -1,5 +1,4 @@
 //! Encodes whole messages: header and archive in one pass, in one buffer, with headroom for the transport's frame header.
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use straightway_buffer::{BufferPool, PoolConfig, PoolStats, PooledBuffer, Shared
 use crate::archive::{Archived, WireType, write_archive};
 use crate::error::CodecError;
 use crate::header::{Flags, HEADER_BYTES, Header, Priority};
+use crate::message_cache::MessageCache;
 use crate::name::type_id;
 use crate::optimizer::{SerializationOptimizer, TypeProfile};
 use crate::output::to_buffer;
@@ -21,10 +21,6 @@ use crate::sink::Sink;
 /// Bytes reserved in front of a message for a WebSocket frame header. This is the maximum header length, rounded up to keep the archive
 /// aligned.
 pub const HEADROOM: usize = 16;
-/// Maximum number of encoded messages in the encoder's cache.
-const MAX_CACHED: usize = 64;
-/// Maximum time for which an encoded message is cached. Without a limit, adding the duration to an `Instant` could overflow and panic.
-const MAX_CACHE_TTL: Duration = Duration::from_hours(24);
 
 /// The fields of a message's header, apart from its type.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,13 +43,7 @@ pub struct Encoder {
     /// The pool for rarely sent message types. It frees returned buffers instead of keeping them for reuse.
     rare: BufferPool,
     optimizer: Arc<SerializationOptimizer>,
-    cache: Mutex<HashMap<(u32, u64), CachedMessage>>,
-}
-
-#[derive(Debug)]
-struct CachedMessage {
-    until: Instant,
-    message: SharedPacket,
+    cache: Mutex<MessageCache<(u32, u64), SharedPacket>>,
 }
 
 impl Encoder {
@@ -93,7 +83,7 @@ impl Encoder {
             pool: BufferPool::new(config)?,
             rare: BufferPool::new(rare)?,
             optimizer,
-            cache: Mutex::default(),
+            cache: Mutex::new(MessageCache::new()),
         })
     }
 
@@ -177,21 +167,15 @@ impl Encoder {
         let slot = self.optimizer.get_or_create_profile(T::NAME);
         let key = (type_id(T::NAME), key);
         let now = Instant::now();
-        if let Some(kept) = self.cache.lock().get(&key).filter(|kept| kept.until > now) {
+        if let Some(message) = self.cache.lock().find(&key, now) {
             slot.record_reuse();
-            return Ok(kept.message.clone());
+            return Ok(message.clone());
         }
         let message = encode()?.share();
-        let planned = slot.cache_ttl().min(at_most).min(MAX_CACHE_TTL);
+        let planned = slot.cache_ttl().min(at_most);
         // Cache the message briefly even if the optimizer has chosen no TTL, so that the optimizer can notice repeated requests.
         let fresh_for = planned.max(at_most.min(Duration::from_millis(20)));
-        let mut cache = self.cache.lock();
-        if cache.len() >= MAX_CACHED {
-            cache.retain(|_, kept| kept.until > now);
-        }
-        if cache.len() < MAX_CACHED {
-            cache.insert(key, CachedMessage { until: now + fresh_for, message: message.clone() });
-        }
+        self.cache.lock().insert(key, message.clone(), now, fresh_for);
         Ok(message)
     }
 

@@ -20,7 +20,7 @@ pub enum FallbackReason {
     NoOffer,
     /// The peer does not offer rkyv.
     PeerLacksRkyv,
-    /// An archive did not validate, or was of an unknown type or version.
+    /// An archive could not be written, did not validate, or was of an unknown type or version.
     InvalidPayload,
 }
 
@@ -31,7 +31,7 @@ pub struct FallbackStats {
     pub no_offer: u64,
     /// Number of fallbacks to JSON because the peer does not offer rkyv.
     pub peer_lacks_rkyv: u64,
-    /// Number of fallbacks to JSON because an archive was invalid, or had an unknown type or version.
+    /// Number of fallbacks to JSON because an archive could not be written, was invalid, or had an unknown type or version.
     pub invalid_payload: u64,
     /// Number of times that a peer switched back to rkyv after a fallback to JSON.
     pub recovered: u64,
@@ -47,6 +47,7 @@ pub struct FallbackManager {
     known: Vec<Agreed>,
     reasons: [AtomicU64; 3],
     recovered: AtomicU64,
+    serialization_failures: AtomicU64,
 }
 
 impl Default for FallbackManager {
@@ -84,7 +85,12 @@ impl FallbackManager {
     /// assert_eq!(manager.negotiate(["chat", "game.v1.rkyv"].into_iter()), Some(game));
     /// ```
     pub fn with_subprotocols(known: impl Into<Vec<Agreed>>) -> Self {
-        Self { known: known.into(), reasons: Default::default(), recovered: AtomicU64::new(0) }
+        Self {
+            known: known.into(),
+            reasons: Default::default(),
+            recovered: AtomicU64::new(0),
+            serialization_failures: AtomicU64::new(0),
+        }
     }
 
     /// Picks a subprotocol from a peer's offers (RFC 6455 §4.2.2), in this manager's order of preference. A peer that
@@ -141,6 +147,16 @@ impl FallbackManager {
     /// Counts one fallback to JSON for the given reason.
     pub fn count(&self, reason: FallbackReason) {
         self.reasons[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_serialization_failure(&self) {
+        self.count(FallbackReason::InvalidPayload);
+        self.serialization_failures.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns how many of [`FallbackStats::invalid_payload`] were this side's own values, which rkyv could not serialise.
+    pub fn serialization_failures(&self) -> u64 {
+        self.serialization_failures.load(Ordering::Relaxed)
     }
 
     /// Returns the number of fallbacks from rkyv to JSON, by reason.

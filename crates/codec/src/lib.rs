@@ -15,7 +15,7 @@
 //! | feature | gives | without it |
 //! |---|---|---|
 //! | `unaligned` | [`WireType`], [`RkyvCodec`], [`Header`], [`Envelope`], [`Encoder`], [`TypeRegistry`] and [`event`]. Sets rkyv's features `unaligned`, `little_endian` and `pointer_width_32` | these are absent, because their bytes follow from that format. [`ws`], [`JsonCodec`] and [`compat`] remain. `compat` then uses the program's own format, which its peers must share |
-//! | `zstd` | [`compress`] and [`Encoder::compress`] | no C code is built. Envelopes are sent uncompressed, and compressed ones are refused |
+//! | `zstd` | [`compress`] and [`Encoder::compress`] | no C code is built. Envelopes and the messages of `compat` are sent uncompressed, and compressed ones are refused |
 //!
 //! # Programs with rkyv archives of their own
 //!
@@ -94,11 +94,11 @@ mod fingerprint;
 #[cfg(feature = "unaligned")]
 mod header;
 mod json;
+mod message_cache;
 mod name;
 pub mod optimizer;
 mod output;
 mod overflow;
-#[cfg(feature = "unaligned")]
 mod packing;
 #[cfg(feature = "unaligned")]
 mod registry;

@@ -1,4 +1,4 @@
-//! The compression of an envelope's payload. Without the feature `zstd`, payloads are sent plain and compressed ones refused.
+//! The compression of a message's payload. Without the feature `zstd`, payloads are sent plain and compressed ones refused.
 use straightway_buffer::{BufferPool, PooledBuffer};
 
 #[cfg(feature = "zstd")]

@@ -26,6 +26,7 @@ mod archive;
 mod buffer;
 mod codec;
 mod error;
+mod label;
 mod message;
 mod optimizer;
 mod pool;

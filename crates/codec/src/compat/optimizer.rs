@@ -3,13 +3,12 @@ use std::collections::HashMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use crate::optimizer::OptimizationStrategy;
+use crate::optimizer::{
+    MIN_COMPRESS_BYTES, OptimizationStrategy, POOL_AFTER_MESSAGES, SLOW_ENCODE_TIME,
+};
 
 const MAX_TYPES: usize = 1 << 16;
 const PREALLOCATE_BELOW_BYTES: u32 = 1000;
-const POOL_ABOVE_COUNT: u64 = 100;
-const COMPRESS_ABOVE_BYTES: u16 = 1024;
-const CACHE_ABOVE: Duration = Duration::from_millis(1);
 const CACHE_TTL: Duration = Duration::from_mins(1);
 
 /// Another name for `SerializationOptimizer`, used by [`ZeroCopySystem`](super::ZeroCopySystem).
@@ -77,14 +76,14 @@ impl SerializationOptimizer {
             let size = usize::try_from(stats.total_size / stats.serialization_count).unwrap_or(0);
             strategies.push(OptimizationStrategy::PreAllocate { type_name: type_name(), size });
         }
-        if stats.serialization_count > POOL_ABOVE_COUNT {
+        if stats.serialization_count > POOL_AFTER_MESSAGES {
             strategies.push(OptimizationStrategy::UsePool { type_name: type_name() });
         }
-        if stats.average_size > f64::from(COMPRESS_ABOVE_BYTES) {
-            let threshold = usize::from(COMPRESS_ABOVE_BYTES);
+        if stats.average_size > f64::from(MIN_COMPRESS_BYTES) {
+            let threshold = usize::from(MIN_COMPRESS_BYTES);
             strategies.push(OptimizationStrategy::Compress { type_name: type_name(), threshold });
         }
-        if stats.average_time > CACHE_ABOVE {
+        if stats.average_time > SLOW_ENCODE_TIME {
             strategies.push(OptimizationStrategy::Cache { type_name: type_name(), ttl: CACHE_TTL });
         }
         strategies
@@ -92,8 +91,7 @@ impl SerializationOptimizer {
 
     /// Activates `strategies` for a message type. Each strategy replaces any active strategy of the same variant.
     ///
-    /// A [`ZeroCopySystem`](super::ZeroCopySystem) implements only `PreAllocate` and `UsePool`. `Compress` needs the peer's agreement and
-    /// `Cache` needs a cache key, so the caller must implement both. It can read them from [`Self::optimization_strategies`].
+    /// A [`ZeroCopySystem`](super::ZeroCopySystem#strategies) follows the strategies of a type's registered name, not those of an alias.
     pub fn apply_optimizations(&mut self, type_name: &str, strategies: Vec<OptimizationStrategy>) {
         let Some(Record { applied, .. }) = self.record_of(type_name) else { return };
         for strategy in strategies {

@@ -1,22 +1,14 @@
 //! Types by name, and the validation of their archives.
-//!
-//! An archive does not say what type it has. So a label may precede it, which rkyv ignores because the root is at the end:
-//!
-//! ```text
-//!  0  "SWtype"   6 zero u16   8 id of name and version u32   12 length of label and archive u32      16 archive
-//! ```
-//! Integers are little-endian. The label includes the message's length, so that an unlabelled archive is not taken for a labelled one just
-//! because it starts with an embedded, labelled message.
+use std::any::{self, TypeId};
 use std::collections::HashMap;
 use std::fmt;
 
-use super::archive::{self, ALIGNMENT, Archivable};
+use super::archive::{self, Archivable};
 use super::error::{RegistryError, ValidationError};
-use crate::name::type_id;
+use super::label::TypeLabel;
 
 /// Maximum number of types in a registry. The same limit applies to aliases.
 const MAX_NAMES: usize = 1 << 16;
-const LABEL_MAGIC: [u8; 8] = *b"SWtype\0\0";
 
 /// A function that validates bytes. Implemented for every cloneable closure with this signature.
 pub trait ValidationFn: Fn(&[u8]) -> Result<(), ValidationError> + Send + Sync {
@@ -61,8 +53,18 @@ pub struct TypeInfo {
 /// A registry that looks up message types by name. It holds at most 65,536 types and 65,536 aliases.
 #[derive(Debug, Clone, Default)]
 pub struct TypeRegistry {
-    types: HashMap<String, TypeInfo>,
+    types: HashMap<String, Registration>,
     aliases: HashMap<String, String>,
+}
+
+/// A registered name, with the Rust type that it stands for.
+#[derive(Debug, Clone)]
+pub(super) struct Registration {
+    pub(super) info: TypeInfo,
+    pub(super) label: TypeLabel,
+    /// The id of the archived type, because types that share it are interchangeable on the wire.
+    pub(super) archived: TypeId,
+    rust_name: &'static str,
 }
 
 impl TypeRegistry {
@@ -83,9 +85,9 @@ impl TypeRegistry {
         if self.types.len() >= MAX_NAMES && !self.types.contains_key(name) {
             return Err(RegistryError::Full { limit: MAX_NAMES });
         }
-        let id = label_id(name, version);
+        let label = TypeLabel::new(name, version);
         let validate = move |data: &[u8]| {
-            let is_valid = may_have_id(data, id) && archive::is_valid::<T>(data);
+            let is_valid = label.open(data, archive::is_valid::<T>) == Ok(true);
             if is_valid { Ok(()) } else { Err(ValidationError::InvalidData) }
         };
         let info = TypeInfo {
@@ -94,7 +96,9 @@ impl TypeRegistry {
             size_hint: None,
             validation_fn: Some(Box::new(validate)),
         };
-        self.types.insert(name.to_owned(), info);
+        let archived = typeid::of::<T::Archived>();
+        let registration = Registration { info, label, archived, rust_name: any::type_name::<T>() };
+        self.types.insert(name.to_owned(), registration);
         Ok(())
     }
 
@@ -106,11 +110,16 @@ impl TypeRegistry {
     /// # Errors
     /// [`ValidationError::UnknownType`], [`ValidationError::InvalidData`].
     pub fn validate_type(&self, type_name: &str, data: &[u8]) -> Result<(), ValidationError> {
-        self.require(type_name)?.validation_fn.as_ref().map_or(Ok(()), |validate| validate(data))
+        let info = &self.require(type_name)?.info;
+        info.validation_fn.as_ref().map_or(Ok(()), |validate| validate(data))
     }
 
     /// Returns a type, by its name or an alias.
     pub fn get_type_info(&self, type_name: &str) -> Option<&TypeInfo> {
+        self.find(type_name).map(|registration| &registration.info)
+    }
+
+    fn find(&self, type_name: &str) -> Option<&Registration> {
         let names = std::iter::successors(Some(type_name), |name| {
             self.aliases.get(*name).map(String::as_str)
         });
@@ -126,42 +135,23 @@ impl TypeRegistry {
         }
     }
 
-    pub(super) fn require(&self, type_name: &str) -> Result<&TypeInfo, ValidationError> {
-        self.get_type_info(type_name)
+    pub(super) fn require(&self, type_name: &str) -> Result<&Registration, ValidationError> {
+        self.find(type_name)
             .ok_or_else(|| ValidationError::UnknownType { type_name: type_name.to_owned() })
     }
 }
 
-impl TypeInfo {
-    /// Overwrites the first [`ALIGNMENT`] bytes of `message` with a label that identifies this type and version.
-    pub(super) fn write_label(&self, message: &mut [u8]) {
-        let label = label(label_id(&self.name, self.version), message.len());
-        message[..ALIGNMENT].copy_from_slice(&label);
+impl Registration {
+    /// Checks that `T` is archived as the registered type is.
+    pub(super) fn check<T: Archivable>(&self) -> Result<(), String> {
+        if typeid::of::<T::Archived>() == self.archived {
+            return Ok(());
+        }
+        Err(format!(
+            "type {} is registered as {}; register {} under a name of its own",
+            self.info.name,
+            self.rust_name,
+            any::type_name::<T>()
+        ))
     }
-
-    /// Returns `false` if `message` starts with a label for another type or version. Unlabelled messages are accepted.
-    pub(super) fn admits(&self, message: &[u8]) -> bool {
-        may_have_id(message, label_id(&self.name, self.version))
-    }
-}
-
-fn label_id(name: &str, version: u32) -> u32 {
-    // Multiplying by an odd number is a bijection on `u32`, so two versions of one name never get the same id.
-    type_id(name) ^ version.wrapping_mul(0x9e37_79b9)
-}
-
-fn label(id: u32, message_len: usize) -> [u8; ALIGNMENT] {
-    let mut label = [0; ALIGNMENT];
-    label[..8].copy_from_slice(&LABEL_MAGIC);
-    label[8..12].copy_from_slice(&id.to_le_bytes());
-    label[12..].copy_from_slice(&u32::try_from(message_len).unwrap_or(u32::MAX).to_le_bytes());
-    label
-}
-
-/// Returns `false` if `message` starts with a type label whose id is not `id`. Unlabelled messages are accepted.
-fn may_have_id(message: &[u8], id: u32) -> bool {
-    let Some(found) = message.first_chunk::<ALIGNMENT>() else { return true };
-    let wanted = label(id, message.len());
-    let is_label = found[..8] == wanted[..8] && found[12..] == wanted[12..];
-    !is_label || *found == wanted
 }

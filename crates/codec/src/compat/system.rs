@@ -1,4 +1,5 @@
 //! Registry, codecs, pool, optimizer and fallback, put together.
+use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -7,13 +8,18 @@ use serde::de::DeserializeOwned;
 
 use super::archive::{self, ALIGNMENT, Archivable};
 use super::codec::{Codec, JsonCodec, encode_json};
-use super::error::{CodecError, ValidationError};
+use super::error::CodecError;
+use super::label::TypeLabel;
 use super::optimizer::PerformanceOptimizer;
 use super::pool::{MemoryPool, lock};
-use super::registry::{TypeInfo, TypeRegistry};
+use super::registry::{Registration, TypeRegistry};
 use crate::encoding::Encoding;
 use crate::fallback::{FallbackManager, FallbackReason, Peer};
-use crate::optimizer::OptimizationStrategy;
+use crate::message_cache::MessageCache;
+use crate::optimizer::PlanOverrides;
+
+/// The longest message that is cached. It limits a full cache to 64 MiB.
+const MAX_CACHED_BYTES: usize = 1 << 20;
 
 /// Encodes and decodes registered types for peers, as archives or as JSON.
 ///
@@ -32,6 +38,18 @@ use crate::optimizer::OptimizationStrategy;
 /// assert_eq!(system.encode("cents", &320_u64, &peer)?, (Encoding::Json, b"320".to_vec()));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Strategies
+///
+/// | [applied](PerformanceOptimizer::apply_optimizations) strategy | effect |
+/// |---|---|
+/// | `PreAllocate` | a message is written into a vector of at least that capacity |
+/// | `UsePool` | the vector comes from [`Self::pool`] |
+/// | `Compress` | an archive between the threshold and 16 MiB is compressed, if it shrinks. JSON stays text |
+/// | `Cache` | [`Self::encode_cached`] reuses a message of at most 1 MiB for that time, up to a day. A full cache of 64 takes no more |
+///
+/// Upgrade the receivers before you apply `Compress`, because a version without compression refuses such messages. Only [`Self::decode`]
+/// and the registry read them. Both sides need the feature `zstd`, which bundles the dictionary `events-1.zdict` (`compress::EVENTS`).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ZeroCopySystem {
@@ -39,10 +57,21 @@ pub struct ZeroCopySystem {
     pub registry: TypeRegistry,
     /// Supplies the output vectors for types with the strategy `UsePool`. Return a sent message with [`MemoryPool::deallocate`].
     pub pool: Arc<Mutex<MemoryPool>>,
-    /// Collects the size and encoding time of each encoded message.
+    /// Collects the size and encoding time of each encoded message, before compression.
     pub optimizer: PerformanceOptimizer,
     /// Negotiates encodings with peers, and counts fallbacks to JSON.
     pub fallback: FallbackManager,
+    cache: MessageCache<MessageKey, Vec<u8>>,
+}
+
+/// All that the bytes of a cached message depend on.
+#[derive(Debug, PartialEq, Eq)]
+struct MessageKey {
+    key: u64,
+    label: TypeLabel,
+    archived: TypeId,
+    encoding: Encoding,
+    plan: PlanOverrides,
 }
 
 impl ZeroCopySystem {
@@ -53,36 +82,79 @@ impl ZeroCopySystem {
             pool: Arc::new(Mutex::new(MemoryPool::new(max_pool_size))),
             optimizer: PerformanceOptimizer::new(),
             fallback: FallbackManager::default(),
+            cache: MessageCache::new(),
         }
     }
 
     /// Encodes `value`, whose type is registered as `type_name`, in the peer's current encoding. Falls back to JSON if rkyv cannot
-    /// serialise the value. Tell the peer the returned encoding along with the bytes, for example through the WebSocket opcode.
+    /// serialise the value, and [counts](FallbackManager::serialization_failures) that. Tell the peer the returned encoding along with the
+    /// bytes, for example through the WebSocket opcode.
     ///
-    /// An archive begins with 16 bytes that name its type and version. `rkyv::from_bytes` still reads it.
+    /// An archive begins with 16 bytes that name its type and version. `rkyv::from_bytes` still reads it, unless it is compressed.
     ///
     /// # Errors
-    /// [`CodecError::SerializationFailed`], also if the name is not registered.
+    /// [`CodecError::SerializationFailed`], also if the name is not registered for `T` or a type with the same archived type.
     pub fn encode<T: Archivable + Serialize>(
         &mut self,
         type_name: &str,
         value: &T,
         peer: &Peer,
     ) -> Result<(Encoding, Vec<u8>), CodecError> {
-        let info = self.registry.require(type_name).map_err(CodecError::serialization)?;
+        let registration = self.registry.require(type_name).map_err(CodecError::serialization)?;
+        registration.check::<T>().map_err(CodecError::SerializationFailed)?;
+        let Registration { info, label, .. } = registration;
+        let plan = self.plan(&info.name);
         let started = Instant::now();
-        let allocate = |len| self.allocate(info, len);
-        let archive = match peer.encoding() {
-            Encoding::Rkyv => archive::encode(&[0; ALIGNMENT], value, allocate).ok(),
-            Encoding::Json => None,
-        };
-        let (encoding, message) = if let Some(mut archive) = archive {
-            info.write_label(&mut archive);
-            (Encoding::Rkyv, archive)
-        } else {
-            (Encoding::Json, encode_json(value, allocate)?)
+        let allocate = |len| self.allocate(plan, len);
+        let (encoding, mut message) = match peer.encoding() {
+            Encoding::Json => (Encoding::Json, encode_json(value, allocate)?),
+            Encoding::Rkyv => match archive::encode(&[0; ALIGNMENT], value, allocate) {
+                Ok(archive) => (Encoding::Rkyv, archive),
+                Err(cause) => {
+                    let json = encode_json(value, allocate).or(Err(cause))?;
+                    self.fallback.count_serialization_failure();
+                    (Encoding::Json, json)
+                }
+            },
         };
         self.optimizer.record_serialization(&info.name, message.len(), started.elapsed());
+        if encoding == Encoding::Rkyv {
+            label.write(&mut message);
+            if plan.compress_from.is_some_and(|threshold| message.len() >= threshold) {
+                label.compress(&mut message)?;
+                if !plan.pool {
+                    message.shrink_to(plan.reserve.unwrap_or(0));
+                }
+            }
+        }
+        Ok((encoding, message))
+    }
+
+    /// Like [`Self::encode`], but returns a copy of the recent message for `key` if the type has the strategy `Cache`. Different values of
+    /// a type need different keys, such as a revision number, because comparing the values would cost as much as encoding them.
+    pub fn encode_cached<T: Archivable + Serialize>(
+        &mut self,
+        type_name: &str,
+        key: u64,
+        value: &T,
+        peer: &Peer,
+    ) -> Result<(Encoding, Vec<u8>), CodecError> {
+        let registration = self.registry.require(type_name).map_err(CodecError::serialization)?;
+        registration.check::<T>().map_err(CodecError::SerializationFailed)?;
+        let plan = self.plan(&registration.info.name);
+        let Some(ttl) = plan.keep_for else { return self.encode(type_name, value, peer) };
+        let Registration { label, archived, .. } = *registration;
+        let key = MessageKey { key, label, archived, encoding: peer.encoding(), plan };
+        if let Some(cached) = self.cache.find(&key, Instant::now()) {
+            let mut message = self.allocate(plan, cached.len());
+            message.extend_from_slice(cached);
+            return Ok((key.encoding, message));
+        }
+        let (encoding, message) = self.encode(type_name, value, peer)?;
+        // A fallback is not cached, so that each one is counted.
+        if encoding == key.encoding && message.len() <= MAX_CACHED_BYTES {
+            self.cache.insert(key, message.clone(), Instant::now(), ttl);
+        }
         Ok((encoding, message))
     }
 
@@ -98,12 +170,11 @@ impl ZeroCopySystem {
         data: &[u8],
         peer: &mut Peer,
     ) -> Result<T, CodecError> {
-        let info = self.registry.require(type_name).map_err(CodecError::deserialization)?;
-        let decoded = match encoding {
-            Encoding::Json => return JsonCodec::new().decode(data),
-            Encoding::Rkyv if info.admits(data) => archive::decode(data),
-            Encoding::Rkyv => Err(CodecError::deserialization(ValidationError::InvalidData)),
-        };
+        let registration = self.registry.require(type_name).map_err(CodecError::deserialization)?;
+        if encoding == Encoding::Json {
+            return JsonCodec::new().decode(data);
+        }
+        let decoded = registration.label.open(data, archive::decode).flatten();
         match decoded {
             Ok(_) => peer.succeeded(&self.fallback),
             Err(_) => peer.failed(&self.fallback, FallbackReason::InvalidPayload),
@@ -111,18 +182,14 @@ impl ZeroCopySystem {
         decoded
     }
 
+    fn plan(&self, type_name: &str) -> PlanOverrides {
+        PlanOverrides::from_strategies(self.optimizer.optimization_strategies(type_name))
+    }
+
     /// Returns an empty vector with capacity for at least `len` bytes, following the type's `PreAllocate` and `UsePool` strategies.
-    fn allocate(&self, info: &TypeInfo, len: usize) -> Vec<u8> {
-        let mut capacity = len;
-        let mut pooled = false;
-        for strategy in self.optimizer.optimization_strategies(&info.name) {
-            match strategy {
-                OptimizationStrategy::PreAllocate { size, .. } => capacity = len.max(*size),
-                OptimizationStrategy::UsePool { .. } => pooled = true,
-                OptimizationStrategy::Compress { .. } | OptimizationStrategy::Cache { .. } => {}
-            }
-        }
-        if !pooled {
+    fn allocate(&self, plan: PlanOverrides, len: usize) -> Vec<u8> {
+        let capacity = len.max(plan.reserve.unwrap_or(0));
+        if !plan.pool {
             return Vec::with_capacity(capacity);
         }
         // Round the capacity up to a power of two. The pool reuses a vector only for exactly the same capacity, and unrounded sizes rarely

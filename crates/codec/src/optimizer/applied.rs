@@ -6,7 +6,7 @@ use super::Plan;
 /// Encoding settings that the application has fixed for a type. The optimizer chooses the remaining settings.
 ///
 /// Sizes and durations are stored at full width here, because the smaller integer fields of a [`Plan`] cannot hold every value.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PlanOverrides {
     pub(crate) reserve: Option<usize>,
     pub(crate) pool: bool,

@@ -17,10 +17,10 @@ pub struct Plan {
 }
 
 /// Buffer pooling is enabled for a type once more than this many messages have been encoded.
-const POOL_AFTER_MESSAGES: u64 = 100;
+pub(crate) const POOL_AFTER_MESSAGES: u64 = 100;
 /// Minimum payload size for compression, in bytes. Message types whose average size is at most this value use `MIN_SHORT_COMPRESS_BYTES`
 /// instead.
-const MIN_COMPRESS_BYTES: u16 = 1024;
+pub(crate) const MIN_COMPRESS_BYTES: u16 = 1024;
 /// Minimum payload size for compression, in bytes, for types with short messages (on average at most `MIN_COMPRESS_BYTES`). The zstd
 /// dictionary makes even such small payloads shrink.
 const MIN_SHORT_COMPRESS_BYTES: u16 = 64;
@@ -33,7 +33,7 @@ const MIN_RATIO_SAMPLE_BYTES: u64 = 16 * 1024;
 /// How long an encoded message is cached, in milliseconds.
 const CACHE_TTL_MS: u16 = 250;
 /// Encoded forms are cached if encoding takes longer than this on average.
-const SLOW_ENCODE_TIME: Duration = Duration::from_millis(1);
+pub(crate) const SLOW_ENCODE_TIME: Duration = Duration::from_millis(1);
 
 /// Computes a type's next encoding [`Plan`] from its statistics and its current plan, `now`. A pure function.
 pub fn decide(stats: &TypeStats, now: Plan) -> Plan {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 
 pub(crate) use applied::PlanOverrides;
+pub(crate) use decide::{MIN_COMPRESS_BYTES, POOL_AFTER_MESSAGES, SLOW_ENCODE_TIME};
 pub use decide::{Plan, decide};
 pub use strategy::OptimizationStrategy;
 

@@ -69,25 +69,33 @@ fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
 
 /// Converts the strategies for the type `name` into plan overrides. Strategies for other types are ignored.
 fn to_overrides(strategies: &[OptimizationStrategy], name: &str) -> PlanOverrides {
-    let mut applied = PlanOverrides::default();
-    for strategy in strategies {
-        match strategy {
-            OptimizationStrategy::PreAllocate { type_name, size } if type_name == name => {
-                applied.reserve = Some(*size);
+    use OptimizationStrategy::{Cache, Compress, PreAllocate, UsePool};
+    PlanOverrides::from_strategies(strategies.iter().filter(|strategy| match strategy {
+        PreAllocate { type_name, .. }
+        | UsePool { type_name }
+        | Compress { type_name, .. }
+        | Cache { type_name, .. } => type_name == name,
+    }))
+}
+
+impl PlanOverrides {
+    /// The settings that `strategies` ask for. The last strategy of each kind counts.
+    pub(crate) fn from_strategies<'a>(
+        strategies: impl IntoIterator<Item = &'a OptimizationStrategy>,
+    ) -> Self {
+        let mut applied = Self::default();
+        for strategy in strategies {
+            match strategy {
+                OptimizationStrategy::PreAllocate { size, .. } => applied.reserve = Some(*size),
+                OptimizationStrategy::UsePool { .. } => applied.pool = true,
+                OptimizationStrategy::Compress { threshold, .. } => {
+                    applied.compress_from = Some((*threshold).max(1));
+                }
+                OptimizationStrategy::Cache { ttl, .. } => applied.keep_for = Some(*ttl),
             }
-            OptimizationStrategy::UsePool { type_name } if type_name == name => {
-                applied.pool = true;
-            }
-            OptimizationStrategy::Compress { type_name, threshold } if type_name == name => {
-                applied.compress_from = Some((*threshold).max(1));
-            }
-            OptimizationStrategy::Cache { type_name, ttl } if type_name == name => {
-                applied.keep_for = Some(*ttl);
-            }
-            _ => {}
         }
+        applied
     }
-    applied
 }
 
 #[cfg(test)]
