@@ -145,7 +145,6 @@ fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd
             }
         }
     }
-    ring.forget_wake();
 }
 
 fn submit_request(

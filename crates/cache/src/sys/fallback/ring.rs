@@ -35,10 +35,6 @@ impl Ring {
     pub(crate) fn completed(&mut self) -> Option<(u64, i32)> {
         match self.0 {}
     }
-
-    pub(crate) fn forget_wake(&mut self) {
-        match self.0 {}
-    }
 }
 
 impl EventFd {

@@ -2,17 +2,19 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use straightway_buffer::PooledBuffer;
 
-/// An io_uring instance. Also owns the buffer for reading the eventfd that other threads signal to wake the ring's thread.
+/// The buffer for all rings' reads of their eventfds, whose values are not needed. It is static, because the kernel may still write to it
+/// after a ring is closed.
+static WAKE_COUNT: AtomicU64 = AtomicU64::new(0);
+
+/// An io_uring instance.
 pub(crate) struct Ring {
     uring: IoUring,
-    /// The buffer for reads of the eventfd. It is boxed, because the kernel writes here while the ring may move.
-    counter: Box<[u8; 8]>,
-    waking: bool,
 }
 
 /// A read or write, with the memory that it works on.
@@ -130,7 +132,7 @@ impl Operation {
 
 impl Ring {
     pub(crate) fn new(depth: u32) -> io::Result<Self> {
-        Ok(Self { uring: IoUring::new(depth)?, counter: Box::new([0; 8]), waking: false })
+        Ok(Self { uring: IoUring::new(depth)? })
     }
 
     /// Fails if the kernel does not support all io_uring operations that this backend uses.
@@ -165,12 +167,10 @@ impl Ring {
     /// Queues a read of `eventfd`, so that signalling the eventfd produces a completion with `id` and ends [`Self::wait`].
     pub(crate) fn read_wake(&mut self, eventfd: &EventFd, id: u64) -> io::Result<()> {
         let entry =
-            opcode::Read::new(types::Fd(eventfd.0.as_raw_fd()), self.counter.as_mut_ptr(), 8)
+            opcode::Read::new(types::Fd(eventfd.0.as_raw_fd()), WAKE_COUNT.as_ptr().cast(), 8)
                 .build()
                 .user_data(id);
-        self.submit(&entry)?;
-        self.waking = true;
-        Ok(())
+        self.submit(&entry)
     }
 
     /// Submits what was pushed and waits for at least one completion.
@@ -187,18 +187,9 @@ impl Ring {
         Some((entry.user_data(), entry.result()))
     }
 
-    /// Leaks the 8-byte eventfd read buffer at shutdown, because the kernel may still write to it.
-    pub(crate) fn forget_wake(&mut self) {
-        if self.waking {
-            let counter = std::mem::replace(&mut self.counter, Box::new([0; 8]));
-            Box::leak(counter);
-        }
-    }
-
     fn submit(&mut self, entry: &squeue::Entry) -> io::Result<()> {
         // SAFETY: io_uring(7): buffers "must remain valid until the operation completes". The operation's memory is
-        // owned by the engine's table until `completed` names its number; the wake-up counter is boxed and leaked
-        // rather than freed while a read may be under way.
+        // owned by the engine's table until `completed` names its number; `WAKE_COUNT` is static, and only the kernel accesses it.
         let pushed = unsafe { self.uring.submission().push(entry) };
         pushed
             .map_err(|_| io::Error::new(io::ErrorKind::WouldBlock, "the submission queue is full"))
