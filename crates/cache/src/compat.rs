@@ -162,6 +162,8 @@ impl Deref for ZeroCopyManager {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ZeroCopyConfig {
     /// The minimum size in bytes at which an object is served from the memory-mapped file instead of being copied (default 64 KiB).
+    /// At the default, [lookups](crate::RawDiskCache::lookup_zero_copy) may map shorter objects too, unless
+    /// [`adaptive`](crate::ZeroCopyConfig::adaptive) is off. At any other value, they never do.
     pub mmap_threshold: usize,
     /// Whether `sendfile` may be used (default true). If false, bodies are written to sockets from the memory-mapped cache file.
     pub enable_sendfile: bool,

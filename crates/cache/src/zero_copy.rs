@@ -5,6 +5,7 @@
 //! the cheapest method, and occasionally tries the others. Bodies at or above the threshold never use `pread`, because callers rely on them
 //! not being copied. From 256 KiB on, they use `sendfile` wherever it is allowed.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::stats::ZeroCopyStats;
 
@@ -43,7 +44,17 @@ pub struct ZeroCopyConfig {
     pub enable_sendfile: bool,
     /// Whether to choose the [`ReadPath`] for each size class from measured costs, with `mmap_threshold` as the starting point (default
     /// true). Bodies of 256 KiB or more always use `sendfile` where it is allowed.
+    ///
+    /// [`lookup_zero_copy`](crate::RawDiskCache::lookup_zero_copy) and [`sendfile_to_socket`](crate::RawDiskCache::sendfile_to_socket)
+    /// adapt only at the default `mmap_threshold`.
     pub adaptive: bool,
+}
+
+impl ZeroCopyConfig {
+    /// Whether lookups and transfers of whole objects follow measured costs. A caller that sets a threshold relies on it.
+    pub(crate) fn adapts_whole_objects(self) -> bool {
+        self.adaptive && self.mmap_threshold == Self::default().mmap_threshold
+    }
 }
 
 impl Default for ZeroCopyConfig {
@@ -62,6 +73,8 @@ pub struct ZeroCopyManager {
     tracks_pages: bool,
     is_sendfile_safe: bool,
     size_classes: Vec<SizeClass>,
+    /// The costs of lookups. They include no write to a socket, so they cannot be compared with those of transfers.
+    lookup_classes: Vec<SizeClass>,
     pub(crate) counters: ZeroCopyCounters,
 }
 
@@ -103,6 +116,7 @@ impl ZeroCopyManager {
             tracks_pages,
             is_sendfile_safe,
             size_classes: (0..SIZE_CLASSES).map(|_| SizeClass::default()).collect(),
+            lookup_classes: (0..SIZE_CLASSES).map(|_| SizeClass::default()).collect(),
             counters: ZeroCopyCounters::default(),
         }
     }
@@ -167,6 +181,17 @@ impl ZeroCopyManager {
             self.count_skipped();
         }
         path
+    }
+
+    /// Chooses between copying and mapping for an adaptive lookup of `len` bytes, which are below the threshold.
+    pub(crate) fn choose_lookup(&self, len: u64) -> ReadPath {
+        self.lookup_classes[class_index(len)]
+            .choose(ReadPath::Pread, [true, self.tracks_pages, false])
+    }
+
+    pub(crate) fn observe_lookup(&self, path: ReadPath, len: u64, cost: Duration) {
+        let cost_ns = u64::try_from(cost.as_nanos()).unwrap_or(u64::MAX);
+        self.lookup_classes[class_index(len)].observe(path, cost_ns);
     }
 
     /// Records the cost of a transfer for the adaptive mode: `cost_ns` spent in system calls for a body of `len` bytes.
@@ -239,9 +264,12 @@ impl ZeroCopyManager {
     }
 
     fn class(&self, len: u64) -> &SizeClass {
-        let class = (64 - len.leading_zeros()) as usize;
-        &self.size_classes[class.min(SIZE_CLASSES - 1)]
+        &self.size_classes[class_index(len)]
     }
+}
+
+fn class_index(len: u64) -> usize {
+    ((64 - len.leading_zeros()) as usize).min(SIZE_CLASSES - 1)
 }
 
 /// From this body length on, the adaptive mode tries no alternatives to `sendfile`, because a copy costs far more than the extra system
@@ -368,6 +396,24 @@ mod tests {
         assert!(by_reference.count() > 950);
         m.observe(ReadPath::Mapped, ALWAYS_SENDFILE_BYTES, 1);
         assert!((0..1000).all(|_| m.choose_for(ALWAYS_SENDFILE_BYTES, true) == ReadPath::Sendfile));
+    }
+
+    #[test]
+    fn lookups_follow_their_own_costs_for_each_size() {
+        let m = manager(true, true);
+        for (len, cheaper) in [(1000, ReadPath::Pread), (50_000, ReadPath::Mapped)] {
+            m.observe(ReadPath::Mapped, len, 1);
+            let is_cheaper = |_: &u32| {
+                let path = m.choose_lookup(len);
+                m.observe_lookup(
+                    path,
+                    len,
+                    Duration::from_micros(if path == cheaper { 2 } else { 3 }),
+                );
+                path == cheaper
+            };
+            assert!((0..1000).filter(is_cheaper).count() > 900, "{len}");
+        }
     }
 
     #[test]

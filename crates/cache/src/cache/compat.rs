@@ -4,7 +4,6 @@
 //! [`Object`](crate::Object), which offers the same operations and more.
 use bytes::Bytes;
 use rustix::fd::AsFd;
-use straightway_buffer::Reason;
 
 use crate::cache::RawDiskCache;
 use crate::cache::transfer::SocketTransfer;
@@ -16,26 +15,23 @@ impl RawDiskCache {
     /// The body is copied instead if it is below [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), if the file is not mapped, or
     /// if the body cannot be [mapped contiguously](crate::Object::bytes).
     ///
+    /// With [`adaptive`](crate::ZeroCopyConfig::adaptive) and the default threshold, shorter bodies are mapped too, to measure the cost
+    /// and where it is lower. They are copied again while the caller holds one for every 16 [regions](crate::CacheInfo::regions).
+    ///
+    /// A mapped body of any size keeps the file locked, even after the cache is dropped. Drop the body before you open the file again, or
+    /// that fails with [`CacheError::InUse`]. [`Self::lookup`] returns a copy, which holds no lock.
+    ///
     /// The checksums are verified before this returns. If the kernel later evicts the pages, they are read from the disk again without
     /// verification.
     pub async fn lookup_zero_copy(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         let Some(object) = self.open(key).await? else { return Ok(None) };
-        let manager = self.zero_copy();
-        let should_map = object.len() >= manager.config().mmap_threshold as u64;
-        let bytes = if should_map { object.bytes() } else { None };
-        let Some(bytes) = bytes else {
-            manager.count_skipped();
-            return object.damage_to_miss(object.read(0..object.len(), Reason::SmallRead).await);
-        };
-        // Verify the whole body now, because nothing checks the mapped bytes after they are returned.
-        let verify_result = object.prepare(0..object.len()).await;
-        object.damage_to_miss(verify_result.map(|()| {
-            manager.count_mapped(object.len());
-            bytes
-        }))
+        object.damage_to_miss(self.0.lookups.body(&object).await)
     }
 
     /// Sends the body stored under `key` to `socket`. Returns the number of bytes sent, or `None` if there is no such object.
+    ///
+    /// Bodies of any size go by `sendfile` where it is allowed. With [`adaptive`](crate::ZeroCopyConfig::adaptive) and the default
+    /// threshold, sizes below 256 KiB are written from the mapping instead where that is measured to be faster.
     ///
     /// A transfer needs no thread of its own, and on Linux no extra descriptor. One background thread waits for all full sockets to become
     /// writable, so the caller's runtime needs neither an I/O driver nor a timer. The task yields after at most 256 KiB, and disk reads run

@@ -1,5 +1,6 @@
 //! [`RawDiskCache`], the handle of an open cache.
 mod compat;
+mod hand_out;
 mod inspect;
 mod keep;
 mod listed;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use straightway_buffer::{LargeBufferPool, Reason};
 
+use crate::cache::hand_out::ZeroCopyLookups;
 use crate::cache::transfer::TransferState;
 use crate::check::presence::{FileAtPath, Presence};
 use crate::config::CacheBuilder;
@@ -59,6 +61,7 @@ struct OpenCache {
     threads: CacheThreads,
     info: CacheInfo,
     file_at_path: Arc<FileAtPath>,
+    lookups: ZeroCopyLookups,
     transfers: TransferState,
 }
 
@@ -127,6 +130,7 @@ impl RawDiskCache {
         Ok(Self(Arc::new(OpenCache {
             engine,
             threads,
+            lookups: ZeroCopyLookups::new(&info),
             info,
             file_at_path,
             transfers: TransferState::default(),

@@ -20,7 +20,7 @@ use crate::error::CacheError;
 use crate::io::reactor::Reactor;
 use crate::read::Object;
 use crate::sys::socket::{may_wait, with_least_timeout};
-use crate::zero_copy::ReadPath;
+use crate::zero_copy::{ReadPath, ZeroCopyConfig};
 
 /// Maximum number of bytes copied at a time when zero-copy is not possible. Equals the largest tier of the buffer pool.
 const COPY_BYTES: u64 = 64 * 1024;
@@ -28,6 +28,8 @@ const COPY_BYTES: u64 = 64 * 1024;
 const MIN_WRITABLE_BYTES: usize = 1024;
 /// How long `sendfile` is avoided on blocking sockets after a call has blocked.
 const SENDFILE_PAUSE: Duration = Duration::from_secs(1);
+/// Estimates the cost of a copy into a socket that comes after the system call, from freeing pages and refilling the CPU caches.
+const COPIED_BYTES_PER_NS: u64 = 5;
 /// The operation name used in error messages.
 pub(crate) const SEND_OPERATION: &str = "sending an object";
 
@@ -69,19 +71,27 @@ pub(super) struct SocketTransfer<'a> {
     sendfile_bytes: u64,
     /// The number of bytes sent by [`ReadPath::Mapped`].
     mapped_bytes: u64,
+    /// The time spent in the calls that sent mapped bytes by either path.
+    send_time: Duration,
 }
 
 impl<'a> SocketTransfer<'a> {
     pub(super) fn new(cache: &'a RawDiskCache, object: Object, socket: BorrowedFd<'a>) -> Self {
+        let config = object.zero_copy_config();
+        let adaptive = config.adapts_whole_objects();
+        // No body is too short, because copying it would only add a read to the write from the mapping.
+        let config = ZeroCopyConfig { mmap_threshold: 0, adaptive, ..config };
+        let way = cache.zero_copy().choose_with_config(config, object.len());
         Self {
             cache,
             object,
             socket,
-            way: choose_read_path(cache),
+            way,
             sent: 0,
             copy: Bytes::new(),
             sendfile_bytes: 0,
             mapped_bytes: 0,
+            send_time: Duration::ZERO,
         }
     }
 
@@ -113,7 +123,10 @@ impl<'a> SocketTransfer<'a> {
     async fn send_next(&mut self) -> Result<io::Result<usize>, CacheError> {
         if self.copy.is_empty() {
             if let Some(mapped) = self.verified_slice().await? {
-                return Ok(self.send_mapped(&mapped));
+                let started = Instant::now();
+                return Ok(self
+                    .send_mapped(&mapped)
+                    .inspect(|_| self.send_time += started.elapsed()));
             }
             self.copy = self.object.read(self.next_range(COPY_BYTES), Reason::SmallRead).await?;
         }
@@ -175,7 +188,7 @@ impl<'a> SocketTransfer<'a> {
     }
 
     /// Adds the bytes sent by `sendfile` and from the memory mapping to the statistics. Copied bytes were already counted when they were
-    /// read.
+    /// read. If one path sent the whole body, also reports its cost to the adaptive mode.
     fn record_stats(&self) {
         let is_empty = self.object.is_empty();
         for (read_path, bytes) in
@@ -184,17 +197,14 @@ impl<'a> SocketTransfer<'a> {
             if bytes > 0 || is_empty && read_path == self.way {
                 self.cache.record(read_path, bytes);
             }
+            if bytes > 0 && bytes == self.sent {
+                let cost =
+                    self.send_time + Duration::from_nanos(self.mapped_bytes / COPIED_BYTES_PER_NS);
+                let cost_ns = u64::try_from(cost.as_nanos()).unwrap_or(u64::MAX);
+                self.cache.zero_copy().observe(read_path, bytes, cost_ns);
+            }
         }
     }
-}
-
-/// Chooses how `cache` sends bodies: by `sendfile`, from the memory mapping, or by copying.
-fn choose_read_path(cache: &RawDiskCache) -> ReadPath {
-    if !cache.engine().reads.tracks_pages() {
-        return ReadPath::Pread;
-    }
-    let use_sendfile = cache.info().sendfile && cache.zero_copy().config().enable_sendfile;
-    if use_sendfile { ReadPath::Sendfile } else { ReadPath::Mapped }
 }
 
 /// Estimates how many bytes `socket` accepts without blocking. Fails with [`io::ErrorKind::WouldBlock`] if its send buffer is full.

@@ -10,7 +10,7 @@ use super::object::{HOT_READS_PER_TICK, Object};
 use super::verify::WaitPolicy;
 use crate::error::CacheError;
 use crate::state::description::{ExtentDescription, WINDOW_BYTES};
-use crate::zero_copy::ReadPath;
+use crate::zero_copy::{ReadPath, ZeroCopyConfig};
 
 impl Object {
     /// Whether to copy the body with [`Self::read`] rather than map it with [`Self::slices`]. True for small objects under memory pressure,
@@ -30,12 +30,18 @@ impl Object {
     /// `sendfile` only takes page references, so it is much less likely to block.
     pub fn way_to_send(&self, len: u64, _local: bool) -> ReadPath {
         let zero_copy = &self.0.reads.zero_copy;
-        let mut config = zero_copy.config();
-        config.adaptive &= !self.has_memory_pressure();
+        let mut config = self.zero_copy_config();
         let frames = self.0.reads.disk.frames();
         config.enable_sendfile &=
             self.part_layout().is_none() || !frames.is_enabled() || frames.can_splice();
         zero_copy.choose_with_config(config, len)
+    }
+
+    /// The settings for reading this object now. They are not adaptive under memory pressure.
+    pub(crate) fn zero_copy_config(&self) -> ZeroCopyConfig {
+        let mut config = self.0.reads.zero_copy.config();
+        config.adaptive &= !self.has_memory_pressure();
+        config
     }
 
     pub(super) fn has_memory_pressure(&self) -> bool {
@@ -184,7 +190,7 @@ impl Object {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{RawDiskCache, ZeroCopyConfig};
+    use crate::RawDiskCache;
 
     #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     #[tokio::test]

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
+use rustix::net::{RecvFlags, recv};
 use straightway_cache::{CacheError, Expect, RawDiskCache, StoreOptions};
 use straightway_testing::rounds;
 
-use crate::support::{KIB, MIB, Scratch, body, nothing_is_pinned};
+use crate::support::{KIB, MIB, Scratch, body, nothing_is_pinned, socket_pair, to_the_end};
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -199,6 +200,61 @@ async fn concurrent_changes_of_the_same_keys_never_go_back_in_time() {
     }
     nothing_is_pinned(&cache).await;
     assert_eq!(cache.stats().checksum_failures, 0);
+}
+
+/// A writer overwrites and evicts objects while they are mapped, on their way to a socket, or in its queue. The readers look at their
+/// bytes only after the cache has been filled again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lookups_and_transfers_keep_their_bytes_beside_overwrites_and_evictions() {
+    const LENS: [usize; 4] = [900, 40 * KIB, 150 * KIB, MIB];
+    let scratch = Scratch::new();
+    let cache = scratch.cache(16 * MIB).await;
+    let filler = body(0, MIB);
+    for version in 0..rounds(3, 12) {
+        let mut readers = Vec::new();
+        for (key, len) in LENS.into_iter().enumerate() {
+            let name = format!("k{key}");
+            let stored = versioned(key, 2 * version, len);
+            cache.store(&name, stored.clone()).await.expect("stored");
+            let (receiver, socket) = socket_pair();
+            socket.set_nonblocking(version % 2 == 0).expect("the flag is set");
+            let cache = cache.clone();
+            // Enough reads to get past the warm-up of the adaptive threshold.
+            let reader = tokio::spawn(async move {
+                let mut held = Vec::new();
+                let mut sent = 0;
+                for _ in 0..(8 * MIB / len).min(70) {
+                    held.extend(cache.lookup_zero_copy(&name).await.expect("looked up"));
+                    sent +=
+                        cache.sendfile_to_socket(&name, &socket).await.expect("sent").unwrap_or(0);
+                }
+                (held, sent)
+            });
+            // The first byte shows that a lookup and a transfer have the old version.
+            recv(&receiver, &mut [0], RecvFlags::PEEK).expect("the transfer has begun");
+            readers.push((reader, receiver, [stored, versioned(key, 2 * version + 1, len)]));
+        }
+        for (key, (.., versions)) in readers.iter().enumerate() {
+            cache.store(&format!("k{key}"), versions[1].clone()).await.expect("overwritten");
+        }
+        for number in 0..16 {
+            cache.store(&format!("{version}/{number}"), filler.clone()).await.expect("stored");
+        }
+        for (reader, receiver, versions) in readers {
+            let received = to_the_end(receiver);
+            let (held, sent) = reader.await.expect("no task failed");
+            assert_eq!(received.len() as u64, sent);
+            let age = |found: &[u8]| {
+                versions.iter().position(|known| known == found).expect("mixed bytes")
+            };
+            assert!(held[0] == versions[0] && received.starts_with(&versions[0]));
+            assert!(received.chunks(versions[0].len()).map(age).is_sorted());
+            assert!(held.iter().map(|found| age(found)).is_sorted());
+        }
+    }
+    nothing_is_pinned(&cache).await;
+    let stats = cache.stats();
+    assert!(stats.evictions > 0 && stats.hits > 0 && stats.checksum_failures == 0, "{stats:?}");
 }
 
 fn versioned(key: usize, version: u64, len: usize) -> bytes::Bytes {

@@ -2,7 +2,7 @@
 use std::io::Read;
 
 use rustix::fd::AsFd;
-use straightway_cache::{IoMode, RawDiskCache, ZeroCopyConfig};
+use straightway_cache::{IoMode, RawDiskCache, ReadPath, ZeroCopyConfig, compat};
 
 use crate::support::{KIB, MIB, Scratch, body, only_pinned, socket_pair};
 
@@ -154,4 +154,36 @@ async fn whole_objects_go_to_both_kinds_of_socket_without_a_copy_in_user_space()
         cache.sendfile_to_socket("absent", socket_pair().0.as_fd()).await.expect("looked up"),
         None
     );
+}
+
+#[tokio::test]
+async fn lookups_and_transfers_adapt_unless_the_threshold_is_fixed() {
+    const LEN: usize = 30 * KIB;
+    let chosen = compat::ZeroCopyConfig { mmap_threshold: MIB, enable_sendfile: true };
+    for (config, adapts) in [
+        (compat::ZeroCopyConfig::default().into(), true),
+        (chosen.into(), false),
+        (ZeroCopyConfig { mmap_threshold: MIB, ..ZeroCopyConfig::default() }, false),
+        (ZeroCopyConfig { adaptive: false, ..ZeroCopyConfig::default() }, false),
+    ] {
+        let scratch = Scratch::new();
+        let cache = scratch.builder(16 * MIB).zero_copy(config).open().await.expect("opened");
+        if !cache.info().sendfile {
+            return println!("SKIP sendfile was not found safe on this file system");
+        }
+        let stored = body(1, LEN);
+        cache.store("k", stored.clone()).await.expect("stored");
+        for _ in 0..100 {
+            assert!(cache.lookup_zero_copy("k").await.expect("read").expect("a hit") == stored);
+        }
+        let stats = cache.zero_copy_stats().await;
+        assert_eq!((stats.mmap_reads > 0, stats.mmap_reads + stats.mmap_skipped), (adapts, 100));
+        // The other path can only win by a cost that the transfers have measured.
+        for _ in 0..150 {
+            cache.zero_copy().observe(ReadPath::Sendfile, LEN as u64, 1 << 50);
+            assert!(send_and_read(&cache, "k", LEN, false).await == stored);
+        }
+        let written = cache.zero_copy_stats().await.writev_transfers;
+        assert!(if adapts { written > 10 } else { written == 0 }, "{written}, {config:?}");
+    }
 }
