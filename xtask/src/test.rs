@@ -76,7 +76,7 @@ const STEPS: &[Step] = &[
     step("loom", Some(Level::All), 20, |tally, _| tally.tests("loom", LOOM, LOOM_ENVIRONMENT)),
     step("autobahn", Some(Level::All), 45, |tally, level| autobahn(tally, level == Level::Slow)),
     step("miri", Some(Level::All), 60, |tally, _| miri(tally)),
-    step("asan", Some(Level::All), 20, |tally, _| asan(tally)),
+    step("asan", Some(Level::All), 40, |tally, _| asan(tally)),
     step("fuzz", Some(Level::All), 30, |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
     step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
     step("libraries", Some(Level::All), 20, |tally, _| libraries::libraries(tally)),
@@ -481,7 +481,7 @@ fn miri(tally: &mut Tally) {
     tally.tests("miri", &[&["+nightly", "miri", "test"][..], &archives].concat(), &trees);
 }
 
-/// Runs the tests of the buffers and packets under AddressSanitizer, which also covers the system calls that Miri lacks.
+/// Runs the tests of the three crates with unsafe code under AddressSanitizer, which also covers the system calls that Miri lacks.
 fn asan(tally: &mut Tally) {
     let environment = [
         // Tests ask for more memory than exists, and expect an error.
@@ -494,6 +494,21 @@ fn asan(tally: &mut Tally) {
     let host = host();
     let targets = ["--all-features", "--lib", "--tests", "--target", &host];
     tally.tests("asan", &[&["test"][..], &packages, &targets].concat(), &environment);
+
+    let cache = [
+        "test",
+        "--package=straightway-cache",
+        // Shortens the build.
+        "--config=profile.dev.package.straightway-cache.opt-level=0",
+        "--target",
+        &host,
+    ];
+    // Of the unit tests, only those of `sys` and its main users, because the simulators are slow and have no real disk.
+    let units = "--lib -- cache:: device:: frames:: io:: memory:: read:: sys:: table::";
+    for tests in ["--test=cache", units] {
+        let args: Vec<_> = cache.into_iter().chain(tests.split(' ')).collect();
+        tally.tests("asan", &args, &environment);
+    }
 }
 
 fn deny(tally: &mut Tally) {
