@@ -25,14 +25,20 @@ pub(crate) struct ThreadBufferPool {
     /// One stack of idle buffers per size class. A full stack rejects buffers instead of growing. Each stack has zero capacity until
     /// `set_up` has registered [`END`], the destructor that frees the buffers at thread exit.
     pub(crate) idle: [IdleStack; 3],
-    /// Boxes whose buffers `get_buffer` has moved out. `return_buffer` reuses them, so that it need not allocate a new box.
+    /// The stacks of `return_buffer`. The two stacks of a class share its limit, and each serves the other's callers when that is empty.
+    pub(crate) unboxed: [Vec<BytesMut>; 3],
+    /// Boxes whose buffers `get_buffer` has moved out. `take_buffer` reuses them, so that it need not allocate a new box.
     pub(crate) empty: IdleStack,
     pub(crate) stats: PoolStats,
 }
 
 impl ThreadBufferPool {
-    const NEW: Self =
-        Self { idle: [const { Vec::new() }; 3], empty: Vec::new(), stats: PoolStats::ZERO };
+    const NEW: Self = Self {
+        idle: [const { Vec::new() }; 3],
+        unboxed: [const { Vec::new() }; 3],
+        empty: Vec::new(),
+        stats: PoolStats::ZERO,
+    };
 }
 
 thread_local! {
@@ -78,8 +84,9 @@ pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
     boxed.clear();
     let class = class_of(&mut boxed);
     let mut boxed = Some(boxed);
-    with_local(|ThreadBufferPool { idle, stats, .. }| {
-        let stack = idle.get_mut(class?).filter(|stack| has_spare_capacity(stack))?;
+    with_local(|ThreadBufferPool { idle, unboxed, stats, .. }| {
+        let class = class?;
+        let stack = idle.get_mut(class).filter(|stack| has_room(stack, &unboxed[class]))?;
         stack.push(boxed.take()?);
         stats.returns += 1;
         Some(())
@@ -93,53 +100,62 @@ pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
 /// buffer if it has no class or its stack is full.
 #[cold]
 fn recycle_slow(boxed: Box<BytesMut>, class: Option<usize>) {
-    let mut boxed = Some(boxed);
-    with_local(|local| {
-        let is_set_up = class.is_some() && local.set_up();
-        let ThreadBufferPool { idle, stats, .. } = local;
-        let stack = class.filter(|_| is_set_up).and_then(|class| idle.get_mut(class));
-        if let Some(stack) = stack.filter(|stack| has_spare_capacity(stack)) {
-            stack.extend(boxed.take());
-            stats.returns += 1;
-        } else {
-            stats.drops += 1;
-        }
-    });
+    with_local(|local| local.admit(class).map(|class| local.idle[class].push(boxed)));
 }
 
-/// Whether the stack can take another buffer without growing. An allocation would slow down the hot
+/// Whether `stack` can take another buffer without growing, given the `other` stack of its class. An allocation would slow down the hot
 /// path.
 #[inline]
-pub(crate) fn has_spare_capacity(stack: &IdleStack) -> bool {
-    stack.len() < PER_CLASS && stack.len() < stack.capacity()
+pub(crate) fn has_room<A, B>(stack: &Vec<A>, other: &[B]) -> bool {
+    stack.len() + other.len() < PER_CLASS && stack.len() < stack.capacity()
+}
+
+/// The smallest size class that holds `size` bytes.
+#[inline]
+pub(crate) fn class_for(size: usize) -> Option<usize> {
+    SIZES.iter().position(|class| size <= *class)
 }
 
 impl ThreadBufferPool {
     /// Takes an idle buffer of the smallest class that holds `size` bytes.
     #[inline]
     pub(crate) fn take(&mut self, size: usize) -> Option<Box<BytesMut>> {
-        let class = SIZES.iter().position(|class| size <= *class)?;
-        let boxed = self.idle[class].pop()?;
+        let boxed = self.idle[class_for(size)?].pop()?;
         self.stats.hits += 1;
         Some(boxed)
+    }
+
+    /// Counts a returned buffer of `class` as kept or dropped. Returns the class if it is to be kept.
+    pub(crate) fn admit(&mut self, class: Option<usize>) -> Option<usize> {
+        let class = class
+            .filter(|class| self.set_up() && has_room(&self.idle[*class], &self.unboxed[*class]));
+        *(if class.is_some() { &mut self.stats.returns } else { &mut self.stats.drops }) += 1;
+        class
     }
 
     /// Allocates the stacks of idle buffers. Returns `false` if the thread is exiting, in which case no buffers are kept.
     fn set_up(&mut self) -> bool {
         let lives = END.try_with(|_| ()).is_ok();
-        for stack in self.idle.iter_mut().chain([&mut self.empty]).filter(|_| lives) {
-            stack.reserve_exact(PER_CLASS - stack.len());
+        if lives && self.empty.capacity() == 0 {
+            self.idle.fill_with(|| Vec::with_capacity(PER_CLASS));
+            self.unboxed.fill_with(|| Vec::with_capacity(PER_CLASS));
+            self.empty.reserve_exact(PER_CLASS);
         }
         lives
     }
+}
+
+/// Whether an empty buffer has too much memory to keep. `capacity()` understates that if the buffer was split or advanced.
+#[inline]
+pub(crate) fn is_oversized(buffer: &mut BytesMut) -> bool {
+    buffer.try_reclaim(MAX_POOLED_BYTES + 1)
 }
 
 /// The largest size class that an empty buffer can serve. `None` if its capacity is too small or
 /// too large to keep.
 #[inline]
 pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
-    // Use `try_reclaim` to detect an oversized allocation. `capacity()` understates the allocation if the buffer was split or advanced.
-    if buffer.try_reclaim(MAX_POOLED_BYTES + 1) {
+    if is_oversized(buffer) {
         return None;
     }
     let capacity = buffer.capacity();
@@ -164,18 +180,29 @@ fn reclaim_and_classify(buffer: &mut BytesMut) -> Option<usize> {
 #[inline]
 pub fn take_buffer(size: usize) -> PacketBuffer {
     let idle = with_local(|local| local.take(size)).flatten();
-    PacketBuffer(Some(idle.unwrap_or_else(|| allocate_boxed(size))))
+    PacketBuffer(Some(idle.unwrap_or_else(|| box_or_allocate(size))))
 }
 
 #[cold]
-fn allocate_boxed(size: usize) -> Box<BytesMut> {
-    Box::new(allocate(size))
+fn box_or_allocate(size: usize) -> Box<BytesMut> {
+    let idle = with_local(|local| {
+        let buffer = local.unboxed[class_for(size)?].pop()?;
+        local.stats.hits += 1;
+        let mut boxed = local.empty.pop().unwrap_or_default();
+        *boxed = buffer;
+        Some(boxed)
+    });
+    idle.flatten().unwrap_or_else(|| Box::new(allocate(size)))
 }
 
 /// Returns the statistics of this thread's pool. `high_water_bytes` is not tracked and is always 0.
 pub fn stats() -> PoolStats {
     let counted = with_local(|local| {
-        let held = local.idle.iter().flatten().map(|buffer| buffer.capacity() as u64).sum();
+        let boxed = local.idle.iter().flatten().map(Box::as_ref);
+        let held = boxed
+            .chain(local.unboxed.iter().flatten())
+            .map(|buffer| buffer.capacity() as u64)
+            .sum();
         PoolStats { bytes_held: held, ..local.stats }
     });
     let mut stats = counted.unwrap_or_default();

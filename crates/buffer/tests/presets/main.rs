@@ -81,6 +81,24 @@ fn a_thread_keeps_a_bounded_number_of_packet_buffers() {
 }
 
 #[test]
+fn boxed_and_plain_packet_buffers_share_one_pool_and_its_limits() {
+    afresh(|| {
+        let pairs: Vec<_> = (0..PER_CLASS).map(|_| (take_buffer(256), get_buffer(256))).collect();
+        for (_boxed, mut plain) in pairs {
+            plain.extend_from_slice(b"old");
+            return_buffer(plain);
+        }
+        assert_eq!(packet::stats().bytes_held, PER_CLASS as u64 * 256);
+        assert!([256; PER_CLASS].map(take_buffer).iter().all(|buffer| buffer.is_empty()));
+        drop([256; PER_CLASS].map(get_buffer));
+        assert_eq!(packet::stats().hits, 2 * PER_CLASS as u64);
+        let end_of_a_large_one = BytesMut::with_capacity(8192).split_off(8192 - 256);
+        return_buffer(end_of_a_large_one);
+        assert_eq!(packet::stats().bytes_held, 0);
+    });
+}
+
+#[test]
 fn a_thread_that_ends_frees_its_packet_buffers_and_keeps_none_from_there_on() {
     struct Late;
     impl Drop for Late {
