@@ -1,5 +1,5 @@
 //! Memory that each thread keeps for encoding, so that encoding stops allocating after the first messages.
-use std::cell::RefCell;
+use std::cell::Cell;
 
 use rkyv::ser::allocator::Arena;
 
@@ -22,32 +22,40 @@ pub(crate) struct EncodeScratch {
 }
 
 thread_local! {
-    static SCRATCH: RefCell<EncodeScratch> = RefCell::new(EncodeScratch::new());
+    static SCRATCH: Cell<Option<Box<EncodeScratch>>> = const { Cell::new(None) };
 }
 
 /// Calls `act` with the thread's scratch memory, or with newly allocated scratch memory if the thread's is unavailable.
 #[inline]
 pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
-    // The thread-local is unavailable while the thread exits, and is already borrowed if serialising one value encodes another.
-    if !SCRATCH.try_with(|scratch| scratch.try_borrow_mut().is_ok()).unwrap_or(false) {
-        return with_new_scratch(act);
-    }
-    SCRATCH.with_borrow_mut(|scratch| {
-        let result = act(scratch);
-        scratch.trim();
-        result
-    })
+    // The thread-local is unavailable while the thread exits, and is empty if serialising one value encodes another.
+    let mut taken = TakenScratch(SCRATCH.try_with(Cell::take).ok().flatten());
+    act(taken.0.get_or_insert_with(EncodeScratch::boxed))
 }
 
-#[cold]
-#[inline(never)]
-fn with_new_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
-    act(&mut EncodeScratch::new())
+/// Gives scratch memory back to the thread when it is dropped. The caller's result is thus written in place, whereas moving it out of a
+/// closure of the thread-local would cause store-forwarding stalls.
+struct TakenScratch(Option<Box<EncodeScratch>>);
+
+impl Drop for TakenScratch {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(mut scratch) = self.0.take() {
+            scratch.trim();
+            SCRATCH.try_with(|slot| slot.set(Some(scratch))).unwrap_or_default();
+        }
+    }
 }
 
 impl EncodeScratch {
-    fn new() -> Self {
-        Self { arena: small_arena(), buffer: [0; _], spill_buffer: SpillBuffer::default() }
+    #[cold]
+    #[inline(never)]
+    fn boxed() -> Box<Self> {
+        Box::new(Self {
+            arena: small_arena(),
+            buffer: [0; _],
+            spill_buffer: SpillBuffer::default(),
+        })
     }
 
     #[inline]

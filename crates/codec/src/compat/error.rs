@@ -54,6 +54,7 @@ pub enum RegistryError {
 }
 
 impl CodecError {
+    #[cold]
     pub(super) fn serialization(reason: impl std::fmt::Display) -> Self {
         Self::SerializationFailed(reason.to_string())
     }
